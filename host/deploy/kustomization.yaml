@@ -17,4 +17,3 @@ configMapGenerator:
   - name: mz-wasm-sink-sinks-acme
     files:
       - config/sinks/acme/orders.toml
-      - config/sinks/acme/orders.wasm

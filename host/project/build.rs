@@ -1,22 +1,14 @@
 //! Lists the files of new projects, so that the program can embed them.
+//!
+//! `embedded` mirrors the repository with symbolic links, so that the packaged crate has these files.
+//! Links to single files end in `.in`, because cargo leaves out any folder with a `Cargo.toml`.
 
 use std::fmt::Write;
 use std::path::Path;
 use std::{env, fs, io};
 
-/// Files and folders, from the root of the repository.
-const SOURCES: [&str; 7] = [
-    "Cargo.lock",
-    "Cargo.toml",
-    "guest-sdk",
-    "sinks/kv/c/src",
-    "sinks/kv/go",
-    "sinks/kv/rust/src",
-    "wit/v0.1",
-];
-
 /// Files that are left out: what tools create, and the tests of the SDKs.
-const LEFT_OUT: [&str; 12] = [
+const LEFT_OUT: [&str; 11] = [
     "node_modules",
     "__pycache__",
     ".venv",
@@ -28,22 +20,20 @@ const LEFT_OUT: [&str; 12] = [
     "guest-sdk/go/sdk_test.go",
     "guest-sdk/javascript/test",
     "guest-sdk/python/tests",
-    "guest-sdk/rust/tests",
 ];
 
 fn main() -> io::Result<()> {
     let manifest = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
-    let root = Path::new(&manifest).join("../..").canonicalize()?;
+    let root = Path::new(&manifest).join("embedded");
+    println!("cargo::rerun-if-changed=embedded");
     let mut files = Vec::new();
-    for source in SOURCES {
-        println!("cargo::rerun-if-changed={}", root.join(source).display());
-        collect(&root, source, &mut files)?;
-    }
+    collect(&root, "", &mut files)?;
     files.sort();
     let mut list = String::from("&[\n");
     for file in files {
+        let name = file.strip_suffix(".in").unwrap_or(&file);
         // Writing to a string cannot fail.
-        let _ = writeln!(list, "({file:?}, include_str!({:?})),", root.join(&file));
+        let _ = writeln!(list, "({name:?}, include_str!({:?})),", root.join(&file));
     }
     list.push(']');
     let out = env::var("OUT_DIR").map_err(io::Error::other)?;
@@ -64,7 +54,11 @@ fn collect(root: &Path, path: &str, files: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(full)? {
         let name = entry?.file_name().into_string();
         let name = name.map_err(|name| io::Error::other(format!("{name:?} is not UTF-8")))?;
-        collect(root, &format!("{path}/{name}"), files)?;
+        collect(
+            root,
+            format!("{path}/{name}").trim_start_matches('/'),
+            files,
+        )?;
     }
     Ok(())
 }

@@ -49,7 +49,12 @@ pub async fn measure(binaries: &Path, rows: u64) -> anyhow::Result<Drained> {
         stored: None,
         pulled,
     };
-    let running = tokio::spawn(mz_sink_driver::run(sources, sink, options));
+    let running = tokio::spawn(mz_sink_driver::run_with(
+        sources,
+        sink,
+        options,
+        native::source_options(),
+    ));
     let mut left = rows;
     while left > 0 {
         let count = counts.recv().await.context("the host has ended")?;

@@ -24,6 +24,7 @@
 //! `cargo xtask bench` builds what is necessary and runs this program.
 
 mod blind_store;
+mod catalog;
 mod contender;
 mod drain;
 mod languages;
@@ -62,6 +63,8 @@ enum Command {
     Turbopuffer(turbopuffer::Arguments),
     /// Measure the PostgreSQL sink beside psql and psycopg, with a real server.
     Postgres(postgres::Arguments),
+    /// Measure a view far above the result limit, into PostgreSQL while it changes.
+    Scale(postgres::scale::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
     Opensearch(opensearch::Arguments),
     /// Measure the webhook sink beside a loop in Rust and one in Python.
@@ -70,6 +73,8 @@ enum Command {
     Languages(languages::Arguments),
     /// Measure many idle sinks in one process.
     Tenants(tenants::Arguments),
+    /// The statements that many idle sinks send to Materialize.
+    Catalog(catalog::Arguments),
     /// Measure what it costs to look for secrets in answers.
     Secrets(secrets::Arguments),
     /// Measure the comparison of a target with its view.
@@ -121,12 +126,14 @@ async fn main() -> anyhow::Result<()> {
         Command::Path(path) => measure(&path).await,
         Command::Turbopuffer(arguments) => turbopuffer::measure(&arguments).await,
         Command::Postgres(arguments) => postgres::measure(&arguments).await,
+        Command::Scale(arguments) => postgres::scale::measure(&arguments).await,
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,
         Command::Verify(arguments) => verify::measure(&arguments).await,
+        Command::Catalog(arguments) => catalog::measure(&arguments).await,
         Command::Tenants(arguments) => tenants::measure(&arguments).await,
     }
 }

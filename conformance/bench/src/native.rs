@@ -7,18 +7,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::{BatchRows, Failure, SinkError};
-use mz_sink_core::catalog::Table;
 use mz_sink_core::chunk as core_chunk;
-use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_core::session::{SessionConfig, ViewConfig};
 use mz_sink_core::types::{self as core_types, Envelope};
-use mz_sink_driver::{BlockEnd, LogDeadLetters, Options, Progress, SpillFiles};
+use mz_sink_driver::{LogDeadLetters, Options, Progress, SpillFiles};
 use mz_sink_guest::{
     Batch, Chunk, ChunkParts, Clock, Column, ColumnData, ColumnType, Context, Error, Exchange,
     Http, HttpError, Info, Level, Log, PackedBytes, PackedTexts, PullError, Request, Response,
     Sink, Values, View,
 };
-use mz_sink_source::{Row, RowBlock, Session};
+use mz_sink_runtime::materialize::Materialize;
 use tokio::sync::{oneshot, watch};
 use turbopuffer_sink::Turbopuffer;
 
@@ -48,7 +46,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     let (_ask, options) = options()?;
     let sources = sources(&connect, &options);
-    let outcome = mz_sink_driver::run(sources, sink, options).await;
+    let outcome = mz_sink_driver::run_with(sources, sink, options, source_options()).await;
     anyhow::bail!("ended: {outcome:?}")
 }
 
@@ -87,83 +85,20 @@ pub fn options() -> anyhow::Result<(watch::Sender<bool>, Options)> {
 }
 
 /// Creates as many connections as the driver needs.
-pub fn sources(connect: &ConnectOptions, options: &Options) -> Vec<Source> {
-    let source = |_| Source {
-        connect: connect.clone(),
-        session: None,
-    };
-    (0..options.session.connections()).map(source).collect()
+pub fn sources(connect: &ConnectOptions, options: &Options) -> Vec<Materialize> {
+    let source = |_| Materialize::new(connect.clone(), None);
+    (0..source_options().policy.peak_connections(&options.session))
+        .map(source)
+        .collect()
 }
 
-/// A connection to Materialize. Unlike the program's, it does not renew credentials.
-pub struct Source {
-    connect: ConnectOptions,
-    session: Option<Session>,
+/// Streams large snapshots, as the program does.
+pub fn source_options() -> mz_sink_driver::SourceOptions {
+    let mut options = mz_sink_driver::SourceOptions::default();
+    options.policy.stream_above = Some(32 << 20);
+    options
 }
 
-/// Rows that arrived in one message.
-#[derive(Default)]
-pub struct Block(RowBlock);
-
-impl mz_sink_driver::RowBlock for Block {
-    type Row<'a> = Row<'a>;
-
-    fn names(&self) -> &[String] {
-        self.0.names()
-    }
-
-    fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.0.rows()
-    }
-}
-
-impl Source {
-    fn session(&mut self) -> Result<&mut Session, ServerError> {
-        self.session.as_mut().ok_or_else(|| ServerError {
-            kind: ErrorKind::Connection,
-            code: None,
-            message: "not connected".into(),
-            detail: None,
-            hint: None,
-        })
-    }
-}
-
-impl mz_sink_driver::Source for Source {
-    type Block = Block;
-
-    async fn connect(&mut self) -> Result<(), ServerError> {
-        self.session = Some(Session::connect(&self.connect).await?);
-        Ok(())
-    }
-
-    async fn run(&mut self, sql: &str) -> Result<Table, ServerError> {
-        self.session()?.query(sql).await
-    }
-
-    async fn fetch(&mut self, sql: &str) -> Result<(), ServerError> {
-        self.session()?.fetch(sql).await
-    }
-
-    async fn next_block(
-        &mut self,
-        block: &mut Block,
-        silence: Duration,
-    ) -> Result<BlockEnd, ServerError> {
-        let complete = self.session()?.next_block(&mut block.0, silence).await?;
-        Ok(if complete {
-            BlockEnd::Complete
-        } else {
-            BlockEnd::More
-        })
-    }
-
-    async fn disconnect(&mut self) {
-        self.session = None;
-    }
-}
-
-/// Sends requests with the same client as the host's capability.
 #[derive(Clone)]
 struct NativeHost {
     runtime: tokio::runtime::Handle,

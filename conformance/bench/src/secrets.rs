@@ -11,10 +11,10 @@ use hyper::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use mz_sink_plugin::budget::Budget;
-use mz_sink_plugin::http::{
+use mz_sink_http::{
     Binding, HttpClient, HttpGrant, HttpOptions, HttpPolicy, Mask, Request, Secret,
 };
+use mz_sink_sandbox::budget::Budget;
 use tokio::net::TcpListener;
 
 const KEY: &str = "tpuf_4cVt0mXhJ7p2sKqLw9ZrYb8NfE6dGa1U";

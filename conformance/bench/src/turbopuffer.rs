@@ -4,8 +4,8 @@
 //! | what | beside | aim |
 //! | --- | --- | --- |
 //! | rows per second, 8 columns | `python/loader.py`: one process, unconditional upserts | 3 times it |
-//! | the same with 2 texts and a vector of 768 numbers | the same | 1.5 times it |
-//! | reading a snapshot through the host | the bytes of a bare COPY | 0.8 of it |
+//! | the same with 2 texts and a vector of 768 numbers | the same | 6 times it |
+//! | reading a snapshot through the host | the bytes of a bare COPY | 0.7 of it |
 //! | from a commit in Materialize to the commit in the target | | below 20 ms |
 
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     wasm.run(&arguments.built.binaries, 1).await?;
     for (table, rows, aim) in [
         (Table::Plain, arguments.rows, 3.0),
-        (Table::Vectors, arguments.vector_rows, 1.5),
+        (Table::Vectors, arguments.vector_rows, 6.0),
     ] {
         let mut runs = [Vec::new(), Vec::new()];
         for round in 1..=arguments.rounds {
@@ -60,7 +60,7 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let drained = median_of(rounds, |drained| drained.host / drained.copy);
     let ratio = drained.host / drained.copy;
     println!(
-        "\nreading alone: {:.0} rows/s through the host, {:.0} rows/s as a bare COPY: {ratio:.2} (aim 0.8)",
+        "\nreading alone: {:.0} rows/s through the host, {:.0} rows/s as a bare COPY: {ratio:.2} (aim 0.7)",
         drained.host, drained.copy,
     );
     let latency = latency::measure(&arguments.built.binaries, &arguments.built.component).await?;

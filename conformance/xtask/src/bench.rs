@@ -31,6 +31,9 @@ const SECRETS: &str = "secrets";
 /// With this one, targets are compared with their views.
 const VERIFY: &str = "verify";
 
+/// With this one, a view far above the result limit is loaded into PostgreSQL.
+const SCALE: &str = "scale";
+
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
@@ -50,18 +53,25 @@ const SINKS: [&str; 9] = [
 /// Runs a benchmark. The arguments are passed to the benchmark program.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
+    if matches!(
+        arguments.first().map(String::as_str),
+        Some(POSTGRES | VERIFY | SCALE)
+    ) {
+        crate::setup::servers()?;
+    }
     let mut command = match arguments.split_first() {
         Some((first, others)) if first == LANGUAGES => languages(others)?,
         Some((first, others)) if first == TURBOPUFFER => of_sink(TURBOPUFFER, TURBOPUFFER, others)?,
         Some((first, others)) if first == POSTGRES => of_sink(POSTGRES, POSTGRES, others)?,
         Some((first, others)) if first == OPENSEARCH => of_sink(OPENSEARCH, OPENSEARCH, others)?,
         Some((first, others)) if first == WEBHOOK => of_sink(WEBHOOK, WEBHOOK, others)?,
-        Some((first, others)) if first == TENANTS => tenants(others)?,
+        Some((first, _)) if first == TENANTS || first == "catalog" => tenants(arguments)?,
         Some((first, others)) if first == SECRETS => {
             let mut command = Command::new(build()?.join("bench"));
             command.arg(SECRETS).args(others);
             command
         }
+        Some((first, others)) if first == SCALE => scale(others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,
         _ => of_sink("path", TURBOPUFFER, arguments)?,
@@ -103,15 +113,36 @@ fn verify(arguments: &[String]) -> Result<Command> {
     Ok(command)
 }
 
+fn scale(arguments: &[String]) -> Result<Command> {
+    guests::run(&[POSTGRES.into()])?;
+    let folder = build()?;
+    let mut command = Command::new(folder.join("bench"));
+    command
+        .arg(SCALE)
+        .arg("--binaries")
+        .arg(&folder)
+        .arg("--component")
+        .arg(process::target()?.join("guests/postgres.wasm"))
+        .args(arguments);
+    Ok(command)
+}
+
 fn tenants(arguments: &[String]) -> Result<Command> {
     guests::run(&["kv-rust".into()])?;
     let mut command = Command::new(build()?.join("bench"));
-    command.arg(TENANTS).args(arguments);
+    command.args(arguments);
     Ok(command)
 }
 
 fn neighbours(arguments: &[String]) -> Result<Command> {
     guests::run(&["kv-rust".into()])?;
+    // Its features would make every other benchmark compile wasmtime a second time.
+    process::run(&mut process::cargo(&[
+        "build",
+        "--release",
+        "-p",
+        "hostile",
+    ])?)?;
     let mut command = Command::new(build()?.join("hostile"));
     command.arg("busy").args(arguments);
     Ok(command)
@@ -136,10 +167,9 @@ fn of_sink(what: &str, sink: &str, arguments: &[String]) -> Result<Command> {
 
 /// The packages for all benchmarks. A different selection for each would compile the dependencies
 /// again.
-const PACKAGES: [&str; 6] = [
+const PACKAGES: [&str; 5] = [
     "mz-wasm-sink",
     "bench",
-    "hostile",
     "materialize-sim",
     "opensearch-sim",
     "turbopuffer-sim",

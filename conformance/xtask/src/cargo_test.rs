@@ -5,11 +5,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::num::NonZero;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{packages, process};
+use crate::share::Share;
+use crate::{packages, process, setup};
 
 /// How many tests of a program run at the same time. Many of them wait for other processes, so with
 /// one test per processor, a quarter of the machine would be idle.
@@ -25,13 +26,39 @@ pub fn build() -> Result<()> {
     ])?)
 }
 
+/// [`build`] in the background, to use the cores that downloads and single-threaded tools leave idle.
+/// A later build waits for cargo's lock and reports any errors.
+pub struct Prebuild(Child);
+
+impl Prebuild {
+    /// Starts the build. Dropping the result stops it.
+    pub fn start() -> Result<Self> {
+        let mut command = process::cargo(&["build", "--workspace", "--all-targets"])?;
+        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        Ok(Self(child.context("could not start cargo")?))
+    }
+}
+
+impl Drop for Prebuild {
+    fn drop(&mut self) {
+        // It has usually ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 /// Runs all tests, or those that the arguments select.
-pub fn all(arguments: &[String]) -> Result<()> {
+pub fn all(arguments: &[String], share: &Share) -> Result<()> {
+    setup::servers()?;
+    packages::install()?;
     build()?;
     let mut command = process::cargo(&["test", "--workspace", "--no-fail-fast"])?;
     if std::env::var_os(THREADS).is_none() {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         command.env(THREADS, (2 * processors).to_string());
+    }
+    if share.is_full {
+        command.env("E2E_FULL", "1");
     }
     // New projects in C and Go are built with the compilers on PATH. Tests have caches of their own,
     // where these compilers would first build their libraries again.
@@ -112,12 +139,19 @@ fn tallied(command: &mut Command) -> Result<(Tally, bool)> {
         .context("could not start cargo")?;
     let output = child.stdout.take().context("cargo's output is not piped")?;
     let mut tally = Tally::default();
+    let (mut failures, mut is_failure) = (String::new(), false);
     for line in BufReader::new(output).split(b'\n') {
         let line = line.context("reading what the tests write")?;
         let line = String::from_utf8_lossy(&line);
         println!("{line}");
         tally.count(&line);
+        is_failure = (is_failure || line == "failures:") && !line.starts_with("test result: ");
+        if is_failure {
+            failures.extend([&line, "\n"]);
+        }
     }
+    // Otherwise they are buried under the output of later test programs.
+    print!("{failures}");
     let status = child.wait().context("waiting for cargo")?;
     Ok((tally, status.success()))
 }

@@ -9,66 +9,37 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use wasmparser::{Parser, Payload};
 
-use crate::{guests, process, sim, toolchain};
+use crate::{builtins, guests, process, sim, toolchain};
 
 /// The crate that calls the core and is built for wasm32.
 const PURITY: &str = "core-purity";
 
-/// The crates of the workspace that each crate may depend on. Crates under `conformance/` may
-/// depend on all others, but no other crate may depend on them.
-const MAY_DEPEND_ON: [(&str, &[&str]); 18] = [
-    ("mz-sink-text", &[]),
-    ("mz-sink-core", &["mz-sink-text"]),
-    ("mz-sink-config", &["mz-sink-core"]),
-    ("mz-sink-connect", &["mz-sink-core"]),
-    ("mz-sink-source", &["mz-sink-core", "mz-sink-connect"]),
-    ("mz-sink-plugin", &["mz-sink-core", "mz-sink-connect"]),
-    ("mz-sink-driver", &["mz-sink-core"]),
-    (
-        "mz-sink-checkpoints",
-        &["mz-sink-core", "mz-sink-connect", "mz-sink-driver"],
-    ),
-    (
-        "mz-sink-admin",
-        &["mz-sink-core", "mz-sink-driver", "mz-sink-plugin"],
-    ),
-    (
-        "mz-sink-kit",
-        &["mz-sink-core", "mz-sink-driver", "mz-sink-plugin"],
-    ),
-    ("mz-sink-project", &[]),
-    ("mz-sink-registry", &[]),
-    (
-        "mz-wasm-sink",
-        &[
-            "mz-sink-admin",
-            "mz-sink-core",
-            "mz-sink-config",
-            "mz-sink-connect",
-            "mz-sink-source",
-            "mz-sink-plugin",
-            "mz-sink-driver",
-            "mz-sink-checkpoints",
-            "mz-sink-kit",
-            "mz-sink-project",
-            "mz-sink-registry",
-        ],
-    ),
-    ("mz-sink-guest", &["mz-sink-text"]),
-    ("kv-sink", &["mz-sink-guest"]),
-    ("opensearch-sink", &["mz-sink-guest"]),
-    ("postgres-sink", &["mz-sink-guest"]),
-    ("turbopuffer-sink", &["mz-sink-guest"]),
+/// The host's layers by folder, lowest first. A crate may depend only on lower layers.
+const HOST_LAYERS: &[&[&str]] = &[
+    &[
+        "guest-sdk/text",
+        "host/builtins",
+        "host/health",
+        "host/scheduler",
+    ],
+    &["host/core"],
+    &[
+        "host/config",
+        "host/connect",
+        "host/driver",
+        "host/registry",
+    ],
+    &["host/checkpoints", "host/plugin", "host/source"],
+    &["host/capabilities"],
+    &["host/runtime"],
+    &["host/admin", "host/kit", "host/project"],
+    &["host/supervisor", "conformance/servers/simulators"],
+    &["host/demo", "host/devtools"],
+    &["host/cli", "host/compat"],
 ];
 
-/// The simulators that `mz-wasm-sink test` and `dev` start, so that authors of sinks need no servers.
-/// The program may depend on them although they are in `conformance/`.
-const SIMULATORS: [&str; 4] = [
-    "event-receiver",
-    "kv-sim",
-    "materialize-sim",
-    "turbopuffer-sim",
-];
+/// The same for code that runs in the sandbox.
+const GUEST_LAYERS: &[&[&str]] = &[&["guest-sdk/text"], &["guest-sdk/rust"], &["sinks"]];
 
 /// Dependencies that would bring I/O, async code or random numbers into the core.
 const NOT_IN_CORE: [&str; 6] = [
@@ -89,6 +60,7 @@ pub fn run() -> Result<()> {
     report_long_files(&metadata)?;
     check_direction(&metadata)?;
     check_core_closure(&metadata)?;
+    builtins::check()?;
     sim::check()?;
     check_purity()
 }
@@ -152,35 +124,43 @@ fn pure_functions(module: &[u8]) -> Result<u32> {
 
 /// Checks the dependencies between the crates of the workspace, except those of tests.
 fn check_direction(metadata: &Metadata) -> Result<()> {
-    let members: BTreeSet<&str> = metadata
+    let members: BTreeMap<&str, &Package> = metadata
         .packages
         .iter()
         .filter(|package| metadata.workspace_members.contains(&package.id))
-        .map(|package| package.name.as_str())
+        .map(|package| (package.name.as_str(), package))
         .collect();
-    let conformance = metadata.workspace_root.join("conformance");
+    let is_in = |package: &Package, folder: &str| {
+        package
+            .manifest_path
+            .starts_with(metadata.workspace_root.join(folder))
+    };
+    let layer = |layers: &[&[&str]], package: &Package| {
+        layers
+            .iter()
+            .position(|folders| folders.iter().any(|folder| is_in(package, folder)))
+    };
     let mut edges = 0;
-    for package in &metadata.packages {
-        if !members.contains(package.name.as_str())
-            || package.manifest_path.starts_with(&conformance)
-        {
+    for (name, package) in &members {
+        if is_in(package, "conformance") {
             continue;
         }
-        let (_, allowed) = MAY_DEPEND_ON
+        let (layers, own) = [HOST_LAYERS, GUEST_LAYERS]
+            .into_iter()
+            .find_map(|layers| Some((layers, layer(layers, package)?)))
+            .with_context(|| format!("{name} has no rule in xtask's checks.rs"))?;
+        let lower = &layers[..own];
+        let dependencies = package
+            .dependencies
             .iter()
-            .find(|(name, _)| *name == package.name)
-            .with_context(|| format!("{} has no rule in xtask's checks.rs", package.name))?;
-        for dependency in &package.dependencies {
-            let name = dependency.name.as_str();
-            if dependency.kind.as_deref() == Some("dev") || !members.contains(name) {
-                continue;
-            }
-            let is_simulator = package.name == "mz-wasm-sink" && SIMULATORS.contains(&name);
-            if !is_simulator && !allowed.contains(&name) {
+            .filter(|dependency| dependency.kind.as_deref() != Some("dev"))
+            .filter_map(|dependency| members.get(dependency.name.as_str()));
+        for dependency in dependencies {
+            if layer(lower, dependency).is_none() {
                 bail!(
-                    "{} depends on {name}; of this workspace it may depend on [{}] only",
-                    package.name,
-                    allowed.join(", ")
+                    "{name} depends on {}; of this workspace it may depend on [{}] only",
+                    dependency.name,
+                    lower.concat().join(", ")
                 );
             }
             edges += 1;
@@ -319,8 +299,9 @@ mod tests {
     /// Makes a workspace of two crates, where the second depends on the first.
     fn workspace(dependency: &str, dependent: &str, kind: Option<&str>) -> Metadata {
         let package = |name: &str, dependencies| {
+            let folder = name.replace("mz-sink-", "host/");
             json!({
-                "id": name, "name": name, "manifest_path": format!("/w/host/{name}/Cargo.toml"),
+                "id": name, "name": name, "manifest_path": format!("/w/{folder}/Cargo.toml"),
                 "dependencies": dependencies,
             })
         };
@@ -354,6 +335,22 @@ mod tests {
     fn a_dependency_of_tests_may_go_against_the_direction() {
         check_direction(&workspace("mz-sink-driver", "mz-sink-core", Some("dev")))
             .expect("only tests need it");
+    }
+
+    #[test]
+    fn layers_apply_by_folder() {
+        for (dependent, dependency, is_allowed) in [
+            ("host/runtime", "host/capabilities/new", true),
+            ("host/plugin", "host/capabilities/new", false),
+            ("host/capabilities/a", "host/capabilities/b", false),
+            ("host/cli", "conformance/servers/simulators", true),
+            ("host/cli", "conformance/servers/kv-sim", false),
+            ("sinks/new", "guest-sdk/rust", true),
+            ("sinks/new", "host/core", false),
+        ] {
+            let result = check_direction(&workspace(dependency, dependent, None));
+            assert_eq!(result.is_ok(), is_allowed, "{dependent} -> {dependency}");
+        }
     }
 
     #[test]

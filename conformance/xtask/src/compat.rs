@@ -1,4 +1,4 @@
-//! Keeps components of the current version of the contract in `conformance/compat`, which every later
+//! Keeps components of the current version of the contract in `conformance/fixtures/compat`, which every later
 //! host must run.
 
 use std::fs;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::{guests, process};
 
 /// The folder of the current version.
-const FOLDER: &str = "conformance/compat/v0.1";
+const FOLDER: &str = "conformance/fixtures/compat/v0.1";
 
 /// One sink for each compiler and engine, and one for events.
 const KEPT: [&str; 8] = [

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{debian, hostile, process};
 
-/// The targets below `conformance/fuzz`. Each has a program and a folder of inputs.
+/// The targets below `conformance/suites/fuzz`. Each has a program and a folder of inputs.
 const TARGETS: [&str; 11] = [
     "checkpoint",
     "config",
@@ -67,7 +67,7 @@ pub fn run(options: &Options) -> Result<()> {
 /// Runs one target. If it fails, the input is kept and its path is shown.
 fn fuzz(built: &Path, target: &str, found: &Path, arguments: &[&str]) -> Result<()> {
     let corpus = process::root()?
-        .join("conformance/fuzz/corpus")
+        .join("conformance/suites/fuzz/corpus")
         .join(target);
     let failures = folder("failures")?;
     let prefix = format!("-artifact_prefix={}/{target}-", failures.display());

@@ -17,7 +17,7 @@ pub fn anything() -> Result<()> {
 }
 
 fn program() -> Result<Command> {
-    guests::run(&["turbopuffer".into(), "probe".into()])?;
+    guests::run(&["turbopuffer", "probe", "thief", "kv-rust"].map(String::from))?;
     let folder = process::programs(&["mz-wasm-sink", "hostile"], &[])?;
     Ok(Command::new(folder.join("hostile")))
 }

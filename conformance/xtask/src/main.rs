@@ -15,33 +15,43 @@ macro_rules! eprintln {
 }
 
 mod bench;
+mod builtins;
 mod cargo_test;
 mod checks;
 mod compat;
 mod conda;
+mod crates;
 mod debian;
 mod demo;
+mod dist;
 mod fuzz;
 mod guests;
 mod hostile;
+mod install;
+mod linters;
+mod materialize;
+mod meilisearch;
 mod opensearch;
 mod packages;
+mod pgvector;
 mod process;
 mod sdks;
 mod setup;
 mod share;
 mod sim;
 mod soak;
+mod sources;
 mod test;
 mod toolchain;
 
 use std::fmt::Arguments as Text;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// This name stands for all components in `conformance/guests/hostile`.
+/// This name stands for all components in `conformance/fixtures/guests/hostile`.
 const HOSTILE: &str = "hostile";
 
 /// Development commands for mz-wasm-sink.
@@ -62,10 +72,23 @@ enum Task {
         #[arg(value_parser = [&guests::names()[..], &[HOSTILE]].concat())]
         only: Vec<String>,
     },
+    /// Rebuild the stale built-in sinks in host/builtins.
+    Builtins,
+    /// Build the release archive, the SDK packages and their checksums in target/dist.
+    Dist {
+        /// Archive this binary instead of building one.
+        #[arg(long)]
+        program: Option<PathBuf>,
+    },
+    /// Install into a temporary folder, test the result, and print its size and timings.
+    TestInstall {
+        /// Default: both.
+        source: Option<install::Source>,
+    },
     /// Check that the core does no I/O, and that the dependencies between crates have the right
     /// direction.
     Checks,
-    /// Keep components of the current version of the contract in conformance/compat. Do this before a
+    /// Keep components of the current version of the contract in conformance/fixtures/compat. Do this before a
     /// release.
     Compat,
     /// Run the demo with simulated servers, and check the result.
@@ -78,7 +101,7 @@ enum Task {
     /// language.
     Bench {
         /// `--rows N`, `--python-rows N`, `--rounds N`. Before them: `languages`, `turbopuffer`,
-        /// `postgres`, `opensearch`, `webhook`, `secrets`, `verify`, or `tenants` and `neighbours` for many
+        /// `postgres`, `opensearch`, `webhook`, `secrets`, `verify`, or `tenants`, `catalog` and `neighbours` for many
         /// sinks in one process.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -112,6 +135,9 @@ fn main() -> ExitCode {
         Task::Setup => setup::run(),
         Task::Guests { only } if only == [HOSTILE] => hostile::guests(),
         Task::Guests { only } => guests::run(&only),
+        Task::Builtins => builtins::regenerate(),
+        Task::Dist { program } => dist::run(program),
+        Task::TestInstall { source } => install::test(source),
         Task::Checks => checks::run(),
         Task::Compat => compat::keep(),
         Task::Test(options) => test::run(&options),

@@ -77,22 +77,15 @@ pub fn test() -> Result<Option<&'static str>> {
     };
     // The server does not start without this folder.
     fs::create_dir_all(home(&installed).join("plugins"))?;
-    // The emulator has been tested by now, so a machine that cannot run the server is no reason to fail.
-    let server = match Server::start(&installed) {
-        Ok(server) => server,
-        Err(error) => {
-            eprintln!("{error:#}");
-            return Ok(Some("the server does not start on this machine"));
-        }
-    };
+    let server = Server::start(&installed)?;
     run_tests(Some(&server.url)).map(|()| None)
 }
 
 fn run_tests(url: Option<&str>) -> Result<()> {
     guests::run(&["opensearch".into()])?;
     cargo_test::build()?;
-    let of_sink: &[&str] = &["--test", "opensearch"];
-    let mut others = vec!["--test", "it", "--"];
+    let of_sink: &[&str] = &["--test", "opensearch", "--", "--include-ignored"];
+    let mut others = vec!["--test", "it", "--test", "end_to_end", "--"];
     others.extend(["official_clients::", "search::operate", "search::readers"]);
     others.push("with_opensearch");
     for selected in [of_sink, &others] {

@@ -14,15 +14,16 @@ use crate::{conda, debian, process};
 const SDK: &str = "guest-sdk/javascript";
 
 /// Folders with a `package-lock.json`.
-const NPM: [&str; 8] = [
+const NPM: [&str; 9] = [
     SDK,
-    "conformance/clients/typescript",
-    "conformance/guests/trouble-javascript",
-    "conformance/page",
-    "sinks/kv/javascript",
-    "sinks/kv/typescript",
-    "sinks/postgres-typescript",
-    "sinks/webhook",
+    "conformance/xtask/linters",
+    "conformance/suites/clients/typescript",
+    "conformance/fixtures/guests/trouble-javascript",
+    "conformance/suites/page",
+    "sinks/examples/kv/javascript",
+    "sinks/examples/kv/typescript",
+    "sinks/examples/postgres-typescript",
+    "sinks/examples/events-typescript",
 ];
 
 /// The folder of the Python SDK, with the compiler of components in `.venv`.
@@ -36,22 +37,25 @@ const GO_SDK: &str = "guest-sdk/go";
 const GO: &str = "go-nocgo=1.26.3";
 
 /// The folder with the official Python clients of search services in `.venv`.
-const PYTHON_CLIENTS: &str = "conformance/clients/python";
+const PYTHON_CLIENTS: &str = "conformance/suites/clients/python";
 
 /// The folder with the programs that the benchmarks compare sinks with.
 const PYTHON_BENCH: &str = "conformance/bench/python";
 
 /// Installs all packages. This is fast when nothing has changed.
 pub fn install() -> Result<()> {
-    node()?;
-    for folder in NPM {
-        npm(folder)?;
-    }
+    all_npm()?;
     python()?;
     compilers()?;
     environment(PYTHON_CLIENTS)?;
     println!("npm and PyPI packages: ok");
     Ok(())
+}
+
+/// Installs Node and the packages of all folders.
+pub fn all_npm() -> Result<()> {
+    node()?;
+    NPM.into_iter().try_for_each(npm)
 }
 
 /// Checks that Node and npm are installed.
@@ -134,7 +138,7 @@ pub fn bench_python() -> Result<PathBuf> {
 
 /// Installs the packages of a folder's lock file into a virtual environment there. Returns its
 /// Python.
-fn environment(folder: &str) -> Result<PathBuf> {
+pub fn environment(folder: &str) -> Result<PathBuf> {
     let folder = process::root()?.join(folder);
     let environment = folder.join(".venv");
     let python = environment.join("bin/python");

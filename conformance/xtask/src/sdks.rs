@@ -8,12 +8,16 @@ use crate::{packages, process};
 
 const JAVASCRIPT: [&str; 5] = [
     "guest-sdk/javascript",
-    "sinks/kv/javascript",
-    "sinks/kv/typescript",
-    "sinks/postgres-typescript",
-    "sinks/webhook",
+    "sinks/examples/kv/javascript",
+    "sinks/examples/kv/typescript",
+    "sinks/examples/postgres-typescript",
+    "sinks/examples/events-typescript",
 ];
-const PYTHON: [&str; 3] = ["guest-sdk/python", "sinks/kv/python", "sinks/matrix"];
+const PYTHON: [&str; 3] = [
+    "guest-sdk/python",
+    "sinks/examples/kv/python",
+    "sinks/examples/matrix",
+];
 
 /// The flags for the SDK for C: a mistake with memory or an undefined operation ends the test.
 const SANITIZERS: [&str; 6] = [
@@ -58,7 +62,7 @@ fn c() -> Result<()> {
     compiler.args([
         "test/sdk_test.c",
         "mz_text.c",
-        "../../sinks/kv/c/src/sink.c",
+        "../../sinks/examples/kv/c/src/sink.c",
     ]);
     process::run(compiler.current_dir(root.join("guest-sdk/c")))?;
     process::run(&mut Command::new(test))
@@ -66,7 +70,7 @@ fn c() -> Result<()> {
 
 /// Tests the SDK for Go and its sink natively.
 fn go() -> Result<()> {
-    for folder in ["guest-sdk/go", "sinks/kv/go"] {
+    for folder in ["guest-sdk/go", "sinks/examples/kv/go"] {
         println!("{folder}");
         let mut go = Command::new(packages::go()?.join("go"));
         process::run(go.arg("test").current_dir(process::root()?.join(folder)))?;

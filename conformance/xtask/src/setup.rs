@@ -86,7 +86,7 @@ fn python() -> Result<()> {
 
 /// Installs PostgreSQL, PgBouncer, a registry of components, Prometheus and a browser. Tests start their own servers. Those
 /// that Debian may start after the installation are not used.
-fn servers() -> Result<()> {
+pub fn servers() -> Result<()> {
     // Debian has these programs in folders that may not be on PATH.
     let programs = [
         (

@@ -1,21 +1,36 @@
-//! How much of the tests that could run forever is part of every `cargo xtask test`, also in CI.
-//!
-//! `cargo xtask sim`, `soak` and `fuzz` run more. The number of inputs for the fuzz targets is in
-//! `conformance/fuzz/tests/inputs.rs`.
+//! How much of each open-ended test a run includes. `cargo xtask sim`, `soak` and `fuzz` run more.
 
-/// Seeds of the simulator. Each is run twice.
-pub const SEEDS: &str = "2000";
+/// The sizes of one run, as command-line arguments.
+pub struct Share {
+    /// Whether test matrices run whole. Tests read this from `E2E_FULL`.
+    pub is_full: bool,
+    /// Seeds of the simulator. Each is run twice.
+    pub seeds: &'static str,
+    /// How often real processes are killed.
+    pub soak_cycles: &'static str,
+    /// How often a process with many sinks is killed.
+    pub serve_cycles: &'static str,
+    /// Batches for one instance of a sink in each language.
+    pub batches: &'static str,
+}
 
-/// The same for `--quick`.
+/// For `cargo xtask test`, and so for CI.
+pub const DEFAULT: Share = Share {
+    is_full: false,
+    seeds: "600",
+    soak_cycles: "6",
+    serve_cycles: "2",
+    batches: "1000",
+};
+
+/// For `cargo xtask test --full`.
+pub const FULL: Share = Share {
+    is_full: true,
+    seeds: "2000",
+    soak_cycles: "20",
+    serve_cycles: "5",
+    ..DEFAULT
+};
+
+/// Seeds of the simulator for `--quick`.
 pub const QUICK_SEEDS: &str = "100";
-
-/// How often real processes are killed.
-pub const SOAK_CYCLES: &str = "20";
-
-/// How often a process with many sinks is killed, and how many these are.
-pub const SERVE_CYCLES: &str = "5";
-pub const SERVE_SINKS: &str = "20";
-
-/// Batches for one instance of a sink in each language, and the length of their longest values.
-/// Together they have about 100 MiB.
-pub const BATCHES: [&str; 2] = ["1000", "5000"];

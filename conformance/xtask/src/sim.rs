@@ -18,9 +18,9 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
 
 /// Runs the part of every test run: one fault at every possible point, the fixed seeds, and a check
 /// that each deliberate bug is found.
-pub fn test() -> Result<()> {
+pub fn test(share: &share::Share) -> Result<()> {
     simulate(false, &["--sweep"])?;
-    simulate(false, &["--seeds", share::SEEDS])?;
+    simulate(false, &["--seeds", share.seeds])?;
     simulate(true, &["--bites"])
 }
 

@@ -5,10 +5,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
-use crate::{guests, process, share};
+use crate::{guests, process, setup, share};
 
 /// Runs the soak program with the caller's arguments.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
+    setup::servers()?;
     let status = program()?.args(arguments).status();
     let status = status.context("the soak could not be started")?;
     Ok(match status.code() {
@@ -18,19 +19,15 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
 }
 
 /// Runs the part of every test run.
-pub fn test() -> Result<()> {
-    process::run(program()?.args(["sim", "--cycles", share::SOAK_CYCLES]))?;
-    process::run(program()?.args(["postgres", "--cycles", share::SOAK_CYCLES]))?;
-    process::run(program()?.args(["webhook", "--cycles", share::SOAK_CYCLES]))?;
-    let few = [
-        "--cycles",
-        share::SERVE_CYCLES,
-        "--sinks",
-        share::SERVE_SINKS,
-    ];
-    process::run(program()?.arg("serve").args(few))?;
-    let [batches, longest] = share::BATCHES;
-    process::run(program()?.args(["memory", "--batches", batches, "--longest", longest]))
+pub fn test(share: &share::Share) -> Result<()> {
+    let program = program()?;
+    let soak =
+        |arguments: &[&str]| process::run(Command::new(program.get_program()).args(arguments));
+    for target in ["sim", "postgres", "webhook"] {
+        soak(&[target, "--cycles", share.soak_cycles])?;
+    }
+    soak(&["serve", "--cycles", share.serve_cycles, "--sinks", "20"])?;
+    soak(&["memory", "--batches", share.batches, "--longest", "5000"])
 }
 
 /// Builds the soak program and everything that it starts, and returns its command.

@@ -3,9 +3,12 @@
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
-use crate::{cargo_test, checks, guests, opensearch, process, sdks, setup, sim, soak};
+use crate::{
+    cargo_test, checks, crates, guests, install, linters, materialize, meilisearch, opensearch,
+    pgvector, process, sdks, setup, share, sim, soak,
+};
 
 /// The options of `cargo xtask test`.
 #[derive(clap::Args)]
@@ -13,6 +16,9 @@ pub struct Options {
     /// For use between edits: format, lints, unit tests, vectors and 100 seeds of the simulator.
     #[arg(long)]
     quick: bool,
+    /// Run the long matrices, seeds and soaks whole, instead of a fixed share of them.
+    #[arg(long, conflicts_with = "quick")]
+    full: bool,
     /// Only these steps, with commas between them. Each builds what it needs.
     #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names(), conflicts_with = "quick")]
     only: Vec<String>,
@@ -42,8 +48,8 @@ struct Step {
     is_quick: bool,
 }
 
-/// The steps in their order. Those that fail fastest come first.
-const STEPS: [Step; 12] = [
+/// The steps in their order. Those before `lints` need no native build, and run beside it.
+const STEPS: [Step; 18] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -57,9 +63,9 @@ const STEPS: [Step; 12] = [
         is_quick: true,
     },
     Step {
-        name: "lints",
-        about: "clippy, with every warning an error",
-        run: |_| passed(cargo(&CLIPPY)),
+        name: "linters",
+        about: "ruff, mypy, ESLint, tsc and go vet",
+        run: |_| passed(linters::run()),
         is_quick: true,
     },
     Step {
@@ -76,9 +82,15 @@ const STEPS: [Step; 12] = [
     },
     Step {
         name: "checks",
-        about: "the core is pure, and crates depend on each other in one direction",
+        about: "the core is pure, built-in sinks are current, and crates depend on each other in one direction",
         run: |_| passed(checks::run()),
         is_quick: false,
+    },
+    Step {
+        name: "lints",
+        about: "clippy, with every warning an error",
+        run: |_| passed(cargo(&CLIPPY)),
+        is_quick: true,
     },
     Step {
         name: "tests",
@@ -86,18 +98,34 @@ const STEPS: [Step; 12] = [
         run: |options| {
             passed(match options.quick {
                 true => cargo_test::quick(),
-                false => guests::run(&[]).and_then(|()| cargo_test::all(&options.arguments)),
+                false => guests::run(&[])
+                    .and_then(|()| cargo_test::all(&options.arguments, options.share())),
             })
         },
         is_quick: true,
     },
     Step {
+        name: "materialize",
+        about: "the part of `tests` for a stock Materialize: MATERIALIZE_TEST_URL, or the simulator",
+        run: |_| Ok(materialize::test()?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
+    },
+    Step {
+        name: "pgvector",
+        about: "the PostgreSQL sink with pgvector and PostgreSQL 18",
+        run: |_| with_server(pgvector::test()?),
+        is_quick: false,
+    },
+    Step {
         name: "opensearch",
         about: "the sink and the official clients with a real OpenSearch",
-        run: |_| {
-            let skipped = opensearch::test()?;
-            Ok(skipped.map_or(Ended::Passed, Ended::Skipped))
-        },
+        run: |_| with_server(opensearch::test()?),
+        is_quick: false,
+    },
+    Step {
+        name: "meilisearch",
+        about: "a leased sink with a real Meilisearch",
+        run: |_| with_server(meilisearch::test()?),
         is_quick: false,
     },
     Step {
@@ -106,7 +134,7 @@ const STEPS: [Step; 12] = [
         run: |options| {
             passed(match options.quick {
                 true => sim::test_quickly(),
-                false => sim::test(),
+                false => sim::test(options.share()),
             })
         },
         is_quick: true,
@@ -114,7 +142,19 @@ const STEPS: [Step; 12] = [
     Step {
         name: "soak",
         about: "real processes, killed again and again, and one instance for very many batches",
-        run: |_| passed(soak::test()),
+        run: |options| passed(soak::test(options.share())),
+        is_quick: false,
+    },
+    Step {
+        name: "packages",
+        about: "the published crates can be packaged, with every file that they read",
+        run: |_| passed(crates::check()),
+        is_quick: false,
+    },
+    Step {
+        name: "install",
+        about: "release builds, installed from git and from the packages",
+        run: |_| passed(install::test(None)),
         is_quick: false,
     },
     Step {
@@ -154,6 +194,15 @@ fn passed(result: Result<()>) -> Result<Ended> {
     result.map(|()| Ended::Passed)
 }
 
+/// The end of a step that needs a real server. CI must not pass without it.
+fn with_server(missing: Option<&'static str>) -> Result<Ended> {
+    match missing {
+        None => Ok(Ended::Passed),
+        Some(reason) if std::env::var_os("CI").is_some() => bail!("there is no server: {reason}"),
+        Some(reason) => Ok(Ended::Skipped(reason)),
+    }
+}
+
 fn cargo(arguments: &[&str]) -> Result<()> {
     process::run(&mut process::cargo(arguments)?)
 }
@@ -167,6 +216,10 @@ pub fn run(options: &Options) -> Result<()> {
         return Ok(());
     }
     let started = Instant::now();
+    let includes = |name| options.steps().any(|step| step.name == name);
+    let _prebuild = (includes("guests") && includes("tests"))
+        .then(cargo_test::Prebuild::start)
+        .transpose()?;
     let mut done = Vec::new();
     let mut skipped = Vec::new();
     for step in options.steps() {
@@ -196,6 +249,14 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 impl Options {
+    fn share(&self) -> &'static share::Share {
+        if self.full {
+            &share::FULL
+        } else {
+            &share::DEFAULT
+        }
+    }
+
     fn steps(&self) -> impl Iterator<Item = &'static Step> {
         let only_tests = !self.arguments.is_empty();
         let first = |from: &String| STEPS.iter().position(|step| step.name == from);
@@ -205,6 +266,13 @@ impl Options {
             match (only_tests, self.quick) {
                 (true, _) => step.name == "tests",
                 (_, true) => step.is_quick,
+                // The step `tests` includes it.
+                _ if step.name == "materialize" => {
+                    is_named || self.from.as_deref() == Some(step.name)
+                }
+                _ if step.name == "install" && !self.full => {
+                    is_named || self.from.as_deref() == Some(step.name)
+                }
                 _ => self.only.is_empty() || is_named,
             }
         })
@@ -261,11 +329,25 @@ mod tests {
 
     #[test]
     fn everything_runs_unless_less_is_asked_for() {
-        assert_eq!(steps(""), names());
+        let mut all = names();
+        all.retain(|name| *name != "materialize");
+        assert_eq!(steps("--full"), all);
+        all.retain(|name| *name != "install");
+        assert_eq!(steps(""), all);
+        assert_eq!(steps("--only install"), ["install"]);
+        assert_eq!(steps("--only materialize"), ["materialize"]);
         assert_eq!(steps("--only soak,format"), ["format", "soak"]);
         assert_eq!(steps("--from dependencies"), ["dependencies", "advisories"]);
         assert_eq!(steps("-- a_name"), ["tests"]);
-        let quick = ["setup", "format", "lints", "sdks", "tests", "simulator"];
+        let quick = [
+            "setup",
+            "format",
+            "linters",
+            "sdks",
+            "lints",
+            "tests",
+            "simulator",
+        ];
         assert_eq!(steps("--quick"), quick);
     }
 

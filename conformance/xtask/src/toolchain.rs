@@ -20,6 +20,9 @@ use crate::{debian, process};
 /// The target that guests are compiled for.
 pub const TARGET: &str = "wasm32-unknown-unknown";
 
+/// Every host supports vector instructions, and encoders are faster with them.
+pub const FLAGS: &str = "-Ctarget-feature=+simd128";
+
 /// If this variable is `debian`, the third way is used even when the others work.
 const CHOICE: &str = "XTASK_GUEST_TOOLCHAIN";
 
@@ -52,13 +55,31 @@ impl Toolchain {
         ] {
             command.env_remove(name);
         }
-        // Every host supports vector instructions, and encoders are faster with them.
-        command.env("RUSTFLAGS", "-Ctarget-feature=+simd128");
+        command.env("CARGO_ENCODED_RUSTFLAGS", flags()?.join("\x1f"));
         if let Some(rustc) = &self.rustc {
             command.env("RUSTC", rustc);
         }
         Ok(command)
     }
+}
+
+/// The folder in which cargo keeps downloaded crates.
+pub fn cargo_home() -> Result<PathBuf> {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    home.or_else(|| Some(std::env::home_dir()?.join(".cargo")))
+        .context("set CARGO_HOME or HOME")
+}
+
+/// [`FLAGS`], and those that keep this machine's paths out of panic messages.
+fn flags() -> Result<Vec<String>> {
+    let registries = fs::read_dir(cargo_home()?.join("registry/src"));
+    let registries = registries.into_iter().flatten().flatten();
+    let mut folders: Vec<_> = registries.map(|entry| entry.path()).collect();
+    folders.sort();
+    // The last match applies, so the more specific folders come later.
+    let folders = std::env::home_dir().into_iter().chain(folders);
+    let remaps = folders.map(|folder| format!("--remap-path-prefix={}=deps", folder.display()));
+    Ok([FLAGS.to_owned()].into_iter().chain(remaps).collect())
 }
 
 /// Finds the toolchain, or builds it.

@@ -6,7 +6,7 @@ import { open } from '../testing/index.js';
 
 /** Test cases that the host and every other SDK must pass, too. */
 export function vectors(name) {
-  const file = new URL(`../../../conformance/vectors/${name}.json`, import.meta.url);
+  const file = new URL(`../../../conformance/fixtures/vectors/${name}.json`, import.meta.url);
   return JSON.parse(readFileSync(file, 'utf8'));
 }
 

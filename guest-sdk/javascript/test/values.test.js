@@ -23,10 +23,11 @@ test('every recorded value has its own text again, and its JSON is the host’s'
   for (const { name, input, expected } of cases) {
     const type = columnType(input.type);
     const change = only(hosted(expected.json, type));
-    assert.deepEqual(change.key, [input.text], name);
+    const text = expected.text ?? input.text;
+    assert.deepEqual(change.key, [text], name);
     assert.equal(change.json, `{"c":${expected.json}}`, name);
     // The test batch must write the same text as the host.
-    assert.equal(token(valueOf(input.text, type), type), expected.json, name);
+    assert.equal(token(valueOf(text, type), type), expected.json, name);
     assert.equal(token(change.row.c, type), expected.json, name);
   }
 });

@@ -11,7 +11,7 @@ from mz_sink import Batch, Change, Context
 from mz_sink.testing import MemoryBatch, TestChange, put, remove, token, view
 from mz_sink.values import float_text
 
-VECTORS = Path(__file__).parents[3] / "conformance" / "vectors"
+VECTORS = Path(__file__).parents[3] / "conformance" / "fixtures" / "vectors"
 
 TYPES = {
     "boolean": "boolean",
@@ -58,7 +58,8 @@ class ValuesTest(unittest.TestCase):
         cases = [case for case in vectors("values") if "json" in case["expected"]]
         self.assertGreater(len(cases), 90)
         for case in cases:
-            text, column_type = case["input"]["text"], TYPES.get(case["input"]["type"], "text")
+            text = case["expected"].get("text", case["input"]["text"])
+            column_type = TYPES.get(case["input"]["type"], "text")
             with self.subTest(case["name"]):
                 # The test batch must write the same text as the host.
                 written = token(value_of(text, column_type), column_type)
@@ -95,6 +96,7 @@ class ValuesTest(unittest.TestCase):
             ("date", "0044-03-15 BC", "0044-03-15 BC"),
             ("date", "15000-12-31", "15000-12-31"),
             ("time", "12:00:00.5", time(12, 0, 0, 500_000)),
+            ("time", "24:00:00", "24:00:00"),
             ("timestamp", "2024-01-01 00:00:00.124", datetime(2024, 1, 1, 0, 0, 0, 124_000)),
             ("timestamp", "4713-01-01 00:00:00 BC", "4713-01-01 00:00:00 BC"),
             ("timestamp", "262142-12-31 23:59:59.999999", "262142-12-31 23:59:59.999999"),

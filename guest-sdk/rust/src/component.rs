@@ -14,7 +14,7 @@ mod postgres;
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "../../wit/v0.1",
+        path: "wit/v0.1",
         world: "plugin",
         pub_export_macro: true,
         export_macro_name: "export_component",
@@ -26,7 +26,7 @@ pub mod bindings {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod maintained {
     wit_bindgen::generate!({
-        path: "../../wit/v0.1",
+        path: "wit/v0.1",
         world: "maintained",
         pub_export_macro: true,
         export_macro_name: "export_maintenance",
@@ -41,7 +41,7 @@ pub mod maintained {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod readable {
     wit_bindgen::generate!({
-        path: "../../wit/v0.1",
+        path: "wit/v0.1",
         world: "readable",
         pub_export_macro: true,
         export_macro_name: "export_read_back",
@@ -56,7 +56,7 @@ pub mod readable {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod retirable {
     wit_bindgen::generate!({
-        path: "../../wit/v0.1",
+        path: "wit/v0.1",
         world: "retirable",
         pub_export_macro: true,
         export_macro_name: "export_retirement",

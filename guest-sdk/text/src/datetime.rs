@@ -72,8 +72,24 @@ pub fn parse_date(text: &[u8]) -> Option<i64> {
     days(date, bc)
 }
 
-/// Parses a `time` to microseconds since midnight.
+/// Parses a `time` to microseconds since midnight, up to and including `24:00:00`.
+///
+/// Second 60 rolls over as in PostgreSQL: `12:00:60` is `12:01:00`, and `23:59:60` is `24:00:00`.
 pub fn parse_time(text: &[u8]) -> Option<i64> {
+    if text == b"24:00:00" {
+        return Some(MICROS_PER_DAY);
+    }
+    let micros = time_of_day(text)?;
+    // No `time` is later than 24:00:00, so the rest of that second wraps around.
+    Some(if micros > MICROS_PER_DAY {
+        micros - MICROS_PER_DAY
+    } else {
+        micros
+    })
+}
+
+/// Microseconds since midnight. A leap second can reach into the next day.
+fn time_of_day(text: &[u8]) -> Option<i64> {
     let (clock, fraction) = match text.iter().position(|b| *b == b'.') {
         Some(dot) => (&text[..dot], &text[dot + 1..]),
         None => (text, &b""[..]),
@@ -84,7 +100,13 @@ pub fn parse_time(text: &[u8]) -> Option<i64> {
         number(parts.next()?)?,
         number(parts.next()?)?,
     );
-    if parts.next().is_some() || h > 23 || m > 59 || s > 59 || fraction.len() > 6 {
+    // Materialize counts a leap second twice: as second 60, and as a million more microseconds,
+    // which it prints as a 1 before the real fraction.
+    let fraction = match fraction {
+        [b'1', rest @ ..] if s == 60 => rest,
+        _ => fraction,
+    };
+    if parts.next().is_some() || h > 23 || m > 59 || s > 60 || fraction.len() > 6 {
         return None;
     }
     let micros = if fraction.is_empty() {
@@ -96,7 +118,7 @@ pub fn parse_time(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses a `timestamp`, or with `utc` a `timestamptz` in UTC, to microseconds since 1970-01-01.
-/// The session asks for UTC, so the text ends with `+00`.
+/// The session asks for UTC, so the text ends with `+00`. Second 60 rolls over.
 pub fn parse_timestamp(text: &[u8], utc: bool) -> Option<i64> {
     let (text, bc) = strip_era(text);
     let text = if utc {
@@ -107,7 +129,7 @@ pub fn parse_timestamp(text: &[u8], utc: bool) -> Option<i64> {
     let space = text.iter().position(|b| *b == b' ')?;
     let days = days(&text[..space], bc)?;
     days.checked_mul(MICROS_PER_DAY)?
-        .checked_add(parse_time(&text[space + 1..])?)
+        .checked_add(time_of_day(&text[space + 1..])?)
 }
 
 fn write_padded(out: &mut Vec<u8>, n: i64, width: usize) {
@@ -230,7 +252,7 @@ mod tests {
 
     #[test]
     fn times_survive() {
-        for text in ["00:00:00", "23:59:59.999999", "12:00:00.5"] {
+        for text in ["00:00:00", "23:59:59.999999", "12:00:00.5", "24:00:00"] {
             through(text, parse_time, write_time);
         }
     }
@@ -249,7 +271,7 @@ mod tests {
             assert_eq!(parse_date(text.as_bytes()), None, "{text}");
         }
         assert_eq!(parse_timestamp(b"2024-01-01 00:00:00+05", true), None);
-        assert_eq!(parse_time(b"24:00:00"), None);
+        assert_eq!(parse_time(b"24:00:01"), None);
         assert_eq!(parse_time(b"12:00:00.1234567"), None);
     }
 }

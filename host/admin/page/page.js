@@ -13,6 +13,10 @@ const sinks = new Map();
 /** The sink that the detail shows. */
 let shown = null;
 let logReader = null;
+/** The names of the sinks that have dead letters. */
+let withDeadLetters = new Set();
+/** The lag of each sink before this page connected. */
+let earlierLags = {};
 
 // --- Requests
 
@@ -78,8 +82,14 @@ function history(status) {
 
 function look(status) {
   if (status.stuck) return "bad";
+  if (withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
   if (status.is_ready) return "good";
   return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
+}
+
+function loaded({ snapshot_ratio: ratio, snapshot_left_ms: left }) {
+  if (typeof ratio !== "number") return "";
+  return `, ${Math.floor(ratio * 100)}%${left === null ? "" : `, ${duration(left)} left`}`;
 }
 
 // --- The table
@@ -120,14 +130,16 @@ function set(node, text) {
 function draw(sink) {
   const { status, parts } = sink;
   const isFailure = ["failed", "failing"].includes(status.stuck?.code);
-  set(parts.why, (isFailure && status.last_error?.text) || (status.stuck?.text ?? ""));
+  const warning = withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
+  set(parts.why, (isFailure && status.last_error?.text) || (status.stuck?.text ?? warning));
   const hasOther = status.stuck && status.stuck.code !== status.state;
-  set(parts.state, hasOther ? `${status.state}: ${status.stuck.code}` : status.state);
+  set(parts.state, hasOther ? `${status.state}: ${status.stuck.code}` : status.state + loaded(status));
   parts.state.dataset.look = look(status);
   set(parts.behind, duration(status.lag_ms));
   set(parts.rate, number(sink.rate));
   set(parts.left, history(status));
-  const most = Math.max(...sink.lags, 1000);
+  // Materialize advances once a second. On a smaller scale, that would look like spikes.
+  const most = Math.max(...sink.lags, 10000);
   const points = sink.lags.map((lag, at) => `${at + POINTS - sink.lags.length},${(19 - (18 * lag) / most).toFixed(1)}`);
   parts.path.setAttribute("d", points.length > 1 ? `M${points.join("L")}` : "");
 }
@@ -140,7 +152,7 @@ function take(statuses) {
     there.add(name);
     let sink = sinks.get(name);
     if (!sink) {
-      sink = { name, lags: [], rate: 0, at: now, drawn: -STEP, changes: status.changes_committed };
+      sink = { name, lags: earlierLags[name] ?? [], rate: 0, at: now, drawn: -STEP, changes: status.changes_committed };
       sink.parts = row(sink);
       sinks.set(name, sink);
     }
@@ -165,7 +177,7 @@ function show() {
   const wanted = $("#filter").value.trim().toLowerCase();
   const fits = ({ name, status }) => [name, status.state, status.component, ...status.objects]
     .some((text) => text.toLowerCase().includes(wanted));
-  const rank = { bad: 0, busy: 1, quiet: 2, good: 3 };
+  const rank = { bad: 0, warn: 1, busy: 2, quiet: 3, good: 4 };
   const order = [...sinks.values()].filter(fits)
     .sort((a, b) => rank[look(a.status)] - rank[look(b.status)] || (a.name < b.name ? -1 : 1));
   const body = $("#sinks tbody");
@@ -177,7 +189,8 @@ function show() {
   const all = [...sinks.values()];
   const stuck = all.filter(({ status }) => status.stuck).length;
   const ready = all.filter(({ status }) => status.is_ready).length;
-  set($("#summary"), `${ready} of ${all.length} up to date${stuck ? `, ${stuck} stuck` : ""}`);
+  const warned = withDeadLetters.size ? `, ${withDeadLetters.size} with dead letters` : "";
+  set($("#summary"), `${ready} of ${all.length} up to date${stuck ? `, ${stuck} stuck` : ""}${warned}`);
   $("#sinks").hidden = !order.length;
   $("#nothing").hidden = order.length > 0;
   if (shown) detail();
@@ -205,16 +218,16 @@ function detail() {
   trouble.hidden = !status.stuck;
   set(trouble, [status.stuck?.text, status.stuck && error].filter(Boolean).join("\n"));
   const facts = {
-    State: `${status.state} for ${duration(status.state_for_ms)}`,
+    State: `${status.state} for ${duration(status.state_for_ms)}${loaded(status)}`,
     Component: [status.component, status.guarantee].filter(Boolean).join(", ") || "–",
     Reads: status.objects.join(", ") || "–",
     Behind: duration(status.lag_ms),
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
-    "Changes committed": `${number(status.changes_committed)} in ${number(status.commits)} commits`,
+    "Changes committed": `${number(status.changes_committed)} in ${number(status.commits)} ${status.commits === 1 ? "commit" : "commits"}`,
     "Waiting changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),
-    "Rows rejected": number(status.dead_letters),
+    "Rejected since start": number(status.dead_letters),
     "Last error": error ?? "none",
   };
   const list = $("#facts");
@@ -245,11 +258,11 @@ function confirm(question) {
 
 const QUESTIONS = {
   pause: "Pause this sink? Its target stays as it is. Materialize keeps the changes only as long as its history reaches back.",
-  resume: "Let this sink go on from its last commit?",
+  resume: "Resume this sink from its last commit?",
   restart: "Start this sink again from its last commit?",
   resnapshot: "Read all views of this sink again? Their rows replace those in the target.",
   replay: "Write the rows of all dead letters to the target?",
-  discard: "Give up the rows of all dead letters for good?",
+  discard: "Discard all dead letters permanently?",
 };
 
 async function act(action, target, body) {
@@ -301,7 +314,7 @@ async function letters() {
   if (!rows) return;
   const actions = document.createElement("div");
   actions.className = "actions";
-  for (const [action, text] of [["replay", "Write all to the target"], ["discard", "Give all up"]]) {
+  for (const [action, text] of [["replay", "Replay all"], ["discard", "Discard all"]]) {
     const button = document.createElement("button");
     button.type = "button";
     button.textContent = text;
@@ -324,7 +337,7 @@ async function log() {
     for await (const { name, data } of events(`${API}/logs?follow=true&sink=${encodeURIComponent(shown)}`, signal)) {
       const text = name === "line"
         ? `${new Date(data.time).toLocaleTimeString()} ${data.level.toUpperCase()} ${data.text}\n`
-        : `${data} lines were missed\n`;
+        : `Lines skipped: ${data}\n`;
       const isAtEnd = pre.scrollTop + pre.clientHeight >= pre.scrollHeight - 20;
       pre.append(text);
       while (pre.childNodes.length > 1000) pre.firstChild.remove();
@@ -370,13 +383,17 @@ function login(wasRefused) {
 
 for (;;) {
   try {
-    for await (const { data } of events(`${API}/events`)) take(data);
+    earlierLags = await (await ask(`${API}/lag`)).json();
+    for await (const { data } of events(`${API}/events`)) {
+      withDeadLetters = new Set(await (await ask(`${API}/dead-letters`)).json());
+      take(data);
+    }
   } catch (error) {
     if (error instanceof Refused) {
       await login(sessionStorage.getItem("token") !== null);
       continue;
     }
   }
-  set($("#summary"), "The process does not answer. Trying again…");
+  set($("#summary"), "The process is not responding. Retrying…");
   await new Promise((resolve) => setTimeout(resolve, 1000));
 }

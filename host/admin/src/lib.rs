@@ -4,7 +4,7 @@
 //!  a worker ──> Progress ─┐                         ┌─> metrics   ─┐
 //!  the process ──> Record ┴─> Fleet ──> Status ─────┼─> JSON, page ┼─> HTTP: a unix socket, and TCP
 //!                    ^                              └─> health    ─┘         │
-//!                    └── Wish: pause, resume, restart <── access, audit <────┘
+//!                    └── OperatorRequest <─────────────── access, audit <────┘
 //! ```
 //!
 //! This crate must not contain anything that decides how a sink runs: it notes what an operator
@@ -14,6 +14,7 @@ mod access;
 mod audit;
 mod fleet;
 mod http;
+mod lag_history;
 mod logs;
 mod metrics;
 mod operations;
@@ -27,8 +28,16 @@ pub use fleet::Fleet;
 pub use http::{Admin, Listening, openapi, serve_socket, serve_tcp};
 pub use logs::{Line, RecentLog};
 pub use metrics::table as metrics_table;
-pub use operations::{DeadLetter, Operations, Setting, Work};
+pub use operations::{DeadLetter, Operations, Work};
 pub use problem::Problem;
-pub use record::{About, Name, Record, Wish};
+pub use record::{Name, OperatorRequest, Record, Setting, SinkInfo};
 pub use socket::{SocketError, folder as socket_folder, sockets};
 pub use status::{Failure, Status, Trouble};
+
+/// The former name of [`SinkInfo`].
+#[deprecated(note = "renamed to `SinkInfo`")]
+pub type About = SinkInfo;
+
+/// The former name of [`OperatorRequest`].
+#[deprecated(note = "renamed to `OperatorRequest`")]
+pub type Wish = OperatorRequest;

@@ -4,10 +4,10 @@
 
 use std::fmt;
 
-use mz_sink_core::health::{Activity, Stuck, stuck};
 use mz_sink_driver::Distribution;
-use mz_sink_plugin::Limit;
-use mz_sink_plugin::http::Ending;
+use mz_sink_health::{Activity, StuckReason, stuck};
+use mz_sink_sandbox::Limit;
+use mz_sink_sandbox::RequestOutcome;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabelSet, LabelSetEncoder, MetricEncoder, NoLabelSet, text,
@@ -79,11 +79,14 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 25] = [
+const FAMILIES: [Family; 28] = [
     each(("state", "state"), false, "What the sink does: 1 for its present state, and nothing for others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
-    each(("stuck", "reason"), false, "1 if the sink does not deliver and will not by itself or not soon, and why; otherwise 0", |s| vec![(s.stuck.map_or("none", Stuck::code).to_owned(), f64::from(s.stuck.is_some()))]),
+    each(("stuck", "reason"), false, "1 if the sink does not deliver and will not by itself or not soon, and why; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("lag_seconds", "How far the committed frontier is behind the clock", |s| s.lag),
-    gauge("history_left_seconds", "How long the sink could be stopped and still go on from its last commit; below 0, it could not", |s| s.history_left),
+    gauge("history_left_seconds", "How long the sink could be stopped and still resume from its last commit; below 0, it could not", |s| s.history_left),
+    gauge("snapshot_progress_ratio", "Share of a streamed snapshot that the sink has pulled; absent without one", |s| s.snapshot_unread.map(|unread| 1.0 - unread)),
+    gauge("snapshot_remaining_seconds", "Estimated time left for a streamed snapshot; absent without one", |s| s.snapshot_remaining),
+    gauge("hold_age_seconds", "Age of the oldest read transaction that holds history for the sink; absent without one", |s| s.hold_age),
     gauge("checkpoint_age_seconds", "Time since the last commit of this process", |s| s.since_commit),
     counter("commits", "Commits, also of empty batches", |s| Some(s.commits)),
     Family { name: "commit_seconds", is_counter: false, help: "Time that the sink has taken for a commit", values: Values::Times },
@@ -132,9 +135,12 @@ struct Sample {
     sink: String,
     /// `None` for several sinks.
     state: Option<Activity>,
-    stuck: Option<Stuck>,
+    stuck: Option<StuckReason>,
     lag: Option<f64>,
     history_left: Option<f64>,
+    hold_age: Option<f64>,
+    snapshot_unread: Option<f64>,
+    snapshot_remaining: Option<f64>,
     since_commit: Option<f64>,
     commits: f64,
     times: Distribution,
@@ -193,7 +199,7 @@ impl Sample {
         };
         let buffer = |bytes: u64| (bytes > 0).then_some(bytes as f64);
         let traffic = &usage.traffic;
-        let requests = Ending::ALL.map(|ending| (ending.name(), traffic.requests(ending)));
+        let requests = RequestOutcome::ALL.map(|ending| (ending.name(), traffic.requests(ending)));
         Self {
             tenant: record.name.tenant.clone(),
             sink: record.name.sink.clone(),
@@ -201,6 +207,11 @@ impl Sample {
             stuck: stuck(&seen),
             lag: lag(worker.committed).map(|lag| lag.as_secs_f64()),
             history_left: seen.margin_ms.map(|ms| ms as f64 / 1000.0),
+            snapshot_unread: progress.loading().map(|loading| 1.0 - loading.ratio()),
+            snapshot_remaining: progress
+                .loading()
+                .and_then(|loading| Some(loading.remaining()?.as_secs_f64())),
+            hold_age: progress.hold_age().map(|age| age.as_secs_f64()),
             since_commit: worker.since_commit.map(|time| time.as_secs_f64()),
             commits: worker.batches as f64,
             times: progress.commits(),
@@ -239,6 +250,9 @@ impl Sample {
                 .into_iter()
                 .chain(other.history_left)
                 .reduce(f64::min),
+            snapshot_unread: largest(self.snapshot_unread, other.snapshot_unread),
+            snapshot_remaining: largest(self.snapshot_remaining, other.snapshot_remaining),
+            hold_age: largest(self.hold_age, other.hold_age),
             since_commit: largest(self.since_commit, other.since_commit),
             commits: self.commits + other.commits,
             changes_read: self.changes_read + other.changes_read,
@@ -387,7 +401,7 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_table_of_all_metrics() {
-        let documented = include_str!("../../deploy/OPERATE.md");
+        let documented = include_str!("../../docs/operations.md");
         assert!(
             documented.contains(&table()),
             "put this there:\n{}",

@@ -25,17 +25,6 @@ pub struct DeadLetter {
     pub message: String,
 }
 
-/// A setting of a sink. Secrets are named by where they come from, and never shown.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Setting {
-    /// Its name, as in the configuration.
-    pub name: String,
-    /// Its value.
-    pub value: String,
-    /// Who has set it: a file, or `default`.
-    pub from: String,
-}
-
 /// What the process does with its sinks. Each method may be called for several sinks at the same time,
 /// but not for one.
 pub trait Operations: Send + Sync + 'static {
@@ -51,6 +40,12 @@ pub trait Operations: Send + Sync + 'static {
 
     /// The dead letters of a sink.
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>>;
+
+    /// Whether a sink has dead letters that were neither replayed nor discarded. May block. By default,
+    /// whether this process has rejected a row.
+    fn has_dead_letters(&self, sink: &Record) -> bool {
+        !sink.progress.dead_letters().is_empty()
+    }
 
     /// Writes the rows of dead letters to the target; of all if none is named.
     fn replay(&self, name: Name, ids: Vec<String>) -> Work<'_>;

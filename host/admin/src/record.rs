@@ -5,12 +5,23 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use mz_sink_core::health::Activity;
 use mz_sink_driver::Progress;
-use mz_sink_plugin::Usage;
+use mz_sink_health::Activity;
+use mz_sink_sandbox::Usage;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use utoipa::ToSchema;
 
-use crate::operations::Setting;
+/// A setting of a sink. Secrets are named by where they come from, and never shown.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Setting {
+    /// Its name, as in the configuration.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+    /// Who has set it: a file, or `default`.
+    pub from: String,
+}
 
 /// The name of a sink in its process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,7 +52,7 @@ impl FromStr for Name {
 
 /// What an operator wishes of a sink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct OperatorRequest {
     /// Whether it should not run for the time being.
     pub is_paused: bool,
     /// Whether it should not run until an action has ended that needs its files.
@@ -50,7 +61,7 @@ pub struct Wish {
     pub restarts: u64,
 }
 
-impl Wish {
+impl OperatorRequest {
     /// Whether the sink should have no worker now.
     pub fn rests(self) -> bool {
         self.is_paused || self.is_held
@@ -59,7 +70,7 @@ impl Wish {
 
 /// What is known of a sink once its component is loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub struct SinkInfo {
     /// The name and the version of the component.
     pub component: String,
     /// What it promises: `transactional`, `convergent` or `at-least-once`.
@@ -74,11 +85,11 @@ pub struct About {
 
 /// What there is besides the worker.
 #[derive(Debug)]
-struct Place {
+struct RecordState {
     /// What the sink does; `None` while its worker says that itself.
     activity: Option<Activity>,
     since: Instant,
-    about: Arc<About>,
+    about: Arc<SinkInfo>,
     /// What the component of the last worker has used.
     usage: Arc<Usage>,
 }
@@ -92,23 +103,23 @@ pub struct Record {
     pub sink_id: String,
     /// What its workers tell.
     pub progress: Arc<Progress>,
-    wish: watch::Sender<Wish>,
-    place: Mutex<Place>,
+    wish: watch::Sender<OperatorRequest>,
+    state: Mutex<RecordState>,
 }
 
 impl Record {
     /// A sink that waits to be started.
     pub fn new(name: Name, sink_id: String, is_paused: bool) -> Arc<Self> {
-        let wish = Wish {
+        let wish = OperatorRequest {
             is_paused,
-            ..Wish::default()
+            ..OperatorRequest::default()
         };
         Arc::new(Self {
             name,
             sink_id,
             progress: Arc::default(),
             wish: watch::Sender::new(wish),
-            place: Mutex::new(Place {
+            state: Mutex::new(RecordState {
                 activity: Some(Activity::Waiting),
                 since: Instant::now(),
                 about: Arc::default(),
@@ -118,12 +129,12 @@ impl Record {
     }
 
     /// What operators wish, from now on.
-    pub fn wishes(&self) -> watch::Receiver<Wish> {
+    pub fn wishes(&self) -> watch::Receiver<OperatorRequest> {
         self.wish.subscribe()
     }
 
     /// What is wished now.
-    pub fn wish(&self) -> Wish {
+    pub fn wish(&self) -> OperatorRequest {
         *self.wish.borrow()
     }
 
@@ -149,41 +160,41 @@ impl Record {
 
     /// Notes what the sink does while no worker says that itself.
     pub fn is(&self, activity: Activity) {
-        let mut place = self.place();
-        if place.activity != Some(activity) {
-            place.activity = Some(activity);
-            place.since = Instant::now();
+        let mut state = self.state();
+        if state.activity != Some(activity) {
+            state.activity = Some(activity);
+            state.since = Instant::now();
         }
     }
 
     /// A worker begins. It says itself what it does.
-    pub fn works(&self, about: About, usage: Arc<Usage>) {
-        let mut place = self.place();
-        place.activity = None;
-        place.about = Arc::new(about);
-        place.usage = usage;
+    pub fn works(&self, about: SinkInfo, usage: Arc<Usage>) {
+        let mut state = self.state();
+        state.activity = None;
+        state.about = Arc::new(about);
+        state.usage = usage;
     }
 
     /// Whether a worker may be writing.
     pub fn has_worker(&self) -> bool {
-        self.place().activity.is_none()
+        self.state().activity.is_none()
     }
 
     /// What is known of the component, and what it has used.
-    pub fn component(&self) -> (Arc<About>, Arc<Usage>) {
-        let place = self.place();
-        (place.about.clone(), place.usage.clone())
+    pub fn component(&self) -> (Arc<SinkInfo>, Arc<Usage>) {
+        let state = self.state();
+        (state.about.clone(), state.usage.clone())
     }
 
     /// What the sink does without a worker, and for how long.
     pub(crate) fn without_worker(&self) -> Option<(Activity, std::time::Duration)> {
-        let place = self.place();
-        let activity = place.activity?;
-        Some((activity, place.since.elapsed()))
+        let state = self.state();
+        let activity = state.activity?;
+        Some((activity, state.since.elapsed()))
     }
 
     /// A panic cannot leave the content half changed.
-    fn place(&self) -> MutexGuard<'_, Place> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, RecordState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

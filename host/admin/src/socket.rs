@@ -71,7 +71,7 @@ pub(crate) fn clear(path: &Path) -> Result<(), SocketError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(io_error(path)(error)),
         Ok(about) if !std::os::unix::fs::FileTypeExt::is_socket(&about.file_type()) => {
-            let error = io::Error::other("it is no socket; choose another path");
+            let error = io::Error::other("it is not a socket; choose another path");
             return Err(io_error(path)(error));
         }
         Ok(_) => {}

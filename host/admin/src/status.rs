@@ -2,10 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mz_sink_core::health::{Seen, Stuck, stuck};
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
-use mz_sink_plugin::Limit;
+use mz_sink_health::{Observation, StuckReason, stuck};
+use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -92,10 +92,10 @@ pub struct Status {
 }
 
 /// What a sink does, with what the process knows besides its worker.
-pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Seen {
+pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Observation {
     match record.without_worker() {
         None => worker.seen,
-        Some((activity, since)) => Seen {
+        Some((activity, since)) => Observation {
             activity,
             since,
             // Nothing is being read or written.
@@ -115,11 +115,33 @@ pub(crate) fn lag(committed: u64) -> Option<Duration> {
     Some(now.saturating_sub(Duration::from_millis(committed)))
 }
 
-impl From<Stuck> for Trouble {
-    fn from(stuck: Stuck) -> Self {
+impl From<StuckReason> for Trouble {
+    fn from(stuck: StuckReason) -> Self {
         Self {
             code: stuck.code().into(),
             text: stuck.to_string(),
+        }
+    }
+}
+
+/// A [`Status`] as the API sends it.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StatusResponse {
+    #[serde(flatten)]
+    status: Status,
+    /// The share of a streamed snapshot that the sink has pulled, from 0 to 1.
+    snapshot_ratio: Option<f64>,
+    /// The estimated milliseconds left for it.
+    snapshot_left_ms: Option<u64>,
+}
+
+impl StatusResponse {
+    pub(crate) fn of(record: &Record) -> Self {
+        let loading = record.progress.loading();
+        Self {
+            status: Status::of(record),
+            snapshot_ratio: loading.map(|loading| loading.ratio()),
+            snapshot_left_ms: loading.and_then(|loading| loading.remaining()).map(millis),
         }
     }
 }
@@ -154,7 +176,7 @@ impl Status {
             objects: about.objects.clone(),
             epoch: worker.epoch,
             frontier: (worker.committed != 0).then_some(worker.committed),
-            lag_ms: lag(worker.committed).map(millis),
+            lag_ms: lag(record.progress.current_frontier()).map(millis),
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,
             is_history_short: worker.is_margin_low,

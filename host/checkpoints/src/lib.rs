@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Checkpointed (driver) ──> Checkpoints ──┬─> FileCheckpoint ──> Disk: system calls
-//!                                          └─> PostgresCheckpoint ──> a row in a table
+//!                                          └─> PostgresCheckpoint ──> a row in PostgreSQL or Materialize
 //! ```
 //!
 //! A store compares the whole text and replaces it, all or nothing. What a text means, and which
@@ -12,6 +12,7 @@ mod disk;
 mod file;
 mod format;
 mod postgres;
+mod table;
 
 use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_driver::CheckpointStore;

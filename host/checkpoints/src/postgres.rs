@@ -1,35 +1,19 @@
-//! A checkpoint in PostgreSQL: one row for each sink id, in the table that the PostgreSQL sinks use,
-//! too.
+//! A checkpoint in a table of PostgreSQL or Materialize, with one row for each sink id.
 
 use std::time::Duration;
 
 use mz_sink_connect::{ConnectSource, Connected, connect, not_connected};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::classify::{ErrorClass, Phase, classify};
 use mz_sink_core::server_error::ServerError;
+use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
 use tokio::runtime::Handle;
-use tokio_postgres::Row;
 use tokio_postgres::error::Severity;
-use tokio_postgres::types::{ToSql, Type};
 
 use crate::failure;
-
-const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink (sink_id text PRIMARY KEY, \
-    checkpoint text NOT NULL, frontier numeric(20), committed_at timestamptz NOT NULL DEFAULT now())";
-
-const READ: &str = "SELECT checkpoint FROM mz_wasm_sink WHERE sink_id = $1";
-
-const INSERT: &str = "INSERT INTO mz_wasm_sink (sink_id, checkpoint, frontier) \
-    VALUES ($1, $2, $3::numeric) ON CONFLICT (sink_id) DO NOTHING RETURNING 1";
-
-/// The text has the epoch and a nonce, so comparing it compares them.
-const UPDATE: &str = "UPDATE mz_wasm_sink SET checkpoint = $2, frontier = $3::numeric, \
-    committed_at = now() WHERE sink_id = $1 AND checkpoint = $4 RETURNING 1";
-
-const REMOVE: &str = "DELETE FROM mz_wasm_sink WHERE sink_id = $1 AND checkpoint = $2 RETURNING 1";
-
-const UNDEFINED_TABLE: &str = "42P01";
+use crate::table::{Rows, Statement, Table};
 
 /// Classes of SQLSTATE that pass: connection, conflict, resources, other objects in the way, an
 /// operator's action, and errors of the system.
@@ -44,7 +28,7 @@ const CANCEL: Duration = Duration::from_secs(5);
 /// A checkpoint in a table.
 pub struct PostgresCheckpoint {
     sink_id: String,
-    name: String,
+    table: Table,
     connect: ConnectSource,
     /// The sink may run on threads that are busy with other sinks. The connection must not wait for
     /// them.
@@ -57,7 +41,7 @@ impl std::fmt::Debug for PostgresCheckpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PostgresCheckpoint")
             .field("sink_id", &self.sink_id)
-            .field("connection", &self.name)
+            .field("table", &self.table)
             .finish_non_exhaustive()
     }
 }
@@ -79,9 +63,35 @@ impl PostgresCheckpoint {
     /// # Panics
     /// Outside of a Tokio runtime.
     pub fn new(sink_id: String, name: String, connect: ConnectSource) -> Self {
+        Self::with(sink_id, Table::Postgres { connection: name }, connect)
+    }
+
+    /// Keeps the checkpoint in the Materialize table whose name has these parts. Its queries run on `cluster`,
+    /// or on the role's default.
+    ///
+    /// # Panics
+    /// Outside of a Tokio runtime.
+    pub fn in_materialize(
+        sink_id: String,
+        table: &[String],
+        cluster: Option<String>,
+        connect: ConnectSource,
+    ) -> Self {
+        let parts: Vec<_> = table.iter().map(|part| identifier(part)).collect();
+        Self::with(
+            sink_id,
+            Table::Materialize {
+                name: parts.join("."),
+                cluster,
+            },
+            connect,
+        )
+    }
+
+    fn with(sink_id: String, table: Table, connect: ConnectSource) -> Self {
         Self {
             sink_id,
-            name,
+            table,
             connect,
             runtime: Handle::current(),
             connected: None,
@@ -90,49 +100,45 @@ impl PostgresCheckpoint {
     }
 
     async fn stored(&mut self) -> Result<Option<String>, SinkError> {
-        let sink_id = self.sink_id.clone();
-        match self.query(READ, &[&sink_id]).await {
-            Ok(rows) => {
-                let text = rows.first().map(|row| row.try_get(0)).transpose();
-                text.map_err(|error| self.unusable(&error.to_string()))
-            }
-            Err(Trouble::Refused(error)) if error.code.as_deref() == Some(UNDEFINED_TABLE) => {
-                Ok(None)
-            }
+        match self.query(Statement::Read).await {
+            Ok(rows) if rows.count == u64::from(rows.checkpoint.is_some()) => Ok(rows.checkpoint),
+            Ok(_) => Err(SinkError::Store(format!(
+                "the checkpoint table does not have exactly one string for the sink {}; delete the sink's \
+                 rows to start again with a snapshot, or use another table",
+                self.sink_id
+            ))),
+            Err(Trouble::Refused(error)) if self.table.is_missing(&error) => Ok(None),
             Err(Trouble::Lost(text)) => Err(SinkError::Retryable(failure(text))),
             Err(trouble) => Err(self.explain(trouble)),
         }
     }
 
-    async fn change(&mut self, expected: Option<&str>, next: &str) -> Result<Vec<Row>, Trouble> {
+    async fn change(&mut self, expected: Option<&str>, next: &str) -> Result<Rows, Trouble> {
         let checkpoint = Checkpoint::parse(next, &self.sink_id);
         let frontier = checkpoint.map(|checkpoint| checkpoint.frontier.map(|f| f.to_string()));
         let frontier = frontier.map_err(|e| Trouble::NotSent(SinkError::Store(e.to_string())))?;
-        let sink_id = self.sink_id.clone();
-        match &expected {
-            None => self.query(INSERT, &[&sink_id, &next, &frontier]).await,
-            Some(expected) => {
-                let params: [&(dyn ToSql + Sync); 4] = [&sink_id, &next, &frontier, expected];
-                self.query(UPDATE, &params).await
-            }
-        }
+        let frontier = frontier.as_deref();
+        self.query(Statement::Replace {
+            expected,
+            next,
+            frontier,
+        })
+        .await
     }
 
-    /// Runs a statement whose parameters are texts.
-    async fn query(
-        &mut self,
-        sql: &str,
-        params: &[&(dyn ToSql + Sync)],
-    ) -> Result<Vec<Row>, Trouble> {
-        let params: Vec<_> = params.iter().map(|param| (*param, Type::TEXT)).collect();
+    async fn query(&mut self, statement: Statement<'_>) -> Result<Rows, Trouble> {
+        let (table, sink_id) = (self.table.clone(), self.sink_id.clone());
         let connected = self.connected().await.map_err(Trouble::NotSent)?;
-        let running = connected.client.query_typed(sql, &params);
+        let running = table.execute(&connected.client, &sink_id, statement);
         let lost = match tokio::time::timeout(PATIENCE, running).await {
             Ok(Ok(rows)) => return Ok(rows),
             Ok(Err(error)) => {
-                let severity = error.as_db_error().map(|error| error.parsed_severity());
+                // Materialize sends only the severity field that PostgreSQL translates.
+                let is_refusal = error.as_db_error().is_some_and(|error| {
+                    error.parsed_severity() == Some(Severity::Error) || error.severity() == "ERROR"
+                });
                 let told = connected.lost.explain(&error);
-                if matches!(severity, Some(Some(Severity::Error))) {
+                if is_refusal {
                     return Err(Trouble::Refused(told));
                 }
                 told.to_string()
@@ -144,7 +150,7 @@ impl PostgresCheckpoint {
             self.runtime
                 .spawn(async { tokio::time::timeout(CANCEL, connected.cancel()).await });
         }
-        Err(Trouble::Lost(format!("postgres.{}: {lost}", self.name)))
+        Err(Trouble::Lost(format!("{}: {lost}", table.connection())))
     }
 
     async fn connected(&mut self) -> Result<&Connected, SinkError> {
@@ -164,21 +170,38 @@ impl PostgresCheckpoint {
         let options = options
             .unwrap_or_else(|_| Err("the password was not read".into()))
             .map_err(|text| SinkError::Retryable(failure(text)))?;
-        let connecting = self.runtime.spawn(async move { connect(&options).await });
+        let table = self.table.clone();
+        let connecting = self.runtime.spawn(async move {
+            let connected = connect(&options).await?;
+            tokio::time::timeout(PATIENCE, table.configure(&connected.client))
+                .await
+                .map_err(|_| not_connected(format!("no response within {PATIENCE:?}")))?
+                .map_err(|error| connected.lost.explain(&error))?;
+            Ok(connected)
+        });
         let connected = connecting
             .await
-            .unwrap_or_else(|_| Err(not_connected("the connection was given up".into())));
+            .unwrap_or_else(|_| Err(not_connected("the connection was abandoned".into())));
         match connected {
             Ok(connected) => {
                 self.has_worked = true;
                 Ok(connected)
             }
             // A password that never worked is a mistake. One that has worked is being changed.
-            Err(error) if error.code.is_some() && !self.has_worked => {
+            Err(error)
+                if error.code.is_some() && !self.has_worked && !self.is_temporary(&error) =>
+            {
                 Err(SinkError::Store(error.to_string()))
             }
             Err(error) => Err(SinkError::Retryable(failure(error.to_string()))),
         }
+    }
+
+    fn is_temporary(&self, error: &ServerError) -> bool {
+        let code = error.code.as_deref().unwrap_or_default();
+        PASSING.iter().any(|class| code.starts_with(class))
+            || (matches!(self.table, Table::Materialize { .. })
+                && classify(Phase::SetUp, Some(code), &error.message) == ErrorClass::Transient)
     }
 
     fn explain(&self, trouble: Trouble) -> SinkError {
@@ -186,10 +209,10 @@ impl PostgresCheckpoint {
             Trouble::NotSent(error) => error,
             Trouble::Lost(text) => SinkError::Unknown(failure(text)),
             Trouble::Refused(error) => {
-                let code = error.code.as_deref().unwrap_or_default();
-                match PASSING.iter().any(|class| code.starts_with(class)) {
-                    true => SinkError::Retryable(failure(error.to_string())),
-                    false => self.unusable(&error.to_string()),
+                if self.is_temporary(&error) {
+                    SinkError::Retryable(failure(error.to_string()))
+                } else {
+                    self.unusable(&error.to_string())
                 }
             }
         }
@@ -197,9 +220,9 @@ impl PostgresCheckpoint {
 
     fn unusable(&self, why: &str) -> SinkError {
         SinkError::Store(format!(
-            "the checkpoint cannot be kept over postgres.{}: {why}; its role needs to create the \
-             table mz_wasm_sink, or to read and write it",
-            self.name
+            "the checkpoint cannot be kept over {}: {why}; {}",
+            self.table.connection(),
+            self.table.advice()
         ))
     }
 }
@@ -220,9 +243,9 @@ impl CheckpointStore for PostgresCheckpoint {
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
         let mut changed = self.change(expected, next).await;
         if let Err(Trouble::Refused(error)) = &changed
-            && error.code.as_deref() == Some(UNDEFINED_TABLE)
+            && self.table.is_missing(error)
         {
-            let created = self.query(CREATE, &[]).await;
+            let created = self.query(Statement::CreateTable).await;
             changed = self.change(expected, next).await;
             // If another sink creates it at the same time, PostgreSQL refuses one of them.
             if let (Err(Trouble::Refused(_)), Err(trouble)) = (&changed, created) {
@@ -230,16 +253,15 @@ impl CheckpointStore for PostgresCheckpoint {
             }
         }
         match changed {
-            Ok(rows) if !rows.is_empty() => Ok(()),
+            Ok(rows) if rows.count > 0 => Ok(()),
             Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
             Err(trouble) => Err(self.explain(trouble)),
         }
     }
 
     async fn remove(&mut self, expected: &str) -> Result<(), SinkError> {
-        let sink_id = self.sink_id.clone();
-        match self.query(REMOVE, &[&sink_id, &expected]).await {
-            Ok(rows) if !rows.is_empty() => Ok(()),
+        match self.query(Statement::Remove { expected }).await {
+            Ok(rows) if rows.count > 0 => Ok(()),
             Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
             Err(trouble) => Err(self.explain(trouble)),
         }

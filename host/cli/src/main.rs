@@ -5,15 +5,11 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod admin;
 mod commands;
-mod exit;
-mod machine;
-mod materialize;
-mod notices;
+mod format;
+mod help;
 mod output;
 mod progress;
-mod sandbox;
 mod signals;
 mod telemetry;
 #[cfg(test)]
@@ -22,10 +18,10 @@ mod traces;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mz_sink_config as config;
+use mz_sink_runtime::Failure;
 
-use crate::exit::Failure;
 use crate::telemetry::LogFormat;
 
 /// Run sandboxed WebAssembly sinks on Materialize change streams.
@@ -38,12 +34,18 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Sync a view between simulated servers, kill the worker, and verify the result.
+    Demo(commands::demo::Arguments),
+    /// Write a configuration for a built-in sink, show the privileges it needs, and check it.
+    ///
+    /// Missing arguments are prompted for only on a terminal.
+    Init(commands::init::Arguments),
     /// Read an object from Materialize and write its changes with a sink component.
     Run(commands::run::Arguments),
     /// Run the sinks of many tenants, each on its own, as a directory describes them.
     Serve(commands::serve::Arguments),
-    /// Show which sinks the directory of `serve` describes, where their settings come from, and what
-    /// would change with other files.
+    /// Show which sinks the directory of `serve` describes. Also shows where their settings come
+    /// from, and what would change with other files.
     Plan(commands::plan::Arguments),
     /// Put the files of a plan into the directory of `serve`, unless it has changed since.
     Apply(commands::apply::Arguments),
@@ -52,10 +54,10 @@ enum Command {
     /// This opens the sink, as a run does. When it is opened, a sink may create what it needs in
     /// the target; the turbopuffer sink creates nothing. The check changes nothing else.
     Check(commands::check::Arguments),
-    /// Show what a sink component is and what it asks for.
+    /// Show what a sink component is and what it asks for. With a configuration, also shows what is granted.
     Inspect(commands::inspect::Arguments),
-    /// Show the changes of a query or an object as JSON lines, with one batch of closed changes per
-    /// line.
+    /// Show the changes of a query or an object as JSON lines. Each line is one batch of closed
+    /// changes.
     Tail(commands::tail::Arguments),
     /// List the running sinks: their state, how far they are behind, and what is wrong.
     Sinks(commands::remote::ListArguments),
@@ -78,7 +80,7 @@ enum Command {
     Resnapshot(commands::operate::ResnapshotArguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::CheckpointArguments),
-    /// End a sink for good: remove what it has put into its target, its checkpoint and its dead
+    /// End a sink for good. Removes what it has put into its target, its checkpoint and its dead
     /// letters. A worker that still runs stops.
     Retire(commands::operate::RetireArguments),
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
@@ -93,12 +95,16 @@ enum Command {
     /// contract, and 1 if it does not.
     Test(commands::test::Arguments),
     /// Run a sink on a simulated Materialize in which you type SQL.
+    ///
+    /// By default it writes to the REAL target of the configuration, under a sink id and view names of
+    /// its own, and removes its data at the end if the sink can. `--target` or `test.emulate` replaces
+    /// HTTP servers with an emulator; PostgreSQL connections are always real.
     Dev(commands::dev::Arguments),
     /// Record the changes of an object into a file, which `test` can play. The values are replaced by
     /// others of the same form.
     Record(commands::record::Arguments),
     /// Print a configuration file with every setting, its default and its meaning.
-    ExampleConfig,
+    ExampleConfig(commands::example_config::Arguments),
     /// Print a script that completes the arguments of this program in a shell.
     Completions {
         /// The shell.
@@ -117,7 +123,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let matches = help::grouped(Arguments::command()).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     signals::survive_long_files();
     let format = match &arguments.command {
         Command::Run(run) => run.log_format,
@@ -148,11 +155,13 @@ fn main() -> ExitCode {
         Command::Dev(arguments) => commands::dev::run(&arguments),
         Command::Record(arguments) => commands::record::run(&arguments),
         Command::Test(arguments) => commands::test::run(&arguments),
-        Command::ExampleConfig => output::print(config::EXAMPLE),
+        Command::Demo(arguments) => commands::demo::run(&arguments),
+        Command::Init(arguments) => commands::init::run(&arguments),
+        Command::ExampleConfig(arguments) => commands::example_config::run(&arguments),
         Command::Completions { shell } => commands::shell::completions(shell, Arguments::command()),
         Command::Man => commands::shell::manual(Arguments::command()),
         Command::Compile { memory, seconds } => {
-            return mz_sink_plugin::compile_for_parent(memory, seconds);
+            return mz_sink_sandbox::compile_for_parent(memory, seconds);
         }
     };
     traces::flush();

@@ -3,11 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use mz_sink_runtime::Failure;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
-
-use crate::exit::Failure;
 
 /// Additional time for a clean end, after the time that the sink has.
 pub const GRACE: Duration = Duration::from_secs(5);

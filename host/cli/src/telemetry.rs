@@ -38,8 +38,10 @@ pub fn start_with_recent(format: LogFormat) -> RecentLog {
 }
 
 fn start_with(format: LogFormat, recent: Option<RecentLog>) {
-    let filter = EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| EnvFilter::new("info,tokio_postgres=warn"));
+    let filter = std::env::var(EnvFilter::DEFAULT_ENV)
+        .ok()
+        .and_then(|directives| EnvFilter::try_new(expand_directives(&directives)).ok())
+        .unwrap_or_else(|| EnvFilter::new("info,tokio_postgres=warn"));
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || Log {
             json: format == LogFormat::Json,
@@ -55,6 +57,20 @@ fn start_with(format: LogFormat, recent: Option<RecentLog>) {
     let registry = tracing_subscriber::registry().with(filter);
     let registry = registry.with(lines).with(recent);
     registry.with(traces::layer()).init();
+}
+
+/// Makes the `RUST_LOG` targets `mz_wasm_sink` and `mz_sink_plugin` cover the crates behind them.
+fn expand_directives(directives: &str) -> String {
+    let own = directives
+        .split(',')
+        .filter_map(|d| d.strip_prefix("mz_wasm_sink"));
+    let added = own.map(|rest| format!("mz_sink_runtime{rest},mz_sink_supervisor{rest},"));
+    let plugin = directives
+        .split(',')
+        .filter_map(|d| d.strip_prefix("mz_sink_plugin"));
+    let plugin = plugin
+        .map(|rest| format!("mz_sink_sandbox{rest},mz_sink_http{rest},mz_sink_postgres{rest},"));
+    added.chain(plugin).chain([directives.to_owned()]).collect()
 }
 
 /// Whether standard error is a terminal with colours, and nobody has switched them off.
@@ -84,6 +100,14 @@ fn fields() -> impl for<'writer> FormatFields<'writer> + 'static {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn a_filter_for_the_program_covers_its_libraries() {
+        assert_eq!(
+            expand_directives("warn,mz_wasm_sink=info"),
+            "mz_sink_runtime=info,mz_sink_supervisor=info,warn,mz_wasm_sink=info"
+        );
+    }
 
     #[test]
     fn a_log_line_is_one_line_whatever_is_in_it() {

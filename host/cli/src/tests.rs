@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser as _;
+use mz_sink_supervisor::STOP_WITHIN;
 
-use crate::commands::serve::STOP_WITHIN;
 use crate::config::tenants;
 use crate::signals::GRACE;
 use crate::{Arguments, Command};
@@ -108,8 +108,6 @@ fn the_example_of_a_configuration_is_accepted_and_fits_the_other_files() {
         let is_mounted = values(KUSTOMIZATION, "config/").any(|file| file == name);
         assert!(is_mounted, "{name} is in no ConfigMap");
     }
-    let component = folder.path().join("sinks/acme/orders.wasm");
-    fs::write(component, "a component").unwrap();
 
     let listing = tenants::read(folder.path(), None, |_| None).unwrap();
     assert!(listing.problems.is_empty(), "{:?}", listing.problems);

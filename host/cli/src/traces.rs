@@ -2,16 +2,15 @@
 //! `opentelemetry`, there are none.
 
 #[cfg(feature = "opentelemetry")]
-pub use exported::{flush, headers, layer};
+pub use exported::{flush, layer};
 #[cfg(not(feature = "opentelemetry"))]
-pub use none::{flush, headers, layer};
+pub use none::{flush, layer};
 
 #[cfg(feature = "opentelemetry")]
 mod exported {
     use std::sync::OnceLock;
     use std::time::Duration;
 
-    use mz_sink_plugin::http::TraceHeaders;
     use opentelemetry::propagation::{Injector, TextMapPropagator as _};
     use opentelemetry::trace::TracerProvider as _;
     use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _};
@@ -57,12 +56,17 @@ mod exported {
         };
         let tracer = provider.tracer("mz-wasm-sink");
         let _ = PROVIDER.set(provider);
+        mz_sink_runtime::set_trace_propagator(add);
         let exporting = tracing_opentelemetry::layer()
             .with_tracer(tracer)
             .with_location(false)
             .with_threads(false);
         // The spans of libraries are no concern of an operator.
-        let is_own = |about: &tracing::Metadata<'_>| about.target().starts_with("mz_sink");
+        let is_own = |about: &tracing::Metadata<'_>| {
+            let is_in = |name| about.target().starts_with(name);
+            // These two only write the log, which is not exported.
+            is_in("mz_sink") && !is_in("mz_sink_runtime") && !is_in("mz_sink_supervisor")
+        };
         Some(exporting.with_filter(filter_fn(is_own)))
     }
 
@@ -93,11 +97,6 @@ mod exported {
         }
     }
 
-    /// What adds the running trace to a request, if there are traces.
-    pub fn headers() -> Option<TraceHeaders> {
-        PROVIDER.get().map(|_| add as TraceHeaders)
-    }
-
     struct Headers<'a>(&'a mut HeaderMap);
 
     impl Injector for Headers<'_> {
@@ -117,7 +116,6 @@ mod exported {
 
 #[cfg(not(feature = "opentelemetry"))]
 mod none {
-    use mz_sink_plugin::http::TraceHeaders;
     use tracing_subscriber::layer::Identity;
 
     /// No layer.
@@ -127,9 +125,4 @@ mod none {
 
     /// Nothing to send.
     pub fn flush() {}
-
-    /// No headers.
-    pub fn headers() -> Option<TraceHeaders> {
-        None
-    }
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mz_sink_core::types::Envelope;
 use url::Url;
 
-use super::file::{Commit, File, Source, SourceView};
+use super::file::{Commit, File};
 use super::signing::SigningScheme;
+use super::source::{Source, SourceView};
 use super::{postgres, registry, secrets};
 
 /// Longest `sink_id`, in characters.
@@ -44,7 +44,7 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
         let message = "is given as well as password_env; keep one of them";
         return wrong("materialize.password_file", message);
     }
-    check_source(&file.source)?;
+    check_source(&file.source.clone().into())?;
     check_amounts(file)?;
     file.limits.check()?;
     check_commit(file)?;
@@ -69,8 +69,18 @@ fn check_secrets(file: &File) -> Result<(), Wrong> {
         }
         check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, file)?;
     }
+    for (field, secret) in file.capabilities.secrets() {
+        secrets::check_of_host(secret, &file.secrets).map_err(|message| (field, message))?;
+    }
     check_shared_keys(file)?;
-    let of_host = secrets::of_host(&file.postgres, &file.signing, &file.registries);
+    file.grants.check(&file.secrets)?;
+    let of_host = crate::host_secrets::of_host(
+        &file.postgres,
+        &file.signing,
+        &file.registries,
+        &file.grants,
+        &file.capabilities,
+    );
     for (name, secret) in &file.secrets {
         secret
             .check()
@@ -151,19 +161,15 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
             Some(_) => "source".to_owned(),
             None => format!("source.views[{at}]"),
         };
-        check_view(&place, view, source.envelope)?;
+        check_view(&place, view)?;
     }
     Ok(())
 }
 
-fn check_view(place: &str, view: &SourceView, envelope: Option<Envelope>) -> Result<(), Wrong> {
+fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
     if view.object.is_empty() {
         let message = "is empty; name a table, source or materialized view";
         return wrong(&format!("{place}.object"), message);
-    }
-    if envelope == Some(Envelope::Upsert) && view.key.is_empty() {
-        let message = "is empty; the upsert envelope needs the columns that identify a row";
-        return wrong(&format!("{place}.key"), message);
     }
     let mut seen = BTreeSet::new();
     match view.key.iter().position(|name| !seen.insert(name)) {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use mz_sink_core::catalog::split_name;
 use serde::Deserialize;
 
 /// What the operator says about checkpoints.
@@ -21,8 +22,19 @@ pub struct Checkpoint {
 pub enum CheckpointStore {
     /// A file of its own.
     File(PathBuf),
-    /// A table, over this connection in `[postgres]`.
+    /// A table, over this connection in `[postgres]`. A name with the prefix `materialize:` is a table in
+    /// Materialize instead: see [`CheckpointStore::materialize_table`].
     Postgres(String),
+}
+
+impl CheckpointStore {
+    /// The parts of the table's name, if the store is in Materialize.
+    pub fn materialize_table(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Postgres(name) => split_name(name.strip_prefix("materialize:")?),
+            Self::File(_) => None,
+        }
+    }
 }
 
 impl TryFrom<String> for CheckpointStore {
@@ -32,7 +44,15 @@ impl TryFrom<String> for CheckpointStore {
         match text.split_once(':') {
             Some(("file", path)) if !path.is_empty() => Ok(Self::File(path.into())),
             Some(("postgres", name)) if !name.is_empty() => Ok(Self::Postgres(name.into())),
-            _ => Err("not a place for a checkpoint; write \"file:PATH\" or \"postgres:NAME\""),
+            Some(("materialize", table))
+                if split_name(table).is_some_and(|parts| parts.len() <= 3) =>
+            {
+                Ok(Self::Postgres(text))
+            }
+            _ => Err(
+                "not a place for a checkpoint; write \"file:PATH\" or \"postgres:NAME\", or \
+                 \"materialize:SCHEMA.TABLE\"",
+            ),
         }
     }
 }
@@ -41,6 +61,7 @@ impl std::fmt::Display for CheckpointStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::File(path) => write!(f, "file:{}", path.display()),
+            Self::Postgres(name) if self.materialize_table().is_some() => f.write_str(name),
             Self::Postgres(name) => write!(f, "postgres:{name}"),
         }
     }
@@ -50,7 +71,11 @@ impl Checkpoint {
     /// The connection that is used for the checkpoint, and not by the sink.
     pub fn connection(&self) -> Option<&String> {
         match &self.store {
-            Some(CheckpointStore::Postgres(name)) => Some(name),
+            Some(store @ CheckpointStore::Postgres(name))
+                if store.materialize_table().is_none() =>
+            {
+                Some(name)
+            }
             _ => None,
         }
     }

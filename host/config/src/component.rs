@@ -1,10 +1,12 @@
 //! The component itself, and what it may be made of.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mz_sink_builtins::Builtin;
 use serde::Deserialize;
 
+use super::registry::{ComponentPlace, Image};
 use super::values::{bytes, duration};
 
 const MIB: u64 = 1 << 20;
@@ -37,6 +39,68 @@ impl Default for Component {
             cache_dir: None,
             cache_size: GIB,
             fetched_dir: None,
+        }
+    }
+}
+
+/// `[component]` as it is written: [`Component`], and which component to run.
+#[derive(Debug, Deserialize)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "a table, such as component.file = \"postgres\""
+)]
+pub(crate) struct ComponentSection {
+    pub file: Option<PathBuf>,
+    pub image: Option<String>,
+    pub digest: Option<String>,
+    pub cache_dir: Option<PathBuf>,
+    #[serde(deserialize_with = "bytes")]
+    pub cache_size: u64,
+    #[serde(skip)]
+    pub fetched_dir: Option<PathBuf>,
+}
+
+impl Default for ComponentSection {
+    fn default() -> Self {
+        Self {
+            file: None,
+            image: None,
+            digest: None,
+            cache_dir: None,
+            cache_size: Component::default().cache_size,
+            fetched_dir: None,
+        }
+    }
+}
+
+impl ComponentSection {
+    /// The component that the configuration `path` names. An error is about `image`.
+    pub fn place(&self, path: &Path) -> Result<Option<ComponentPlace>, String> {
+        let directory = path.parent().unwrap_or(Path::new(""));
+        Ok(match (&self.file, &self.image) {
+            (Some(_), Some(_)) => {
+                return Err("is given as well as component.file; keep one of them".into());
+            }
+            (Some(file), None) => {
+                let builtin = Builtin::resolve_in(directory, file);
+                Some(ComponentPlace::File(
+                    builtin.map_or_else(|| directory.join(file), Builtin::path),
+                ))
+            }
+            (None, Some(image)) => Some(ComponentPlace::Image(Image::parse(image)?)),
+            (None, None) => None,
+        })
+    }
+}
+
+impl From<ComponentSection> for Component {
+    fn from(section: ComponentSection) -> Self {
+        Self {
+            digest: section.digest,
+            cache_dir: section.cache_dir,
+            cache_size: section.cache_size,
+            fetched_dir: section.fetched_dir,
         }
     }
 }

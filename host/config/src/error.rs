@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub enum ConfigError {
     /// The file cannot be read.
     #[error(
-        "cannot read the configuration {}: {source}; name it with --config, or start from the output of `mz-wasm-sink example-config`",
+        "cannot read the configuration {}: {source}; name it with --config, create it with `mz-wasm-sink init`, or start from the output of `mz-wasm-sink example-config`",
         file.display()
     )]
     Read {

@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mz_sink_core::types::Envelope;
+use mz_sink_core::retry::RetryPolicy;
 use serde::Deserialize;
 
 use super::admin::Admin;
+use super::capabilities::CapabilitySections;
 use super::checkpoint::Checkpoint;
-use super::component::Component;
+use super::component::ComponentSection;
 use super::grants::Grants;
 use super::limits::Limits;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::secrets::SecretSource;
 use super::signing::SigningRule;
+use super::source::SourceSection;
 use super::test::Test;
 use super::values::{bytes, duration};
 
@@ -31,7 +33,7 @@ pub(super) struct File {
     pub(super) sink_id: String,
     #[serde(default)]
     pub(super) materialize: Materialize,
-    pub(super) source: Source,
+    pub(super) source: SourceSection,
     #[serde(default)]
     pub(super) commit: Commit,
     #[serde(default)]
@@ -42,6 +44,8 @@ pub(super) struct File {
     pub(super) dead_letter: DeadLetter,
     #[serde(default)]
     pub(super) grants: Grants,
+    #[serde(default)]
+    pub(super) capabilities: CapabilitySections,
     #[serde(default)]
     pub(super) secrets: BTreeMap<String, SecretSource>,
     #[serde(default)]
@@ -57,7 +61,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) admin: Admin,
     #[serde(default)]
-    pub(super) component: Component,
+    pub(super) component: ComponentSection,
     #[serde(default)]
     pub(super) sink: toml::Table,
     #[serde(default)]
@@ -87,108 +91,6 @@ impl std::fmt::Debug for Materialize {
             .field("cluster", &self.cluster)
             .finish_non_exhaustive()
     }
-}
-
-/// What is read.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table")]
-pub struct Source {
-    /// A table, source or materialized view: `object`, `schema.object` or `database.schema.object`.
-    #[serde(default)]
-    pub object: Option<String>,
-    /// The name that the sink sees. Default: the object's own name.
-    #[serde(default)]
-    pub name: Option<String>,
-    /// The columns that identify a row.
-    #[serde(default)]
-    pub key: Vec<String>,
-    /// Several objects that are read together, instead of `object`.
-    #[serde(default)]
-    pub views: Vec<SourceView>,
-    /// How changes are expressed. Default: as the sink asks for them.
-    #[serde(default)]
-    pub envelope: Option<Envelope>,
-    /// The sink stops before this time, in milliseconds since the epoch.
-    #[serde(default)]
-    pub up_to: Option<u64>,
-    /// Whether an object may be read whose history is too short to resume from.
-    #[serde(default)]
-    pub allow_short_retention: bool,
-    /// What to do when the history since the last commit is gone.
-    #[serde(default)]
-    pub on_history_loss: HistoryLoss,
-    /// What to do when several rows have the same key.
-    #[serde(default)]
-    pub on_key_violation: KeyViolation,
-    /// What to do when columns were added.
-    #[serde(default)]
-    pub on_new_columns: NewColumns,
-    /// Whether to read another object that now has the name, with a new snapshot.
-    #[serde(default)]
-    pub refollow: bool,
-}
-
-impl Source {
-    /// The objects, from `object` or from `views`.
-    pub fn views(&self) -> Vec<SourceView> {
-        match &self.object {
-            Some(object) => vec![SourceView {
-                object: object.clone(),
-                name: self.name.clone(),
-                key: self.key.clone(),
-            }],
-            None => self.views.clone(),
-        }
-    }
-}
-
-/// One of several objects.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table")]
-pub struct SourceView {
-    /// As [`Source::object`].
-    pub object: String,
-    /// As [`Source::name`].
-    #[serde(default)]
-    pub name: Option<String>,
-    /// As [`Source::key`].
-    #[serde(default)]
-    pub key: Vec<String>,
-}
-
-/// What to do when the history since the last commit is gone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum HistoryLoss {
-    /// Stop.
-    #[default]
-    Stall,
-    /// Take a new snapshot of the object.
-    Resnapshot,
-    /// Continue from now, without the changes that are gone.
-    SkipToNow,
-}
-
-/// What to do when several rows have the same key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum KeyViolation {
-    /// Leave the key out, and put it into the dead-letter log.
-    #[default]
-    Reject,
-    /// Stop.
-    Stall,
-}
-
-/// What to do when columns were added to an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum NewColumns {
-    /// Stop.
-    #[default]
-    Stop,
-    /// Leave them out.
-    Ignore,
 }
 
 /// What to do when all retries of a write have failed.
@@ -279,7 +181,7 @@ pub struct Retry {
 impl Default for Retry {
     fn default() -> Self {
         Self {
-            attempts: 10,
+            attempts: RetryPolicy::default().attempts,
             min_backoff: Duration::from_secs(1),
             max_backoff: Duration::from_secs(60),
             reset_after: Duration::from_secs(300),

@@ -1,39 +1,102 @@
 //! What a sink may reach.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 
 use super::rate::HttpRate;
+use super::secrets::{SecretSource, check_of_host};
 
 /// What the sink may reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
+#[serde(from = "GrantsSection")]
 pub struct Grants {
     /// What it may reach over HTTP.
     pub http: Vec<HttpGrant>,
     /// The prefixes by which NAT64 translators of this network lead to IPv4 addresses.
     pub nat64: Vec<String>,
-    #[serde(rename = "http_private")]
-    _http_private: Moved,
+    /// The egress proxy for HTTP requests and registries.
+    pub proxy: Option<Proxy>,
+    /// The TLS files of each entry of `http`, in the same order.
+    pub tls: Vec<GrantTls>,
+    /// Deprecated: private address ranges for every entry of `http`.
+    pub(super) http_private: Vec<String>,
 }
 
-/// Before, there was one list of ranges for all entries. An empty one means the same as none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Moved;
+/// `[grants]` as it is written.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+struct GrantsSection {
+    http: Vec<GrantEntry>,
+    nat64: Vec<String>,
+    proxy: Option<Proxy>,
+    http_private: Vec<String>,
+}
 
-impl<'de> Deserialize<'de> for Moved {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Vec::<String>::deserialize(deserializer)?.is_empty() {
-            true => Ok(Self),
-            false => Err(D::Error::custom(
-                "belongs to each server now; write it as [grants] http = [{ url = \"https://...\", \
-                 private = [...] }]",
-            )),
+impl From<GrantsSection> for Grants {
+    fn from(section: GrantsSection) -> Self {
+        let (http, tls) = section.http.into_iter().map(GrantEntry::split).unzip();
+        Self {
+            http,
+            tls,
+            nat64: section.nat64,
+            proxy: section.proxy,
+            http_private: section.http_private,
         }
     }
+}
+
+impl Grants {
+    /// The settings that name files.
+    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut Option<PathBuf>> {
+        self.tls.iter_mut().flat_map(|grant| {
+            [
+                &mut grant.ca_file,
+                &mut grant.client_cert_file,
+                &mut grant.client_key_file,
+            ]
+        })
+    }
+
+    /// Validates the section. The error is the field and what is wrong with it.
+    pub(super) fn check(
+        &self,
+        secrets: &BTreeMap<String, SecretSource>,
+    ) -> Result<(), (String, String)> {
+        if !self.http_private.is_empty() {
+            let message = "belongs to each server now; write it as [grants] http = [{ url = \
+                           \"https://...\", private = [...] }]";
+            return Err(("grants.http_private".into(), message.into()));
+        }
+        let Some(proxy) = &self.proxy else {
+            return Ok(());
+        };
+        let checked = match (&proxy.username, &proxy.password_secret) {
+            (None, None) => Ok(()),
+            (Some(_), Some(name)) => check_of_host(name, secrets),
+            _ => Err("goes together with username; set both or neither".into()),
+        };
+        checked.map_err(|message| ("grants.proxy.password_secret".into(), message))
+    }
+}
+
+/// An egress proxy.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with a url")]
+pub struct Proxy {
+    /// `http://host:port`.
+    pub url: String,
+    /// The user for basic authentication.
+    pub username: Option<String>,
+    /// The secret that holds the user's password.
+    pub password_secret: Option<String>,
+    /// Hosts that are reached directly, with their subdomains.
+    #[serde(default)]
+    pub bypass: Vec<String>,
 }
 
 /// A place that the sink may reach over HTTP, and what it may do there. This can be written as the
@@ -60,7 +123,67 @@ pub struct HttpGrant {
     pub trace: bool,
 }
 
+/// The TLS files of an entry of `grants.http`. Separate from [`HttpGrant`], whose fields are frozen
+/// because callers construct it with struct literals.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GrantTls {
+    /// The URL of the entry.
+    pub url: String,
+    /// A PEM file of certificates that are trusted for this server instead of the system's.
+    pub ca_file: Option<PathBuf>,
+    /// A PEM file with the client certificate chain for this server.
+    pub client_cert_file: Option<PathBuf>,
+    /// Its private key. Default: in `client_cert_file`.
+    pub client_key_file: Option<PathBuf>,
+}
+
+/// An entry of `grants.http` as it is written.
+#[derive(Default, Deserialize)]
+#[serde(remote = "Self", deny_unknown_fields)]
+struct GrantEntry {
+    url: String,
+    methods: Option<Vec<String>>,
+    #[serde(default)]
+    headers: Vec<String>,
+    #[serde(default)]
+    private: Vec<String>,
+    #[serde(default)]
+    rate: HttpRate,
+    #[serde(default)]
+    trace: bool,
+    ca_file: Option<PathBuf>,
+    client_cert_file: Option<PathBuf>,
+    client_key_file: Option<PathBuf>,
+}
+
+impl GrantEntry {
+    fn split(self) -> (HttpGrant, GrantTls) {
+        let grant = HttpGrant {
+            url: self.url.clone(),
+            methods: self.methods,
+            headers: self.headers,
+            private: self.private,
+            rate: self.rate,
+            trace: self.trace,
+        };
+        let tls = GrantTls {
+            url: self.url,
+            ca_file: self.ca_file,
+            client_cert_file: self.client_cert_file,
+            client_key_file: self.client_key_file,
+        };
+        (grant, tls)
+    }
+}
+
 impl<'de> Deserialize<'de> for HttpGrant {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(deserializer.deserialize_any(UrlOrTable)?.split().0)
+    }
+}
+
+impl<'de> Deserialize<'de> for GrantEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(UrlOrTable)
     }
@@ -69,21 +192,21 @@ impl<'de> Deserialize<'de> for HttpGrant {
 struct UrlOrTable;
 
 impl<'de> Visitor<'de> for UrlOrTable {
-    type Value = HttpGrant;
+    type Value = GrantEntry;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a URL, or a table with a url")
     }
 
-    fn visit_str<E: Error>(self, url: &str) -> Result<HttpGrant, E> {
-        Ok(HttpGrant {
+    fn visit_str<E: Error>(self, url: &str) -> Result<GrantEntry, E> {
+        Ok(GrantEntry {
             url: url.to_owned(),
-            ..HttpGrant::default()
+            ..GrantEntry::default()
         })
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<HttpGrant, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<GrantEntry, A::Error> {
         // With `remote`, serde has derived this for the table.
-        HttpGrant::deserialize(MapAccessDeserializer::new(map))
+        GrantEntry::deserialize(MapAccessDeserializer::new(map))
     }
 }

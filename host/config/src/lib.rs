@@ -7,12 +7,16 @@
 //! ```
 
 mod admin;
+mod capabilities;
 mod check;
 mod checkpoint;
 mod component;
+mod deprecated;
 mod error;
+mod expand;
 mod file;
 mod grants;
+mod host_secrets;
 mod limits;
 mod parse;
 mod postgres;
@@ -22,6 +26,7 @@ mod schema;
 mod secrets;
 mod shape;
 mod signing;
+mod source;
 pub mod tenants;
 mod test;
 #[cfg(test)]
@@ -37,11 +42,8 @@ pub use admin::{Admin, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
 pub use error::ConfigError;
-pub use file::{
-    Buffer, Commit, DeadLetter, HistoryLoss, KeyViolation, Materialize, NewColumns, Retry, Source,
-    WriteFailure,
-};
-pub use grants::{Grants, HttpGrant};
+pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
+pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
 pub use limits::Limits;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
@@ -49,7 +51,9 @@ pub use registry::{ComponentPlace, Image, Registry};
 pub use secrets::from_file as password_from_file;
 pub use secrets::{FileVersion, SecretSource, SecretValue};
 pub use signing::{SigningRule, SigningScheme};
+pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
+pub use values::parse_duration;
 
 /// A configuration with every setting, its default and its meaning.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -65,7 +69,8 @@ pub fn check_schema(schema_json: &str) -> Result<(), ConfigError> {
 }
 
 /// The sections of what only an operator may decide.
-const GRANTED: [&str; 8] = [
+const GRANTED: [&str; 9] = [
+    "capabilities",
     "materialize",
     "grants",
     "secrets",
@@ -115,12 +120,17 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    named_component: Option<ComponentPlace>,
+    source_section: source::SourceSection,
+    capabilities: capabilities::CapabilitySections,
     file: PathBuf,
     /// The file with what is granted, if it is another one.
     operator_file: Option<PathBuf>,
     /// Whether the URL of Materialize comes from the environment.
     url_from_environment: bool,
     variables: Variables,
+    deprecations: Vec<String>,
+    notes: expand::Notes,
 }
 
 /// The environment variables that the file names.
@@ -140,9 +150,15 @@ impl Config {
     /// # Errors
     /// What is wrong with it, where, and what to do.
     pub fn load(path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
-            file: path.to_owned(),
-            source,
+        let text = std::fs::read_to_string(path).map_err(|source| {
+            let file = path.to_owned();
+            match source.kind() {
+                std::io::ErrorKind::InvalidData => ConfigError::Refused {
+                    file,
+                    message: "is not UTF-8; save it as UTF-8".into(),
+                },
+                _ => ConfigError::Read { file, source },
+            }
         })?;
         Self::parse(&text, path, env)
     }
@@ -156,10 +172,33 @@ impl Config {
         path: &Path,
         env: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let mut file: file::File = parse::read(text, path)?;
+        let (mut file, notes): (file::File, _) = parse::read_trusted(text, path, &env)?;
         let url_from_environment = file.materialize.url.is_empty();
         complete(&mut file, path, &env);
-        Self::new(file, path, url_from_environment, &env)
+        let deprecations = deprecated::upgrade(&mut file);
+        let config = Self::new(file, path, url_from_environment, &env)
+            .map_err(|error| notes.explain(error, text))?;
+        Ok(Self {
+            deprecations,
+            notes,
+            ..config
+        })
+    }
+
+    /// A warning for each deprecated setting in the file.
+    pub fn deprecations(&self) -> &[String] {
+        &self.deprecations
+    }
+
+    /// The deprecations, and the warnings about `${VAR}`.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let others = self.notes.warnings.iter().map(ToString::to_string);
+        self.deprecations.iter().cloned().chain(others)
+    }
+
+    /// A message for each `${VAR}` that was kept as text because the variable is not set.
+    pub fn unset_variables(&self) -> impl Iterator<Item = String> {
+        self.notes.unset.iter().map(ToString::to_string)
     }
 
     /// A checked configuration. Errors name `path`, the file that its author can change.
@@ -177,7 +216,7 @@ impl Config {
         };
         check::check(&file).map_err(|(field, message)| wrong(field, message))?;
         let sink = values::object("sink", &file.sink).map_err(|field| {
-            let message = "nan and inf cannot be given to a sink; write a number or a text";
+            let message = "nan and inf cannot be given to a sink; write a number or a string";
             wrong(field, message.into())
         })?;
         let named = file
@@ -191,12 +230,14 @@ impl Config {
         Ok(Self {
             sink_id: file.sink_id,
             materialize: file.materialize,
-            source: file.source,
+            source: file.source.clone().into(),
+            source_section: file.source,
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,
             dead_letter: file.dead_letter,
             grants: file.grants,
+            capabilities: file.capabilities,
             secret_sources: file.secrets,
             signing: file.signing,
             postgres: file.postgres,
@@ -204,13 +245,19 @@ impl Config {
             checkpoint: file.checkpoint,
             limits: file.limits,
             admin: file.admin,
-            component: file.component,
+            named_component: file
+                .component
+                .place(path)
+                .map_err(|message| wrong("component.image".into(), message))?,
+            component: file.component.into(),
             sink: Value::Object(sink),
             test: file.test,
             file: path.to_owned(),
             operator_file: None,
             url_from_environment,
             variables: Variables(variables),
+            deprecations: Vec::new(),
+            notes: expand::Notes::default(),
         })
     }
 
@@ -220,13 +267,61 @@ impl Config {
     /// When one of them cannot be given to a sink.
     pub fn for_test(mut self) -> Result<Self, ConfigError> {
         let settings = values::object("test.sink", &self.test.sink).map_err(|field| {
-            let message = "nan and inf cannot be given to a sink; write a number or a text";
+            let message = "nan and inf cannot be given to a sink; write a number or a string";
             self.wrong(&field, message)
         })?;
         if let Value::Object(sink) = &mut self.sink {
             sink.extend(settings);
         }
         Ok(self)
+    }
+
+    /// The file that it was read from.
+    pub fn path(&self) -> &Path {
+        &self.file
+    }
+
+    /// The component that `component.file` or `component.image` names in a file of `run`.
+    pub fn named_component(&self) -> Option<&ComponentPlace> {
+        self.named_component.as_ref()
+    }
+
+    /// Gives `placeholder` to each secret whose environment variable is not set, for emulated servers.
+    #[must_use]
+    pub fn with_placeholder_secrets(mut self, placeholder: &str) -> Self {
+        let of_secrets = self.secret_sources.values().flat_map(|secret| &secret.env);
+        for name in of_secrets.chain(&self.materialize.password_env) {
+            self.variables
+                .0
+                .entry(name.clone())
+                .or_insert_with(|| placeholder.into());
+        }
+        self
+    }
+
+    /// The names of the `[capabilities.NAME]` sections.
+    pub fn capability_names(&self) -> impl Iterator<Item = &str> {
+        self.capabilities.0.keys().map(String::as_str)
+    }
+
+    /// Parses `[capabilities.NAME]`, if present. A setting named `*_secret` refers to a secret that
+    /// only the host can use; read it with [`Self::secret`].
+    ///
+    /// # Errors
+    /// Returns an error naming the field if the section does not match `T`.
+    pub fn capability<T: serde::de::DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, ConfigError> {
+        let section = self.capabilities.0.get(name).cloned();
+        section
+            .map(serde_path_to_error::deserialize)
+            .transpose()
+            .map_err(|error| {
+                let (field, message) = parse::explain(&error);
+                let field = format!("capabilities.{name}.{field}");
+                self.wrong(field.trim_end_matches('.'), message)
+            })
     }
 
     /// All settings by name, and where each comes from. This reads the file again.
@@ -271,7 +366,13 @@ impl Config {
         &self,
         mut read: impl FnMut(&str) -> Result<String, ConfigError>,
     ) -> Result<Vec<SecretValue>, ConfigError> {
-        let of_host = secrets::of_host(&self.postgres, &self.signing, &self.registries);
+        let of_host = host_secrets::of_host(
+            &self.postgres,
+            &self.signing,
+            &self.registries,
+            &self.grants,
+            &self.capabilities,
+        );
         let sources = self.secret_sources.iter();
         sources
             .filter(|(name, _)| !of_host.contains(name))
@@ -356,7 +457,7 @@ impl Config {
         let variable = source.env.as_ref();
         let variable = variable.and_then(|env| self.variables.0.get(env));
         let read = source.read(variable);
-        read.map_err(|(field, message)| self.wrong(&format!("secrets.{name}.{field}"), message))
+        read.map_err(|(field, message)| self.wrong(&postgres::secret_field(name, field), message))
     }
 
     /// Checks the sink's own settings against the schema that it came with.
@@ -421,6 +522,7 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
     let secrets = file.secrets.values_mut().map(|secret| &mut secret.file);
     let registries = file.registries.values_mut().flat_map(Registry::files);
     let paths = paths.into_iter().chain(secrets).chain(registries);
+    let paths = paths.chain(file.grants.files());
     for path in paths.flatten().chain(checkpoint) {
         *path = directory.join(&*path);
     }

@@ -1,22 +1,87 @@
 //! Reads a TOML file of ours, and says what is wrong with it and where.
 
+use std::ops::Range;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::ConfigError;
-use super::shape;
+use super::expand::{Notes, expand};
+use super::{postgres, shape};
 
 /// The newest format that this program knows.
 const VERSION: i64 = 1;
 
-/// Reads the text of the file `path`.
+/// An error or a warning about one field.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{field}: {message}")]
+pub(crate) struct Issue {
+    field: String,
+    span: Range<usize>,
+    message: String,
+}
+
+impl Issue {
+    pub fn new(field: &str, span: Range<usize>, message: &str) -> Self {
+        Self {
+            field: field.into(),
+            span,
+            message: message.into(),
+        }
+    }
+
+    pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
+        ConfigError::Field {
+            file: path.to_owned(),
+            line: line(text, Some(self.span.clone())),
+            field: self.field.clone(),
+            message: self.message.clone(),
+        }
+    }
+}
+
+impl Notes {
+    /// Replaces an error about a field by its likely cause, an unset variable in that field.
+    pub fn explain(&self, error: ConfigError, text: &str) -> ConfigError {
+        if let ConfigError::Field { file, field, .. } = &error
+            && let Some(cause) = self
+                .unset
+                .iter()
+                .find(|unset| field.starts_with(&unset.field))
+        {
+            return cause.in_file(text, file);
+        }
+        error
+    }
+}
+
+/// Reads the text of the file `path` literally.
 pub(super) fn read<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
+    deserialize(document(text, path)?, text, path)
+}
+
+/// Reads a file that only an operator can write, and which may therefore use the environment.
+pub(super) fn read_trusted<T: DeserializeOwned>(
+    text: &str,
+    path: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<(T, Notes), ConfigError> {
+    let located = |issue: Issue| issue.in_file(text, path);
+    let mut table = document(text, path)?;
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let notes = expand(table.get_mut(), folder, env).map_err(located)?;
+    postgres::desugar_passwords(table.get_mut()).map_err(located)?;
+    let settings = deserialize(table, text, path).map_err(|error| notes.explain(error, text))?;
+    Ok((settings, notes))
+}
+
+fn document<'a>(text: &'a str, path: &Path) -> Result<Spanned<DeTable<'a>>, ConfigError> {
     let syntax = |error: toml::de::Error| ConfigError::Syntax {
         file: path.to_owned(),
         line: line(text, error.span()).unwrap_or(1),
-        message: without_values(error.message()),
+        message: without_values(error.message()) + paste_hint(text, error.span()),
     };
     let wrong = |line, field: &str, message: String| ConfigError::Field {
         file: path.to_owned(),
@@ -34,11 +99,36 @@ pub(super) fn read<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, Co
     let table: toml::Table = text.parse().map_err(syntax)?;
     check_version(&table).map_err(|message| wrong(None, "version", message))?;
 
-    let deserializer = toml::Deserializer::parse(text).map_err(syntax)?;
-    serde_path_to_error::deserialize(deserializer).map_err(|error| {
+    DeTable::parse(text).map_err(syntax)
+}
+
+fn deserialize<T: DeserializeOwned>(
+    table: Spanned<DeTable>,
+    text: &str,
+    path: &Path,
+) -> Result<T, ConfigError> {
+    serde_path_to_error::deserialize(toml::Deserializer::from(table)).map_err(|error| {
         let (field, message) = explain(&error);
-        wrong(line(text, error.inner().span()), &field, message)
+        ConfigError::Field {
+            file: path.to_owned(),
+            line: line(text, error.inner().span()),
+            field,
+            message,
+        }
     })
+}
+
+/// Names what pasting from a page or a chat may have left in the line of a syntax error.
+fn paste_hint(text: &str, span: Option<Range<usize>>) -> &'static str {
+    let found = line(text, span).and_then(|number| text.lines().nth(number - 1));
+    match found.unwrap_or_default() {
+        line if line.starts_with("```") => "; remove the Markdown fence",
+        line if line.contains(['\u{a0}', '\u{202f}', '\u{200b}']) => {
+            "; this line has a non-breaking or zero-width space: retype its spaces"
+        }
+        line if line.contains(['“', '”', '‘', '’']) => "; use straight quotes",
+        _ => "",
+    }
 }
 
 fn check_version(table: &toml::Table) -> Result<(), String> {
@@ -69,7 +159,7 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
 }
 
 /// The field and the text of a serde error.
-fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (String, String) {
+pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (String, String) {
     let path = error.path().to_string();
     let message = error.inner().message();
     let missing = message
@@ -78,6 +168,14 @@ fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (String, Stri
     match missing {
         Some(name) if path == "." => (name.into(), "is missing; add it".into()),
         Some(name) => (format!("{path}.{name}"), "is missing; add it".into()),
+        None if message.starts_with("unknown field `password`")
+            && (path.starts_with("materialize.") || path.starts_with("postgres.")) =>
+        {
+            (
+                path,
+                "does not belong in this file; use password_env or password_file".into(),
+            )
+        }
         None => (path, without_values(message)),
     }
 }
@@ -93,7 +191,7 @@ fn without_values(message: &str) -> String {
     }
 }
 
-fn line(text: &str, span: Option<std::ops::Range<usize>>) -> Option<usize> {
+fn line(text: &str, span: Option<Range<usize>>) -> Option<usize> {
     let before = text.get(..span?.start)?;
     Some(before.matches('\n').count() + 1)
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
+use super::parse::Issue;
 use super::secrets::{SecretSource, check_of_host};
 use super::values::duration;
 
@@ -106,4 +109,73 @@ pub(super) fn check(
         checked.map_err(|(field, message)| (format!("postgres.{name}.{field}"), message))?;
     }
     Ok(())
+}
+
+/// Rewrites `password_env` and `password_file` of each connection to a secret of its own, so that
+/// they are read, reloaded and kept from the sink like any other.
+pub(super) fn desugar_passwords(file: &mut DeTable) -> Result<(), Issue> {
+    let Some(DeValue::Table(connections)) = file.get_mut("postgres").map(Spanned::get_mut) else {
+        return Ok(());
+    };
+    let mut added = Vec::new();
+    for (name, connection) in connections.iter_mut() {
+        let DeValue::Table(connection) = connection.get_mut() else {
+            continue;
+        };
+        for origin in ["env", "file"] {
+            let Some(value) = connection.remove(format!("password_{origin}").as_str()) else {
+                continue;
+            };
+            let (secret, span) = (
+                format!("postgres.{}.password", name.get_ref()),
+                value.span(),
+            );
+            let wrong = |message| {
+                Err(Issue::new(
+                    &secret_field(&secret, origin),
+                    span.clone(),
+                    message,
+                ))
+            };
+            let key = |name: &str| Spanned::new(span.clone(), name.to_owned().into());
+            if !value.get_ref().is_str() {
+                return wrong("must be a string");
+            }
+            let reference = Spanned::new(span.clone(), DeValue::String(secret.clone().into()));
+            if connection
+                .insert(key("password_secret"), reference)
+                .is_some()
+            {
+                return wrong("keep one of password_env, password_file and password_secret");
+            }
+            let source = DeValue::Table(DeTable::from_iter([(key(origin), value)]));
+            added.push((key(&secret), Spanned::new(span, source)));
+        }
+    }
+    for (name, source) in added {
+        let empty = Spanned::new(name.span(), DeValue::Table(DeTable::new()));
+        let secrets = file
+            .entry(Spanned::new(name.span(), "secrets".into()))
+            .or_insert(empty);
+        if let DeValue::Table(secrets) = secrets.get_mut()
+            && let Some(own) = secrets.insert(name.clone(), source)
+        {
+            let field = format!("secrets.{}", name.get_ref());
+            return Err(Issue::new(
+                &field,
+                own.span(),
+                "this name is reserved; choose another",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The setting in which the operator wrote where a secret comes from.
+pub(super) fn secret_field(secret: &str, origin: &str) -> String {
+    if secret.starts_with("postgres.") && secret.ends_with(".password") {
+        format!("{secret}_{origin}")
+    } else {
+        format!("secrets.{secret}.{origin}")
+    }
 }

@@ -16,7 +16,7 @@ const SCHEME: &str = "oci://";
 /// Where a component is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ComponentPlace {
-    /// A file.
+    /// A file, or a built-in sink: `builtin:NAME`, or `NAME` if there is no such file.
     File(PathBuf),
     /// A registry.
     Image(Image),

@@ -1,6 +1,6 @@
 //! Where secrets come from. Their values are read when they are needed and shown nowhere.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -12,15 +12,18 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Deserialize;
 
-use super::postgres::PostgresConnection;
-use super::registry::Registry;
-use super::signing::SigningRule;
-
 /// A command must write its secret within this time.
 const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
+/// Pauses before a command that exited with an error runs again. They bridge a short outage of a token
+/// service.
+const RETRY_PAUSES_MS: [u64; 5] = [250, 500, 1000, 1500, 2000];
+
 /// The longest secret, in bytes. More could fill the memory, and is probably a wrong file.
 const LONGEST: u64 = 64 << 10;
+
+/// Some editors start a file with a byte order mark. It is never part of a secret.
+const BOM: char = '\u{feff}';
 
 /// Pause between two checks whether a command has ended after it closed its output.
 const POLL: Duration = Duration::from_millis(5);
@@ -94,8 +97,8 @@ impl std::fmt::Debug for SecretValue {
 
 /// The content of an environment variable.
 pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, String> {
-    match value {
-        Some(value) if !value.is_empty() => Ok(value.clone()),
+    match value.map(|value| value.trim_start_matches(BOM)) {
+        Some(value) if !value.is_empty() => Ok(value.into()),
         _ if !may_be_variable(name) => Err(
             "there is no environment variable of this name, which is not shown because it may be the \
              secret itself; write the name of a variable that has the secret"
@@ -133,7 +136,10 @@ pub fn from_file(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let text = File::open(path)
         .and_then(read)
-        .map_err(|error| format!("cannot read {shown}: {error}; check the path and its mode"))?
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => format!("{shown} is not UTF-8; save it as UTF-8"),
+            _ => format!("cannot read {shown}: {error}; check the path and its mode"),
+        })?
         .ok_or_else(|| {
             format!("{shown} has more than {LONGEST} bytes; name a file that holds only the secret")
         })?;
@@ -141,8 +147,9 @@ pub fn from_file(path: &Path) -> Result<String, String> {
 }
 
 /// What a command writes, without a newline at its end. What it writes to standard error, which
-/// may hold secrets too, is not kept.
-pub(super) fn from_command(command: &[String], limit: Duration) -> Result<String, String> {
+/// may hold secrets too, is not kept. If it fails, it runs again after each of `pauses_ms`,
+/// all within `limit`.
+fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Result<String, String> {
     let (program, arguments) = command
         .split_first()
         .ok_or("the list is empty; name a program and its arguments")?;
@@ -177,6 +184,14 @@ pub(super) fn from_command(command: &[String], limit: Duration) -> Result<String
             "{program} did not end within {limit:?}; it must write the secret and end"
         ));
     };
+    if !status.success()
+        && let [pause, later @ ..] = pauses_ms
+        && let pause = Duration::from_millis(*pause)
+        && let Some(left) = limit.checked_sub(started.elapsed() + pause)
+    {
+        std::thread::sleep(pause);
+        return from_command(command, left, later);
+    }
     match written {
         _ if !status.success() => Err(format!(
             "{program} failed ({status}); what it wrote to standard error is hidden, since it \
@@ -253,24 +268,14 @@ impl SecretSource {
         match (&self.env, &self.file, &self.command) {
             (Some(name), ..) => from_env(name, variable).map_err(|e| ("env", e)),
             (_, Some(path), _) => from_file(path).map_err(|e| ("file", e)),
-            (.., command) => from_command(command.as_deref().unwrap_or_default(), COMMAND_LIMIT)
-                .map_err(|e| ("command", e)),
+            (.., command) => from_command(
+                command.as_deref().unwrap_or_default(),
+                COMMAND_LIMIT,
+                &RETRY_PAUSES_MS,
+            )
+            .map_err(|e| ("command", e)),
         }
     }
-}
-
-/// The secrets that the host uses itself. A sink cannot send them over HTTP.
-pub(super) fn of_host<'a>(
-    postgres: &'a BTreeMap<String, PostgresConnection>,
-    signing: &'a BTreeMap<String, SigningRule>,
-    registries: &'a BTreeMap<String, Registry>,
-) -> BTreeSet<&'a String> {
-    let postgres = postgres.values().flat_map(PostgresConnection::secrets);
-    let signing = signing.values().flat_map(SigningRule::secrets);
-    let registries = registries.values();
-    let registries = registries.filter_map(|registry| registry.password_secret.as_ref());
-    let others = postgres.chain(signing).map(|(_, name)| name);
-    others.chain(registries).collect()
 }
 
 /// Checks a secret that the host uses itself.
@@ -292,10 +297,9 @@ pub(super) fn check_of_host(
     }
 }
 
-fn trimmed(mut text: String) -> Option<String> {
-    let end = text.trim_end_matches(['\r', '\n']).len();
-    text.truncate(end);
-    (!text.is_empty()).then_some(text)
+fn trimmed(text: String) -> Option<String> {
+    let text = text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']);
+    (!text.is_empty()).then(|| text.into())
 }
 
 #[cfg(test)]
@@ -304,12 +308,20 @@ mod tests {
     use super::*;
 
     fn run(script: &str, limit: Duration) -> Result<String, String> {
-        from_command(&["sh", "-c", script].map(Into::into), limit)
+        from_command(&["sh", "-c", script].map(Into::into), limit, &[0, 0])
     }
 
     #[test]
     fn a_command_gives_what_it_writes() {
         assert_eq!(run("echo s3cret", COMMAND_LIMIT).unwrap(), "s3cret");
+    }
+
+    #[test]
+    fn a_command_that_fails_is_retried() {
+        let runs = tempfile::NamedTempFile::new().unwrap();
+        let runs = runs.path().display();
+        let script = format!("echo >> {runs}; [ $(wc -l < {runs}) -eq 3 ] && echo s3cret");
+        assert_eq!(run(&script, COMMAND_LIMIT).unwrap(), "s3cret");
     }
 
     #[test]

@@ -2,8 +2,10 @@
 
 use super::*;
 
+mod deprecated;
 mod grants;
 mod secrets;
+mod typed;
 
 const VIEWS: &str = "sink_id = 's'\nmaterialize.url = 'postgres://h'\nsource.views = [{ object = 't', key = ['a'] }]\n";
 
@@ -188,8 +190,8 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
             "my.toml:4: source.keys: unknown field",
         ),
         (
-            &format!("{LEAST}source.key = 'a'"),
-            "my.toml:4: source.key: invalid type",
+            &format!("{LEAST}source.key = 1"),
+            "my.toml:4: source.key: expected a column name or a list",
         ),
         (
             &format!("{LEAST}source.envelope = 'x'"),
@@ -214,10 +216,6 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         (
             &format!("{LEAST}retry.max_backoff = '1ms'"),
             "retry.max_backoff: must not be less",
-        ),
-        (
-            &format!("{LEAST}source.envelope = 'upsert'"),
-            "source.key: is empty; the upsert envelope needs",
         ),
         (
             &format!("{LEAST}source.key = ['a', 'b', 'a']"),
@@ -279,7 +277,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!(
-                "{LEAST}grants.http = ['https://u:p@a/v1', 'http://b:1']\nsecrets.s.env = 'E'"
+                "{LEAST}grants.http = ['https://u:p@a/v1', 'http://b:1']\nsecrets.s = {{ env = 'E', header = 'x' }}"
             ),
             "secrets.s.hosts: is missing; add the hosts that may get it: hosts = \
              [\"https://a\", \"http://b:1\"]",

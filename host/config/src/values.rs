@@ -10,14 +10,43 @@ const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// No setting needs more, and sums of such values cannot overflow.
 const LARGEST: u64 = 1 << 50;
 
+/// Parses a duration such as `10s` or `1H 30min`. Units may be in any case.
+///
+/// # Errors
+/// Returns advice if a unit is missing or unknown, or is `M`, which is ambiguous.
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    if text
+        .split(|c: char| !c.is_alphabetic())
+        .any(|unit| unit == "M")
+    {
+        return Err(r#"the unit "M" could mean minutes or months; write "min" or "months""#);
+    }
+    humantime::parse_duration(&text.trim().to_lowercase()).map_err(
+        |_| "not a duration; write a number with a unit (ms, s, min, h or days), such as \"10s\"",
+    )
+}
+
+/// A string, or the text of another value, so that a bare number gets the advice about units.
+fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Ok(match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    })
+}
+
+/// A list of column names, or a single one.
+pub(super) fn columns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(name) => Ok(vec![name]),
+        list => list.try_into().map_err(|_| {
+            Error::custom(r#"expected a column name or a list, such as ["region", "id"]"#)
+        }),
+    }
+}
+
 /// A duration with its unit.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    let duration = humantime::parse_duration(&text).map_err(|_| {
-        Error::custom(
-            r#"not a duration; write a number with a unit, such as "500ms", "10s" or "2min""#,
-        )
-    })?;
+    let duration = parse_duration(&quantity(deserializer)?).map_err(Error::custom)?;
     if duration > LONGEST {
         return Err(Error::custom("must be at most a year"));
     }
@@ -28,8 +57,8 @@ pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Dur
 pub(super) fn duration_or_never<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Duration>, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    match text.as_str() {
+    let text = quantity(deserializer)?;
+    match text.to_lowercase().as_str() {
         "never" => Ok(None),
         _ => duration(text.into_deserializer()).map(Some),
     }
@@ -37,7 +66,7 @@ pub(super) fn duration_or_never<'de, D: Deserializer<'de>>(
 
 /// A number of bytes with its unit.
 pub(super) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    let text = String::deserialize(deserializer)?;
+    let text = quantity(deserializer)?;
     // A number without a unit would be bytes, which is probably a mistake.
     let has_unit = text.trim_end().ends_with(|c: char| c.is_ascii_alphabetic());
     let size: Option<bytesize::ByteSize> = text.parse().ok().filter(|_| has_unit);

@@ -92,6 +92,26 @@ impl Lost {
 /// # Errors
 /// What the server reported, or why it could not be reached or trusted.
 pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError> {
+    match (negotiate(options).await, options.for_any_server()) {
+        (Err(_), Some(any)) => negotiate(&any).await,
+        (result, _) => result,
+    }
+}
+
+async fn negotiate(options: &ConnectOptions) -> Result<Connected, ServerError> {
+    let result = attempt(options).await;
+    // As in libpq: a server can offer TLS and still admit this client only by a `hostnossl` rule.
+    if result
+        .as_ref()
+        .is_err_and(|error| error.message.contains("pg_hba.conf"))
+        && let Some(plain) = options.without_tls()
+    {
+        return attempt(&plain).await.or(result);
+    }
+    result
+}
+
+async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {
     let (target, names) = (options.target().to_owned(), options.names());
     let connecting = options.config().connect(options.connector());
     // The timeout of the library covers the TCP handshake only.
@@ -105,7 +125,7 @@ pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError>
                 names.url
             ))
         })?
-        .map_err(|error| error::connecting(&target, names, &error))?;
+        .map_err(|error| error::connecting(options, &error))?;
     let mz_version = connection.parameter("mz_version").map(Into::into);
     let why = Arc::new(OnceLock::new());
     let lost = Lost {

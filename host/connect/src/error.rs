@@ -8,7 +8,7 @@ use mz_sink_core::server_error::{ErrorKind, ServerError};
 use tokio_postgres::Error;
 
 use crate::messages::TooLong;
-use crate::options::Names;
+use crate::options::{ConnectOptions, Names};
 
 /// The SQLSTATE class of "invalid authorization specification".
 const AUTHORIZATION: &str = "28";
@@ -41,12 +41,18 @@ fn refused(code: &str, message: String) -> ServerError {
 }
 
 /// An error before the session was ready.
-pub(crate) fn connecting(target: &str, names: &Names, error: &Error) -> ServerError {
-    let Names { url, password } = names;
+pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError {
+    let (target, Names { url, password }) = (options.target(), options.names());
     if let Some(mut reported) = server(error) {
         let authorization = |code: &str| code.starts_with(AUTHORIZATION);
-        if reported.hint.is_none() && reported.code.as_deref().is_some_and(authorization) {
-            reported.hint = Some(format!("check the user in {url} and its password"));
+        if reported.code.as_deref().is_some_and(authorization) {
+            let hint = reported
+                .hint
+                .get_or_insert_with(|| format!("check the user in {url} and its password"));
+            let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
+            if sent.trim() != sent {
+                hint.push_str("; the password begins or ends with whitespace");
+            }
         }
         return reported;
     }
@@ -126,6 +132,10 @@ fn tls_text(target: &str, url: &str, error: &rustls::Error) -> String {
         ) => "use a host name that the certificate is for, or sslmode=verify-ca with a private \
              authority in sslrootcert"
             .to_owned(),
+        rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure) => format!(
+            "check sslmode and sslcert in {url}; only RSA, P-256, P-384, Ed25519 and, with TLS 1.3, \
+             RSA-PSS server keys can be verified"
+        ),
         _ => format!("check the server's TLS set-up and sslmode in {url}"),
     };
     format!("cannot trust {target}: {error}; {remedy}")

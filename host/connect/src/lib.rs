@@ -11,8 +11,10 @@ mod connect;
 mod error;
 mod messages;
 mod options;
+mod passfile;
 mod refusal;
-mod tls;
+pub mod tls;
+mod url;
 
 pub use connect::{Connected, ConnectionTask, Lost, connect};
 pub use error::connection as not_connected;

@@ -64,6 +64,10 @@ impl Connector {
         }
     }
 
+    pub fn disable_tls(&mut self) {
+        self.mode = SslMode::Disable;
+    }
+
     pub fn into_tls(self) -> MakeRustlsConnect {
         self.tls
     }

@@ -1,21 +1,19 @@
 //! Where to connect to, and how.
 
-use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, SslNegotiation};
+use tokio_postgres::config::{Host, SslMode, SslNegotiation, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use url::Url;
 
 use crate::messages::Connector;
 use crate::refusal::{OptionsError, Problem};
-use crate::tls::{self, Check, Roots};
+use crate::url::Parameters;
+use crate::{passfile, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const DEFAULT_PORT: u16 = 5432;
+pub(crate) const DEFAULT_PORT: u16 = 5432;
 
 /// A dead peer is noticed after about a minute of silence.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -53,6 +51,8 @@ pub struct ConnectOptions {
     config: Config,
     target: String,
     connector: Connector,
+    is_tls_optional: bool,
+    is_standby_optional: bool,
 }
 
 /// Shows the target only: the rest may hold credentials.
@@ -68,13 +68,14 @@ impl ConnectOptions {
     /// Reads a URL such as `postgres://user@host:6875/materialize?sslmode=verify-full`. A
     /// `password` given apart from it wins.
     ///
-    /// `sslmode` means what it does in libpq: `disable`, `prefer` (encrypt if the server can),
+    /// `sslmode` means what it does in libpq: `disable`, `allow` or `prefer` (encrypt if the server can),
     /// `require` (encrypt, trust anybody; with `sslrootcert` as `verify-ca`), `verify-ca` (an
     /// authority in `sslrootcert` signed the certificate), `verify-full` (and it is for this
     /// host). Without `sslmode` and `sslrootcert`, a server on this machine gets `prefer`; any
     /// other gets `verify-full`: a URL copied without its options must not send a password to
     /// whoever answers. `sslrootcert` names a PEM file of trusted authorities, which is read
     /// now; without it, or as `system`, they are the system's, for `verify-full` only.
+    /// `sslcert` and `sslkey` name a client certificate and its key.
     ///
     /// # Errors
     /// What is wrong with the URL or the certificates, without the URL.
@@ -87,33 +88,16 @@ impl ConnectOptions {
     }
 
     fn read(names: Names, url: &str, password: Option<String>) -> Result<Self, Problem> {
-        let not_a_url = || Problem::Url {
+        let parameters = Parameters::parse(url).ok_or_else(|| Problem::Url {
             password: names.password.clone(),
-        };
-        let mut url = Url::parse(url).map_err(|_| not_a_url())?;
-        if !matches!(url.scheme(), "postgres" | "postgresql") || is_cut_short(&url) {
-            return Err(not_a_url());
-        }
-        let given = |name| {
-            let mut pairs = url.query_pairs();
-            pairs.find_map(|(k, v)| (k == name).then(|| v.into_owned()))
-        };
-        let (sslmode, sslrootcert) = (given("sslmode"), given("sslrootcert"));
-        // Kept as written: the two libraries decode `+` differently.
-        let rest: Vec<_> = url
-            .query()
-            .unwrap_or_default()
-            .split('&')
-            .filter(|pair| !matches!(pair.split('=').next(), Some("sslmode" | "sslrootcert")))
-            .collect();
-        let rest = rest.join("&");
-        url.set_query((!rest.is_empty()).then_some(rest.as_str()));
-
-        let mut config: Config = url.as_str().parse().map_err(|_| bad_option(&rest))?;
-        if config.get_hosts().is_empty() {
-            return Err(not_a_url());
-        }
+        })?;
+        let mut config = parameters.config()?;
         if let Some(password) = password {
+            config.password(password);
+        }
+        if let (None, Some(path)) = (config.get_password(), parameters.get("passfile"))
+            && let Some(password) = passfile::password(path, &config)?
+        {
             config.password(password);
         }
         if config.get_application_name().is_none() {
@@ -122,7 +106,7 @@ impl ConnectOptions {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(CONNECT_TIMEOUT);
         }
-        let named = |name| url.query_pairs().any(|(k, _)| k == name);
+        let named = |name| parameters.get(name).is_some();
         if !named("keepalives_idle") {
             config.keepalives_idle(KEEPALIVE_IDLE);
         }
@@ -132,32 +116,14 @@ impl ConnectOptions {
         if !named("keepalives_retries") {
             config.keepalives_retries(KEEPALIVE_RETRIES);
         }
-        let roots = match sslrootcert.as_deref() {
-            None | Some("system") => Roots::System,
-            Some(path) => Roots::File(PathBuf::from(path)),
-        };
-        let (mode, check) = match sslmode.as_deref() {
-            Some("disable") => (SslMode::Disable, Check::Nothing),
-            Some("prefer") => (SslMode::Prefer, Check::Nothing),
-            Some("require") if sslrootcert.is_none() => (SslMode::Require, Check::Nothing),
-            Some("require") if roots == Roots::System => {
-                return Err(Problem::AnyHost("require"));
-            }
-            Some("verify-ca") if roots == Roots::System => {
-                return Err(Problem::AnyHost("verify-ca"));
-            }
-            Some("require" | "verify-ca") => (SslMode::Require, Check::Chain),
-            Some("verify-full") => (SslMode::Require, Check::ChainAndName),
-            None if sslrootcert.is_none() && is_local(&config) => (SslMode::Prefer, Check::Nothing),
-            None => (SslMode::Require, Check::ChainAndName),
-            Some(_) => return Err(Problem::SslMode),
-        };
-        config.ssl_mode(mode);
+        let tls = tls::configure(&mut config, &parameters)?;
         Ok(Self {
             target: target(&config),
+            is_tls_optional: config.get_ssl_mode() == SslMode::Prefer,
+            is_standby_optional: parameters.get("target_session_attrs") == Some("prefer-standby"),
             names,
             config,
-            connector: Connector::new(MakeRustlsConnect::new(tls::client(check, &roots)?)),
+            connector: Connector::new(MakeRustlsConnect::new(tls)),
         })
     }
 
@@ -188,6 +154,25 @@ impl ConnectOptions {
         &self.target
     }
 
+    /// The same options without TLS, if `sslmode` permits that.
+    pub(crate) fn without_tls(&self) -> Option<Self> {
+        let mut plain = self.is_tls_optional.then(|| self.clone())?;
+        plain.is_tls_optional = false;
+        // After `limit_messages` the connector negotiates TLS, and otherwise the library does.
+        plain.connector.disable_tls();
+        if plain.config.get_ssl_mode() == SslMode::Prefer {
+            plain.config.ssl_mode(SslMode::Disable);
+        }
+        Some(plain)
+    }
+
+    /// The same options for any kind of server, if a standby is only preferred.
+    pub(crate) fn for_any_server(&self) -> Option<Self> {
+        let mut any = self.is_standby_optional.then(|| self.clone())?;
+        any.config.target_session_attrs(TargetSessionAttrs::Any);
+        Some(any)
+    }
+
     pub(crate) fn names(&self) -> &Names {
         &self.names
     }
@@ -204,38 +189,6 @@ impl ConnectOptions {
         let timeout = self.config.get_connect_timeout();
         timeout.copied().unwrap_or(CONNECT_TIMEOUT)
     }
-}
-
-/// Whether an unescaped `/`, `?` or `#` of a password ended the part before the host, so that a
-/// piece of the password would be taken for a port or a database, and shown as one.
-fn is_cut_short(url: &Url) -> bool {
-    let rest = [url.path(), url.query().unwrap_or_default()];
-    url.fragment().is_some() || rest.iter().any(|part| part.contains('@'))
-}
-
-/// Names the first option that cannot be used alone.
-fn bad_option(query: &str) -> Problem {
-    let options = || query.split('&');
-    let name = |option: &str| option.split('=').next().unwrap_or_default().to_owned();
-    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-    // What follows a password may be the rest of it, after an unescaped `&`.
-    let is_safe = !options().any(|option| name(option) == "password");
-    let bad = options().find(|option| format!("postgres://h?{option}").parse::<Config>().is_err());
-    Problem::Option {
-        name: bad.map(name).filter(|name| is_safe && is_word(name)),
-    }
-}
-
-/// Whether nothing is sent over a network.
-fn is_local(config: &Config) -> bool {
-    let host_is_local = |host: &Host| match host {
-        Host::Unix(_) => true,
-        Host::Tcp(name) => {
-            name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-        }
-    };
-    config.get_hosts().iter().all(host_is_local)
-        && config.get_hostaddrs().iter().all(IpAddr::is_loopback)
 }
 
 fn target(config: &Config) -> String {

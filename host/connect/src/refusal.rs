@@ -22,15 +22,26 @@ pub(crate) enum Problem {
     },
     /// An option after `?` that is unknown or has an invalid value.
     #[error(
-        "{} is not known or has a value it cannot have; sslmode, sslrootcert, application_name, connect_timeout, options, keepalives and keepalives_idle are the usual ones",
+        "{} is not known or has a value it cannot have; sslmode, sslrootcert, sslcert, sslkey, application_name, connect_timeout, options, keepalives and keepalives_idle are the usual ones",
         .name.as_ref().map_or("an option after the ?".into(), |name| format!("the option {name}"))
     )]
     Option {
         /// Its name; missing if it could be part of a password.
         name: Option<String>,
     },
+    /// A libpq parameter that cannot be ignored safely.
+    #[error("the libpq option {name} is not supported; {advice}")]
+    Unsupported {
+        /// Its name.
+        name: String,
+        /// What to do instead.
+        advice: &'static str,
+    },
+    /// The hosts of one URL have different entries in `passfile`.
+    #[error("passfile must have the same password for all hosts of the URL")]
+    PasswordPerHost,
     /// A bad `sslmode`.
-    #[error("sslmode must be disable, prefer, require, verify-ca or verify-full")]
+    #[error("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")]
     SslMode,
     /// A check of the authority alone, with authorities that sign for everybody.
     #[error(
@@ -47,6 +58,9 @@ pub(crate) enum Problem {
         /// What is wrong with it.
         reason: String,
     },
+    /// `sslcert` or `sslkey` is not usable.
+    #[error("{0}; check sslcert and sslkey")]
+    ClientCertificate(FileError),
     /// A check against the system's authorities, and there are none.
     #[error(
         "this system has no trusted certificates to check the server's with; install them (ca-certificates) or name a PEM file with sslrootcert"
@@ -55,4 +69,12 @@ pub(crate) enum Problem {
     /// The TLS setup failed.
     #[error("TLS cannot be set up: {0}; check sslmode and sslrootcert")]
     Tls(String),
+}
+
+/// A certificate or key file that cannot be used. Never quotes the file's content.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use {}: {reason}", path.display())]
+pub struct FileError {
+    pub(crate) path: std::path::PathBuf,
+    pub(crate) reason: String,
 }

@@ -1,6 +1,7 @@
 //! What a sink is given: a batch of closed changes, pulled in chunks.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use crate::checkpoint::Checkpoint;
 use crate::chunk::Chunk;
@@ -22,7 +23,7 @@ pub struct BatchInfo {
     pub epoch: u64,
     /// Rows that will be pulled.
     pub rows: u64,
-    /// Their size in memory, in bytes.
+    /// Their size in memory, in bytes; an estimate for a streamed snapshot.
     pub bytes: u64,
     /// Views whose rows here are a whole snapshot. Empty for ordinary changes.
     pub snapshot_of: Vec<u32>,
@@ -60,10 +61,26 @@ pub enum PullError {
     NotKept(String),
 }
 
+/// A call of [`BatchRows`] that needs rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// [`BatchRows::next`] with this many bytes.
+    Next(usize),
+    /// [`BatchRows::reject`] of this row.
+    Reject(u64),
+}
+
 /// The rows of one batch, pulled in order. Implemented by the driver, used by the plugin.
 pub trait BatchRows: Send {
     /// What is known about the batch.
     fn info(&self) -> &BatchInfo;
+
+    /// Ready once the call will not block its thread to wait for the source, as it can in a streamed
+    /// snapshot.
+    fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
+        let _ = (context, access);
+        Poll::Ready(())
+    }
 
     /// The next rows with the position of the first of them in the batch; `None` at the end.
     /// A chunk has at most about `max_bytes` bytes and at least one row.

@@ -4,13 +4,19 @@ mod error;
 mod fitness;
 mod identity;
 mod look_up;
+mod name;
+mod resolved;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use error::CatalogError;
 pub use identity::{Change, IdentityPolicy, Reconciled, check_identity};
-pub use look_up::{LookUp, split_name};
+pub use look_up::{BatchLookUp, LookUp, LookUpResult};
+pub use name::{ObjectName, split_name};
+pub use resolved::{Refresh, ResolvedObject};
 
 use crate::checkpoint::ViewIdentity;
 use crate::statements::identifier;
@@ -24,7 +30,7 @@ pub struct Table {
 }
 
 impl Table {
-    fn text(&self, row: usize, column: usize) -> Option<&str> {
+    pub(crate) fn text(&self, row: usize, column: usize) -> Option<&str> {
         self.rows.get(row)?.get(column)?.as_deref()
     }
 }
@@ -92,12 +98,10 @@ impl Object {
                 columns: names(),
             });
         }
-        let key = key
+        let mut key: Vec<usize> = key
             .iter()
             .map(|column| {
-                self.columns
-                    .iter()
-                    .position(|(c, _)| c.name == *column)
+                self.column_position(column)
                     .ok_or_else(|| CatalogError::NoKeyColumn {
                         object: self.name(),
                         column: column.clone(),
@@ -105,11 +109,18 @@ impl Object {
                     })
             })
             .collect::<Result<_, _>>()?;
+        // `id` and `ID` may name the same column.
+        let mut seen = std::collections::BTreeSet::new();
+        key.retain(|column| seen.insert(*column));
         Ok(View {
             name: name.into(),
             columns: self.columns.iter().map(|(c, _)| c.clone()).collect(),
             key,
         })
+    }
+
+    fn column_position(&self, name: &str) -> Option<usize> {
+        column_position(self.columns.iter().map(|(column, _)| column), name)
     }
 
     /// What the checkpoint records of it.
@@ -121,11 +132,7 @@ impl Object {
             id: self.id.clone(),
             shard: self.shard.clone(),
             envelope,
-            key: view
-                .key
-                .iter()
-                .map(|i| view.columns[*i].name.clone())
-                .collect(),
+            key: view.key_names(),
             columns: self
                 .columns
                 .iter()
@@ -133,6 +140,22 @@ impl Object {
                 .collect(),
         }
     }
+}
+
+/// The column of exactly this name, or else the only one that differs from it just in case.
+pub(crate) fn column_position<'a>(
+    columns: impl Iterator<Item = &'a Column>,
+    name: &str,
+) -> Option<usize> {
+    let folded = name.to_lowercase();
+    let similar: Vec<_> = columns
+        .enumerate()
+        .filter(|(_, column)| column.name.to_lowercase() == folded)
+        .collect();
+    let found = similar
+        .iter()
+        .find(|(_, column)| similar.len() == 1 || column.name == name);
+    found.map(|(position, _)| *position)
 }
 
 /// Reads the answer to [`crate::statements::frontiers`]: by catalog id, those of the newest global id.
@@ -159,6 +182,15 @@ pub fn frontiers(table: &Table) -> Result<BTreeMap<String, Frontiers>, CatalogEr
     }
     let frontiers = newest.into_iter().map(|(id, (_, found))| (id, found));
     Ok(frontiers.collect())
+}
+
+/// Reads the response to [`crate::statements::held_timestamp`].
+///
+/// # Errors
+/// [`CatalogError::Shape`].
+pub fn timestamp(table: &Table) -> Result<Timestamp, CatalogError> {
+    let time = table.text(0, 0).and_then(|time| time.parse().ok());
+    time.ok_or(CatalogError::Shape("mz_now()"))
 }
 
 /// Database, schema and name, by catalog id.

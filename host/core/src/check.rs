@@ -5,15 +5,20 @@
 
 use serde::Serialize;
 
-use crate::catalog::{Change, Object, Table};
+use crate::catalog::{Change, Object, ResolvedObject, Table};
 use crate::checkpoint::Checkpoint;
 use crate::release::resume_as_of;
-use crate::session::{OnHistoryLoss, SessionConfig, SessionError, ViewConfig};
+use crate::session::{
+    KeyCheck, OnHistoryLoss, SessionConfig, SessionError, SourcePolicy, ViewConfig,
+};
 use crate::statements::identifier;
 use crate::types::{CLOSED, Frontier, View};
 
+mod history;
 #[cfg(test)]
 mod tests;
+
+pub use history::{RetentionSupport, resumability};
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -157,6 +162,28 @@ pub fn view(
     Ok((view, finding))
 }
 
+/// Whether `key` stays unique: proved by Materialize, watched, trusted, or none of these.
+pub fn key_proof(found: &ResolvedObject, key: &[String], policy: &SourcePolicy) -> Finding {
+    let (name, columns) = (found.object.name(), key.join(", "));
+    let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
+    match policy.key_check {
+        _ if found.proves(key) => ok("proved unique by Materialize"),
+        KeyCheck::Watch => ok("watched for duplicates"),
+        KeyCheck::Trust => ok("trusted to be unique"),
+        KeyCheck::Warn => Finding::bad("key-proof", &name, Level::Warning, unproved_key(key)),
+    }
+}
+
+/// The warning about a key that is neither proved nor watched.
+pub fn unproved_key(key: &[String]) -> String {
+    format!(
+        "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
+         from the target; use GROUP BY or DISTINCT ON in the view, or set source.key_check = \
+         \"watch\" to detect duplicates, or \"trust\" if there can be none",
+        key.join(", ")
+    )
+}
+
 /// A query that finds one key that several rows have.
 pub fn doubled_key(object: &Object, key: &[String]) -> String {
     let key: Vec<_> = key.iter().map(|column| identifier(column)).collect();
@@ -176,8 +203,8 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
             "key",
             &name,
             Level::Error,
-            "several rows have the same key, and would replace and delete each other in the \
-             target; choose other columns in source.key, or make it unique",
+            "several rows have the same key, so the target cannot hold all of \
+             them; choose other columns in source.key, or make it unique",
         ),
     }
 }
@@ -186,6 +213,16 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
 pub fn checkpoint(
     stored: Option<&str>,
     config: &SessionConfig,
+    seen: &[Seen],
+) -> (Vec<Finding>, Option<Frontier>) {
+    checkpoint_with(stored, config, &SourcePolicy::default(), seen)
+}
+
+/// [`checkpoint`] for a session with a source policy.
+pub fn checkpoint_with(
+    stored: Option<&str>,
+    config: &SessionConfig,
+    policy: &SourcePolicy,
     seen: &[Seen],
 ) -> (Vec<Finding>, Option<Frontier>) {
     let bad = |level, text: &dyn ToString| Finding::bad("checkpoint", "", level, text.to_string());
@@ -208,23 +245,20 @@ pub fn checkpoint(
         );
         findings.push(bad(Level::Warning, &text));
     }
-    let names = |all: &mut dyn Iterator<Item = &str>| all.collect::<Vec<_>>().join(", ");
-    if found.views.len() != seen.len() {
-        let error = crate::catalog::CatalogError::OtherViews {
-            then: names(&mut found.views.iter().map(|v| v.name.as_str())),
-            now: names(&mut seen.iter().map(|s| s.view.name.as_str())),
-        };
-        findings.push(bad(Level::Error, &error));
-        return (findings, None);
+    let names: Vec<_> = seen.iter().map(|seen| seen.view.name.as_str()).collect();
+    match policy.schema.removed(&found, &names) {
+        Ok(removed) => findings.extend(removed.into_iter().map(|view| {
+            let text = "it is no longer configured, so a run removes it from the sink";
+            Finding::bad("resume", &view.object, Level::Warning, text)
+        })),
+        Err(error) => {
+            findings.push(bad(Level::Error, &error));
+            return (findings, None);
+        }
     }
     let mut resumes = found.frontier;
-    for (seen, then) in seen.iter().zip(&found.views) {
-        let then = found
-            .views
-            .iter()
-            .find(|v| v.name == seen.view.name)
-            .unwrap_or(then);
-        let (finding, can_resume) = one_view(seen, then, found.frontier, config);
+    for seen in seen {
+        let (finding, can_resume) = one_view(seen, &found, config, policy);
         findings.push(finding);
         if !can_resume {
             resumes = None;
@@ -247,7 +281,7 @@ pub fn checkpoint(
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
             let text = format!(
                 "committed up to {frontier}, and source.up_to is before that: a run ends at once; \
-                 choose a later time, or leave it out"
+                 choose a later time, or remove it"
             );
             bad(Level::Warning, &text)
         }
@@ -279,26 +313,28 @@ fn over(config: &SessionConfig, seen: &[Seen]) -> Vec<Finding> {
 /// Whether one view can resume from the checkpoint, and what else happens to it.
 fn one_view(
     seen: &Seen,
-    then: &crate::checkpoint::ViewIdentity,
-    frontier: Option<Frontier>,
+    stored: &Checkpoint,
     config: &SessionConfig,
+    policy: &SourcePolicy,
 ) -> (Finding, bool) {
     let name = seen.object.name();
     let told = |level, text: &dyn ToString| Finding::bad("resume", &name, level, text.to_string());
     let view = seen.view.clone();
-    let reconciled = seen
-        .object
-        .reconcile(then, view, config.envelope, config.identity);
-    let reconciled = match reconciled {
+    let reconciled = match policy.schema.reconcile(stored, &seen.object, view, config) {
         Ok(reconciled) => reconciled,
         Err(error) => return (told(Level::Error, &error), false),
     };
     if reconciled.needs_snapshot() {
-        let text = "it is another object than the checkpoint was written for, so a run takes a new \
-                    snapshot of it";
+        let reason = match reconciled.changes.last() {
+            Some(Change::Added) => "it was added to the sink".into(),
+            Some(Change::SnapshotAsked) => "a snapshot was requested or interrupted".into(),
+            Some(Change::Followed { difference, .. }) => format!("it has changed ({difference})"),
+            _ => "it is another object than the checkpoint was written for".into(),
+        };
+        let text = format!("{reason}, so a run takes a new snapshot of it");
         return (told(Level::Warning, &text), false);
     }
-    let Some(frontier) = frontier else {
+    let Some(frontier) = stored.frontier else {
         return (
             Finding::ok("resume", &name, "begins with a snapshot"),
             false,
@@ -311,10 +347,11 @@ fn one_view(
     let as_of = resume_as_of(frontier);
     match read {
         Some(read) if as_of < read && frontier != CLOSED => {
-            let (level, then) = match config.on_history_loss {
+            let found = ResolvedObject::new(seen.object.clone(), seen.kind.clone());
+            let (level, then) = match policy.on_history_loss(&found, config) {
                 OnHistoryLoss::Stall => (
                     Level::Error,
-                    "; set source.on_history_loss, or use a new sink_id to start again with a snapshot",
+                    "; set source.on_history_loss, or run `mz-wasm-sink resnapshot`",
                 ),
                 OnHistoryLoss::Resnapshot => (Level::Warning, "; a run takes a new snapshot of it"),
                 OnHistoryLoss::SkipToNow => (
@@ -336,7 +373,13 @@ fn one_view(
                 text += match change {
                     Change::Replaced { .. } => "; a replacement was applied to it",
                     Change::NewColumns { .. } => "; added columns are left out",
-                    Change::Refollowed { .. } | Change::SnapshotAsked => "",
+                    Change::Followed { .. } => {
+                        "; it has changed, and events continue without a snapshot"
+                    }
+                    Change::Refollowed { .. }
+                    | Change::SnapshotAsked
+                    | Change::Added
+                    | Change::Removed => "",
                 };
             }
             (Finding::ok("resume", &name, text), true)

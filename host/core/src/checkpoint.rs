@@ -1,7 +1,7 @@
 //! The checkpoint: one opaque text in the target. Only the host reads its content.
 //!
 //! Canonical JSON (RFC 8785), so that equal checkpoints are equal texts. All formats are pinned by
-//! `conformance/vectors/checkpoint.json`.
+//! `conformance/fixtures/vectors/checkpoint.json`.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,8 @@ pub struct Checkpoint {
     pub sink_id: String,
     /// The epoch of the worker that wrote it.
     pub epoch: u64,
-    /// Makes each text unique, so that a write that lands late is recognised.
+    /// Makes each text unique, so that a write that lands late is recognised. Digests of settings
+    /// and of accepted schema changes may follow after a space.
     pub nonce: String,
     /// Raised before the first row of each snapshot is written. Before the first commit, a worker
     /// raises it when it claims its epoch.

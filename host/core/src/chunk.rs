@@ -20,6 +20,7 @@ pub struct Packed {
     /// One more than there are values; the first is 0.
     pub offsets: Vec<u32>,
     /// The values, back to back.
+    #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
 }
 
@@ -34,6 +35,7 @@ impl Default for Packed {
 
 impl Packed {
     /// Appends a value.
+    #[inline]
     pub fn push(&mut self, value: &[u8]) {
         self.data.extend_from_slice(value);
         self.offsets.push(self.data.len() as u32);
@@ -235,7 +237,7 @@ impl ColumnData {
         }
     }
 
-    fn truncate(&mut self, rows: usize) {
+    pub(crate) fn truncate(&mut self, rows: usize) {
         self.values.truncate(rows);
         if let Some(bits) = &mut self.validity {
             bits.truncate(rows.div_ceil(8));
@@ -246,6 +248,7 @@ impl ColumnData {
     }
 
     /// Records that the value just appended as number `row` is, or is not, NULL.
+    #[inline]
     pub(crate) fn mark(&mut self, row: usize, null: bool) {
         if null && self.validity.is_none() {
             // Every earlier row was not null.
@@ -275,6 +278,7 @@ pub struct Chunk {
     /// Non-decreasing.
     pub timestamps: Vec<Timestamp>,
     /// [`Op`] as a byte.
+    #[serde(with = "serde_bytes")]
     pub ops: Vec<u8>,
     /// Absolute multiplicities (diff envelope); empty means 1 for every row.
     pub counts: Vec<u64>,
@@ -381,6 +385,7 @@ impl Chunk {
     }
 
     /// The absolute multiplicity of the row.
+    #[inline]
     pub fn count(&self, row: usize) -> u64 {
         self.counts.get(row).copied().unwrap_or(1)
     }
@@ -397,15 +402,20 @@ impl Chunk {
 
     /// Removes the last row.
     pub(crate) fn pop(&mut self) {
-        let Some(row) = self.rows().checked_sub(1) else {
+        self.truncate(self.rows().saturating_sub(1));
+    }
+
+    /// Keeps the first `rows` rows, and the memory of the others.
+    pub fn truncate(&mut self, rows: usize) {
+        if rows >= self.rows() {
             return;
-        };
-        self.timestamps.truncate(row);
-        self.ops.truncate(row);
-        self.counts.truncate(row);
-        self.ordinals.truncate(row);
+        }
+        self.timestamps.truncate(rows);
+        self.ops.truncate(rows);
+        self.counts.truncate(rows);
+        self.ordinals.truncate(rows);
         for column in &mut self.columns {
-            column.truncate(row);
+            column.truncate(rows);
         }
     }
 

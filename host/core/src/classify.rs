@@ -1,9 +1,9 @@
-//! What an error of the server means: all matching of server text is in this one function.
+//! What an error of the server means: all matching of server text is in this module.
 //!
 //! Codes are shared between unrelated conditions, so some classes need the text. Texts differ
 //! between versions; where two are known, both are here. Text that matches nothing fails
 //! visibly as [`ErrorClass::Fatal`] or [`ErrorClass::StreamPoisoned`], and never loops.
-//! Pinned by `conformance/vectors/error_classes.json`.
+//! Pinned by `conformance/fixtures/vectors/error_classes.json`.
 
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,23 @@ pub enum ErrorClass {
     Fatal,
 }
 
+const DATAFLOW_ERRORS: [&str; 4] = [
+    "Evaluation error",
+    "Decode error",
+    "Source error",
+    "Envelope error",
+];
+
+/// Whether a login was rejected. The server says the same when its login service is down.
+pub fn is_login_rejected(code: Option<&str>) -> bool {
+    code == Some("28P01")
+}
+
+/// Whether the server refused `RETAIN HISTORY` because the feature is disabled.
+pub fn is_retention_unavailable(message: &str) -> bool {
+    message.starts_with("RETAIN HISTORY is not available")
+}
+
 /// Classifies an error: `code` is the SQLSTATE, `None` when the connection itself failed.
 pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
     use ErrorClass as C;
@@ -55,6 +72,9 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
     match code {
         "08000" | "08001" | "08003" | "08004" | "08006" | "57P01" | "57P02" | "57P03" | "57P05"
         | "25P03" => C::Transient,
+        // The connection limit.
+        "53000" | "53300" => C::Transient,
+        "0A000" if message.contains("has no replicas available") => C::Transient,
         "28000" if message.contains("expired") => C::CredentialsExpired,
         "57014" => C::Canceled,
         "53200" => C::FellBehind,
@@ -66,6 +86,12 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
         {
             C::HistoryLost
         }
+        // A SELECT meets these as well as a FETCH.
+        "XX000" if DATAFLOW_ERRORS.iter().any(|kind| message.starts_with(kind)) => {
+            C::StreamPoisoned
+        }
+        // Dropped between DECLARE and the first FETCH.
+        "XX000" if phase == Phase::Fetch && message.starts_with("invalid id ") => C::ObjectDropped,
         "XX000" if dropped => C::ObjectDropped,
         "XX000" if message.starts_with("SUBSCRIBE fell behind") => C::FellBehind,
         // "result exceeds max size of 1.0 MiB", later "total result exceeds max size of ...".

@@ -140,8 +140,7 @@ fn number<'de, D: serde::Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
 pub enum ReadError {
     /// Edited by hand, or something else.
     #[error(
-        "line {line} is not a dead letter: restore the file, or remove the line, which gives up \
-         its row"
+        "line {line} is not a dead letter: restore the file, or remove the line, which discards its row"
     )]
     Damaged {
         /// Counted from 1.

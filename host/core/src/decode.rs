@@ -5,7 +5,8 @@
 //! all others: an object may have a column `mz_timestamp`, too.
 
 use crate::chunk::Chunk;
-use crate::text;
+use crate::slice::{BUCKET_COLUMN, BucketOrdinals};
+use crate::text::{self, parse_signed, parse_unsigned};
 use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
 
 #[cfg(test)]
@@ -91,6 +92,10 @@ pub struct Decoder {
     /// `mz_state` or `mz_diff`.
     change: usize,
     data: Vec<DataColumn>,
+    /// Only slices for an event sink have this column.
+    bucket: Option<usize>,
+    /// See [`SourcePolicy::marks_violations`](crate::session::SourcePolicy::marks_violations).
+    pub(crate) marks_violations: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -148,7 +153,40 @@ impl Decoder {
             progressed,
             change,
             data,
+            bucket: find(BUCKET_COLUMN).ok(),
+            marks_violations: false,
         })
+    }
+
+    /// The timestamp of a row, if that much of it is valid.
+    pub(crate) fn time_of(&self, row: &(impl Fields + ?Sized)) -> Option<Timestamp> {
+        if row.len() != self.width {
+            return None;
+        }
+        parse_unsigned(row.get(self.timestamp)?)
+    }
+
+    /// The ordinal of a decoded change: its position in its timestamp, unless it has a bucket.
+    pub(crate) fn ordinal(
+        &self,
+        row: &(impl Fields + ?Sized),
+        position: u32,
+        buckets: &mut BucketOrdinals,
+    ) -> Result<u32, DecodeError> {
+        let Some(column) = self.bucket else {
+            return Ok(position);
+        };
+        if self.envelope == Envelope::Upsert {
+            // A delete has no bucket, and the key alone identifies a change within its timestamp.
+            return Ok(BucketOrdinals::FIRST);
+        }
+        let bucket = row.get(column).and_then(parse_unsigned);
+        bucket
+            .and_then(|bucket| buckets.next(bucket))
+            .ok_or_else(|| DecodeError::BadValue {
+                column: BUCKET_COLUMN.into(),
+                ty: "bucket".into(),
+            })
     }
 
     /// Decodes one row; a change is appended to `chunk` with ordinal 0, for the caller to set.
@@ -174,7 +212,7 @@ impl Decoder {
             column: column.into(),
             ty: ty.into(),
         };
-        let time = parse_number::<Timestamp>(needed(self.timestamp, "mz_timestamp")?)
+        let time = parse_unsigned(needed(self.timestamp, "mz_timestamp")?)
             .ok_or_else(|| bad("mz_timestamp", "time in milliseconds"))?;
         match needed(self.progressed, "mz_progressed")? {
             b"t" => return Ok(Decoded::Progress(time)),
@@ -196,7 +234,7 @@ impl Decoder {
                 }
             },
             Envelope::Diff => {
-                let diff = parse_number::<i64>(needed(self.change, "mz_diff")?)
+                let diff = parse_signed(needed(self.change, "mz_diff")?)
                     .ok_or_else(|| bad("mz_diff", "bigint"))?;
                 op = match diff {
                     0 => return Err(DecodeError::ZeroDiff),
@@ -205,6 +243,9 @@ impl Decoder {
                 };
                 chunk.push_count(at, diff.unsigned_abs());
             }
+        }
+        if self.marks_violations && self.envelope == Envelope::Upsert {
+            chunk.push_count(at, 1 + u64::from(violation));
         }
         chunk.timestamps.push(time);
         chunk.ops.push(op as u8);
@@ -229,10 +270,6 @@ impl Decoder {
             Decoded::Change(time)
         })
     }
-}
-
-fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// The type's name for messages.

@@ -3,7 +3,7 @@
 //! A target that remembers the key of a change can ignore a repeat of it. The position in a batch
 //! cannot be part of this key, because batches are cut differently after a restart. The position
 //! within a timestamp can, because a timestamp always has the same rows in the same order. Pinned
-//! by `conformance/vectors/keys.json`.
+//! by `conformance/fixtures/vectors/keys.json`.
 
 use serde::Serialize;
 use sha2::{Digest, Sha256};

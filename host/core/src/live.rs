@@ -137,7 +137,13 @@ struct Stream {
 
 impl Live {
     /// Nothing read yet.
-    pub fn new(config: LiveConfig) -> Self {
+    pub fn new(mut config: LiveConfig) -> Self {
+        let columns = config.columns.as_deref().unwrap_or_default();
+        for name in &mut config.key {
+            if let Some(position) = crate::catalog::column_position(columns.iter(), name) {
+                name.clone_from(&columns[position].name);
+            }
+        }
         Self {
             config,
             stream: None,
@@ -213,7 +219,8 @@ impl Live {
             }
             None => self.stream.insert(Stream::new(&self.config, names)?),
         };
-        if let Accepted::KeyViolation(chunk) = stream.held.accept(&stream.decoder, row)? {
+        let accepted = stream.held.accept(&stream.decoder, row);
+        if let Accepted::KeyViolation(chunk) = accepted.map_err(|e| e.at(&stream.decoder, row))? {
             stream.key_violations.push((chunk.timestamps[0], chunk));
         }
         Ok(())

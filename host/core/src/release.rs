@@ -13,65 +13,26 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::chunk::Chunk;
-use crate::decode::{DecodeError, Decoded, Decoder, Fields};
+use crate::decode::{Decoded, Decoder, Fields};
 use crate::planted::{self, Planted};
+use crate::slice::BucketOrdinals;
 use crate::types::{CLOSED, Frontier, Timestamp};
 
+mod error;
 #[cfg(test)]
 mod tests;
+
+pub use error::StreamError;
 
 /// A chunk is sealed when it reaches this many bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
-/// The stream broke a rule that everything else rests on. No values inside.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum StreamError {
-    /// A row that cannot be decoded.
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
-    /// A change at a time that had been closed.
-    #[error("a change at {time} came after the frontier had reached {frontier}")]
-    BelowFrontier {
-        /// Of the change.
-        time: Timestamp,
-        /// Already announced.
-        frontier: Frontier,
-    },
-    /// A progress row below an earlier one.
-    #[error("the frontier went back from {from} to {to}")]
-    FrontierWentBack {
-        /// The earlier frontier.
-        from: Frontier,
-        /// The later, lower one.
-        to: Frontier,
-    },
-    /// Changes come in time order between two progress rows.
-    #[error("a change at {time} came after one at {after}")]
-    OutOfOrder {
-        /// Of the change.
-        time: Timestamp,
-        /// Of the change before it.
-        after: Timestamp,
-    },
-    /// The stream does not start at the AS OF that was asked for.
-    #[error("the stream starts at {found} where AS OF {expected} was asked for")]
-    WrongStart {
-        /// Asked for.
-        expected: Timestamp,
-        /// The first progress row.
-        found: Timestamp,
-    },
-    /// A change before the first progress row.
-    #[error("a change came before the first progress row")]
-    NoStart,
-    /// The end before anything was closed.
-    #[error("the stream ended before anything of it was closed")]
-    EndedBeforeStart,
-}
-
 /// Identifies a segment within this process.
 pub type SegmentId = u64;
+
+/// The id of a segment that stands for a view's whole snapshot, whose rows are read on demand with
+/// [`Event::RowsWanted`](crate::session::Event::RowsWanted).
+pub const STREAMED: SegmentId = SegmentId::MAX - 1;
 
 /// A segment id has a counter in this many low bits, and the index of the view in the bits above.
 const VIEW_BITS: u32 = 48;
@@ -133,6 +94,8 @@ pub struct Held {
     boundary: Option<Frontier>,
     /// Where the stream ends, see [`Self::set_end`].
     end: Frontier,
+    /// See [`Self::read_early`].
+    read_early: Option<(Timestamp, Timestamp)>,
     /// The first progress row.
     as_of: Option<Timestamp>,
     /// The latest progress row.
@@ -141,6 +104,7 @@ pub struct Held {
     frontier: Frontier,
     last: Timestamp,
     next_ordinal: u32,
+    buckets: BucketOrdinals,
     /// Bytes of values accepted since the open chunk was measured.
     unmeasured: usize,
 }
@@ -164,6 +128,15 @@ impl Start {
     pub fn is_snapshot(self) -> bool {
         !matches!(self, Self::Resume(_))
     }
+
+    /// The stream's AS OF; `None` if the server chooses it.
+    pub fn as_of(self) -> Option<Timestamp> {
+        match self {
+            Self::Snapshot => None,
+            Self::SnapshotAt(as_of) => Some(as_of),
+            Self::Resume(frontier) => Some(resume_as_of(frontier)),
+        }
+    }
 }
 
 impl Held {
@@ -178,6 +151,7 @@ impl Held {
             start,
             boundary: None,
             end: CLOSED,
+            read_early: None,
             as_of: None,
             announced: 0,
             frontier: match start {
@@ -186,6 +160,7 @@ impl Held {
             },
             last: 0,
             next_ordinal: 0,
+            buckets: BucketOrdinals::default(),
             unmeasured: 0,
         }
     }
@@ -224,6 +199,12 @@ impl Held {
         self.end = end;
     }
 
+    /// Accepts a snapshot that is read at `read_at` as the snapshot at the later time `as_of`. A
+    /// change in between is an error. To be called before any row.
+    pub(crate) fn read_early(&mut self, read_at: Timestamp, as_of: Timestamp) {
+        self.read_early = Some((read_at, as_of));
+    }
+
     /// Takes in one row.
     ///
     /// # Errors
@@ -233,8 +214,10 @@ impl Held {
         decoder: &Decoder,
         row: &(impl Fields + ?Sized),
     ) -> Result<Accepted, StreamError> {
-        let (time, is_violation) = match decoder.decode(row, &mut self.open)? {
-            Decoded::Progress(time) => return self.progress(time),
+        let (mut time, is_violation) = match decoder.decode(row, &mut self.open)? {
+            Decoded::Progress(time) => {
+                return self.progress(self.read_early.map_or(time, |(_, as_of)| time.max(as_of)));
+            }
             Decoded::Change(time) => (time, false),
             // The target's row for the key is no longer right, so it is deleted. The server also
             // reports a violation when all rows of the key are deleted at once. Without the delete,
@@ -242,13 +225,22 @@ impl Held {
             Decoded::KeyViolation(time) => (time, true),
         };
         let at = self.open.rows() - 1;
+        if let Some((read_at, as_of)) = self.read_early
+            && time <= as_of
+        {
+            if time != read_at {
+                return Err(StreamError::Refreshed);
+            }
+            time = as_of;
+            self.open.timestamps[at] = as_of;
+        }
         let accepted = match is_violation {
             true => Accepted::KeyViolation(Arc::new(self.open.slice(at..at + 1))),
             false => Accepted::Held,
         };
         // During a snapshot there is no earlier row to delete.
         let ignored = planted::is(Planted::KeyViolationIgnored);
-        if is_violation && (self.in_snapshot(time) || ignored) {
+        if is_violation && !decoder.marks_violations && (self.in_snapshot(time) || ignored) {
             self.open.pop();
             self.check_time(time)?;
             return Ok(accepted);
@@ -266,9 +258,10 @@ impl Held {
         }
         if time != self.last && !planted::is(Planted::OrdinalGoesOn) {
             self.next_ordinal = 0;
+            self.buckets.reset();
         }
         if let Some(ordinal) = self.open.ordinals.last_mut() {
-            *ordinal = self.next_ordinal;
+            *ordinal = decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?;
         }
         self.next_ordinal = self.next_ordinal.saturating_add(1);
         self.last = time;
@@ -320,11 +313,7 @@ impl Held {
 
     fn progress(&mut self, time: Timestamp) -> Result<Accepted, StreamError> {
         if self.as_of.is_none() {
-            let expected = match self.start {
-                Start::Snapshot => time,
-                Start::SnapshotAt(as_of) => as_of,
-                Start::Resume(frontier) => resume_as_of(frontier),
-            };
+            let expected = self.start.as_of().unwrap_or(time);
             if time != expected {
                 return Err(StreamError::WrongStart {
                     expected,
@@ -474,6 +463,10 @@ impl Held {
             .filter(|s| s.chunk.is_some())
             .map(|s| s.bytes)
             .sum::<usize>();
+        // An empty chunk has a few bytes of offsets, which would look like unwritten changes.
+        if self.open.rows() == 0 {
+            return sealed;
+        }
         sealed + self.open.byte_len()
     }
 

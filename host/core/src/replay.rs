@@ -18,6 +18,7 @@ use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::chunk::{Chunk, Value};
 use crate::dead_letter::Entry;
 use crate::decode::{DecodeError, Decoded, Decoder, Fields};
+use crate::evolution::Annotations;
 use crate::keys;
 use crate::netting;
 use crate::release::{StreamError, resume_as_of};
@@ -153,7 +154,8 @@ impl Writes {
         let text = |holds: bool, attempt: u32| {
             let next = Checkpoint {
                 epoch: found.epoch + 1,
-                nonce: Checkpoint::nonce_of_command(holds, command, attempt),
+                nonce: Annotations::of(found)
+                    .append_to(Checkpoint::nonce_of_command(holds, command, attempt)),
                 component: component.into(),
                 ..found.clone()
             };
@@ -195,6 +197,8 @@ pub struct ViewReplay {
     envelope: Envelope,
     /// The last committed time. The rows are written with this time.
     last: Timestamp,
+    /// The time of the snapshot that is read.
+    as_of: Timestamp,
     started: bool,
     entries: Vec<Entry>,
     /// Keys whose row is not found yet.
@@ -232,6 +236,7 @@ impl ViewReplay {
             index,
             envelope,
             last,
+            as_of: last.saturating_sub(1),
             started: false,
             missing: wanted.keys().cloned().collect(),
             wanted,
@@ -249,7 +254,13 @@ impl ViewReplay {
     /// with the last committed time, and would not replace it by a row with the same time. Such
     /// keys are found because they appear as changes after the snapshot.
     pub fn reads_at(&self) -> Option<Timestamp> {
-        (self.envelope == Envelope::Upsert).then(|| self.last.saturating_sub(1))
+        (self.envelope == Envelope::Upsert).then_some(self.as_of)
+    }
+
+    /// Reads the snapshot no later than `time`. The committed frontier of a view with a refresh
+    /// schedule lies in the future.
+    pub fn read_no_later_than(&mut self, time: Timestamp) {
+        self.as_of = self.as_of.min(time);
     }
 
     /// Takes in one row of the snapshot, or of the changes that follow.
@@ -261,18 +272,20 @@ impl ViewReplay {
         decoder: &Decoder,
         row: &(impl Fields + ?Sized),
     ) -> Result<(), ReplayError> {
-        let expected = self.last.saturating_sub(1);
-        let (time, is_violation) = match decoder.decode(row, &mut self.rows)? {
-            Decoded::Progress(found) if !self.started && found != expected => {
-                return Err(StreamError::WrongStart { expected, found }.into());
-            }
-            Decoded::Progress(_) => {
-                self.started = true;
-                return Ok(());
-            }
-            Decoded::Change(time) => (time, false),
-            Decoded::KeyViolation(time) => (time, true),
-        };
+        let expected = self.as_of;
+        let decoded = decoder.decode(row, &mut self.rows);
+        let (time, is_violation) =
+            match decoded.map_err(|e| StreamError::from(e).at(decoder, row))? {
+                Decoded::Progress(found) if !self.started && found != expected => {
+                    return Err(StreamError::WrongStart { expected, found }.into());
+                }
+                Decoded::Progress(_) => {
+                    self.started = true;
+                    return Ok(());
+                }
+                Decoded::Change(time) => (time, false),
+                Decoded::KeyViolation(time) => (time, true),
+            };
         if !self.started {
             return Err(StreamError::NoStart.into());
         }

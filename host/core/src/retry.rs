@@ -43,6 +43,12 @@ impl RetryPolicy {
             .fold(Duration::ZERO, Duration::saturating_add)
     }
 
+    /// The wait after so many failures in a row, whatever the budget. `jitter` is uniform in
+    /// `[0, 1)`.
+    pub fn backoff(&self, failures: u32, jitter: f64) -> Duration {
+        backoff(self.cap(failures), jitter)
+    }
+
     fn cap(&self, failures: u32) -> Duration {
         self.min_backoff
             .saturating_mul(1u32.checked_shl(failures).unwrap_or(u32::MAX))

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::release::{Start, resume_as_of};
+use crate::release::Start;
+use crate::server_error::ServerError;
+use crate::slice::{BUCKET_COLUMN, BUCKETS, Slice};
 use crate::types::{Envelope, Frontier, Timestamp};
 
 /// The name of the one cursor of a session.
@@ -16,6 +18,17 @@ pub fn identifier(name: &str) -> String {
 /// Quotes a string.
 pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Quotes strings for an `IN` list.
+pub(crate) fn literals<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    let quoted: Vec<_> = texts.into_iter().map(literal).collect();
+    quoted.join(", ")
+}
+
+fn identifiers(names: &[String], separator: &str) -> String {
+    let quoted: Vec<_> = names.iter().map(|name| identifier(name)).collect();
+    quoted.join(separator)
 }
 
 /// What a session needs before anything else: values in the text form that the decoder knows,
@@ -41,29 +54,82 @@ pub fn subscribe(
     start: Start,
     up_to: Option<Frontier>,
 ) -> [String; 2] {
-    let [database, schema, name] = full_name.each_ref().map(|part| identifier(part));
-    let envelope = match envelope {
-        Envelope::Upsert => {
-            let key: Vec<_> = key.iter().map(|k| identifier(k)).collect();
-            format!(" ENVELOPE UPSERT (KEY ({}))", key.join(", "))
+    subscribe_live(&LiveSubscribe {
+        of: by_id(id, full_name),
+        key: if envelope == Envelope::Upsert {
+            key
+        } else {
+            &[]
+        },
+        with_snapshot: start.is_snapshot(),
+        as_of: start.as_of(),
+        up_to,
+    })
+}
+
+/// Asks for the size of the largest result that the server delivers.
+pub const RESULT_LIMIT: &str = "SHOW max_result_size";
+
+/// How long the server may take for [`size`], which scans the object.
+pub const SIZE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Asks for the rows and bytes of `relation`, by default at the present.
+pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
+    let as_of = as_of
+        .map(|time| format!(" AS OF {time}"))
+        .unwrap_or_default();
+    format!("SELECT count(*), sum(mz_row_size(t.*)) FROM {relation} t{as_of}")
+}
+
+/// One slice of `relation`, as SUBSCRIBE takes it.
+pub(crate) fn slice(relation: &str, hashed: &[String], slice: Slice, with_bucket: bool) -> String {
+    let hash = format!("crc32(ROW({})::text)", identifiers(hashed, ", "));
+    let columns = if with_bucket {
+        format!("*, {hash} % {BUCKETS}::uint4 AS {BUCKET_COLUMN}")
+    } else {
+        "*".into()
+    };
+    let Slice { index, modulus } = slice;
+    format!("(SELECT {columns} FROM {relation} WHERE {hash} % {modulus}::uint4 = {index}::uint4)")
+}
+
+/// Opens a cursor over the keys that several rows of `relation` have.
+pub fn subscribe_duplicates(relation: &str, key: &[String], as_of: Timestamp) -> [String; 2] {
+    let key = identifiers(key, ", ");
+    subscribe_live(&LiveSubscribe {
+        of: format!("(SELECT {key} FROM {relation} GROUP BY {key} HAVING count(*) > 1)"),
+        key: &[],
+        with_snapshot: true,
+        as_of: Some(as_of),
+        up_to: None,
+    })
+}
+
+/// Selects the rows whose `columns` have one of `keys`, which are in text format.
+pub fn rows_by_key(
+    relation: &str,
+    columns: &[String],
+    keys: &[Vec<Option<String>>],
+    as_of: Timestamp,
+) -> String {
+    let equals = |(column, value): (&String, &Option<String>)| match value {
+        None => format!("{} IS NULL", identifier(column)),
+        // The wire protocol cannot carry NUL in a statement.
+        Some(value) if value.contains('\0') => {
+            let escaped = value.replace('\\', "\\\\").replace('\0', "\\u0000");
+            format!("{} = E{}", identifier(column), literal(&escaped))
         }
-        Envelope::Diff => String::new(),
+        Some(value) => format!("{} = {}", identifier(column), literal(value)),
     };
-    let options = match start {
-        Start::Snapshot => "WITH (PROGRESS)".to_string(),
-        Start::SnapshotAt(as_of) => format!("WITH (PROGRESS) AS OF {as_of}"),
-        Start::Resume(frontier) => format!(
-            "WITH (PROGRESS, SNAPSHOT = false) AS OF {}",
-            resume_as_of(frontier)
-        ),
+    let condition = |key: &Vec<Option<String>>| {
+        let terms: Vec<_> = columns.iter().zip(key).map(equals).collect();
+        format!("({})", terms.join(" AND "))
     };
-    let up_to = up_to.map_or_else(String::new, |t| format!(" UP TO {t}"));
-    [
-        "BEGIN".to_string(),
-        format!(
-            "DECLARE {CURSOR} CURSOR FOR SUBSCRIBE [{id} AS {database}.{schema}.{name}]{envelope} {options}{up_to}"
-        ),
-    ]
+    let conditions: Vec<_> = keys.iter().map(condition).collect();
+    format!(
+        "SELECT * FROM {relation} WHERE {} AS OF {as_of}",
+        conditions.join(" OR ")
+    )
 }
 
 /// What a subscription that is never resumed reads, and from when on.
@@ -134,16 +200,61 @@ pub fn fetch_or_end() -> String {
     format!("FETCH ALL {CURSOR}")
 }
 
-/// Opens a transaction in which several objects are read at one time, and names them: while it
-/// is open, each of them stays readable at that time, whatever its retention (a recorded fact).
-/// [`held_timestamp`] then tells the time.
+/// The isolation level of a hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// Holds the present, and waits until the objects have reached it.
+    #[default]
+    StrictSerializable,
+    /// Holds the time of the slowest object in their schemas, without waiting.
+    Serializable,
+}
+
+impl Isolation {
+    /// The level for the attempt after this error. An object that lags far behind the present makes
+    /// a strict hold time out.
+    #[must_use]
+    pub fn after(self, error: &ServerError) -> Self {
+        if self == Self::StrictSerializable && error.code.is_none() {
+            Self::Serializable
+        } else {
+            Self::StrictSerializable
+        }
+    }
+}
+
+/// Opens a transaction that keeps the objects readable from its timestamp on, whatever their
+/// retention. [`held_timestamp`] then returns the timestamp. One statement names them all, because
+/// the first one fixes the schemas that the transaction may read (recording `timedomain`).
+pub fn hold<'a>(
+    names: impl IntoIterator<Item = &'a [String; 3]>,
+    isolation: Isolation,
+) -> [String; 2] {
+    let level = match isolation {
+        Isolation::StrictSerializable => "STRICT SERIALIZABLE",
+        Isolation::Serializable => "SERIALIZABLE",
+    };
+    let read =
+        |name: &[String; 3]| format!("(SELECT mz_now() FROM {} LIMIT 1)", identifiers(name, "."));
+    let reads: Vec<_> = names.into_iter().map(read).collect();
+    [
+        format!("BEGIN READ ONLY ISOLATION LEVEL {level}"),
+        reads.join(" UNION ALL "),
+    ]
+}
+
+/// [`hold`] at the default isolation level.
 pub fn hold_readable<'a>(names: impl IntoIterator<Item = &'a [String; 3]>) -> Vec<String> {
-    let mut statements = vec!["BEGIN READ ONLY ISOLATION LEVEL SERIALIZABLE".to_string()];
-    statements.extend(names.into_iter().map(|name| {
-        let name = name.each_ref().map(|part| identifier(part)).join(".");
-        format!("SELECT mz_now() FROM {name} LIMIT 1")
-    }));
-    statements
+    hold(names, Isolation::default()).into()
+}
+
+/// Succeeds if the server offers `RETAIN HISTORY`. It creates nothing, and needs only USAGE on the
+/// object's schema.
+pub fn probe_retention(full_name: &[String; 3]) -> String {
+    format!(
+        "EXPLAIN CREATE MATERIALIZED VIEW {}.mz_wasm_sink_probe WITH (RETAIN HISTORY FOR '1h') AS SELECT 1",
+        identifiers(&full_name[..2], ".")
+    )
 }
 
 /// Asks for the time of the transaction that [`hold_readable`] opened.
@@ -176,10 +287,15 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
 /// Asks whether the times of an object come from a source with `ENVELOPE MATERIALIZE`: a row
 /// when they do.
 pub fn own_timeline(id: &str) -> String {
-    let id = literal(id);
+    own_timelines([id])
+}
+
+/// The same for several objects. Each one for which it is true appears in some row.
+pub fn own_timelines<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
+    let ids = literals(ids);
     format!(
-        "SELECT s.id FROM mz_catalog.mz_sources s WHERE s.envelope_type = 'materialize' \
-         AND (s.id = {id} OR s.id IN (SELECT d.referenced_object_id \
-         FROM mz_internal.mz_object_transitive_dependencies d WHERE d.object_id = {id})) LIMIT 1"
+        "SELECT s.id, d.object_id FROM mz_catalog.mz_sources s \
+         LEFT JOIN mz_internal.mz_object_transitive_dependencies d ON d.referenced_object_id = s.id \
+         WHERE s.envelope_type = 'materialize' AND (s.id IN ({ids}) OR d.object_id IN ({ids}))"
     )
 }

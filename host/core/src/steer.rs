@@ -1,7 +1,9 @@
 //! Checkpoints that an operator writes: to ask for a new snapshot, to go on from an earlier place, or
 //! to begin again. Each is written with the next epoch, and a running worker goes on from it.
 
+use crate::catalog::check_identity;
 use crate::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
+use crate::evolution::Annotations;
 use crate::types::{Envelope, Frontier};
 
 /// Why a checkpoint cannot be written. Contains no values.
@@ -58,7 +60,11 @@ pub struct Operator {
 impl Operator {
     fn sign(self, checkpoint: Checkpoint) -> Checkpoint {
         Checkpoint {
-            nonce: Checkpoint::nonce_of_command(false, self.command, 1),
+            nonce: Annotations::of(&checkpoint).append_to(Checkpoint::nonce_of_command(
+                false,
+                self.command,
+                1,
+            )),
             ..checkpoint
         }
     }
@@ -89,6 +95,42 @@ pub fn ask_for_snapshot(
         });
     }
     Ok(operator.sign(next))
+}
+
+/// [`ask_for_snapshot`] that also accepts how the `configured` views differ from the checkpoint. It
+/// covers these objects only, and not one that is swapped in later.
+///
+/// # Errors
+/// [`SteerError::NothingCommitted`] if there is nothing to accept either; [`SteerError::NoView`].
+pub fn accept_changes(
+    found: &Checkpoint,
+    configured: &[ViewIdentity],
+    views: &[String],
+    operator: Operator,
+) -> Result<Checkpoint, SteerError> {
+    let mut annotations = Annotations::of(found);
+    let mut next = Checkpoint {
+        views: Vec::new(),
+        ..found.clone()
+    };
+    let mut differs = found.views.len() != configured.len();
+    for now in configured {
+        let then = found.views.iter().find(|then| then.name == now.name);
+        let is_selected = views.is_empty() || views.contains(&now.name);
+        let mut view = then.unwrap_or(now).clone();
+        if then.is_none() || (is_selected && check_identity(&view, now).is_err()) {
+            annotations.accept(now);
+            view.needs_snapshot = true;
+            differs = true;
+        }
+        next.views.push(view);
+    }
+    next.nonce = annotations.append_to(String::new());
+    if differs && found.frontier.is_none() {
+        next.epoch += 1;
+        return Ok(operator.sign(next));
+    }
+    ask_for_snapshot(&next, views, operator)
 }
 
 /// Goes on from a checkpoint that was exported. `stored` is the text in the target, which may be

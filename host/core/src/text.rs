@@ -17,9 +17,9 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
             ColumnType::Time => mz_sink_text::parse_time(text)?,
             ColumnType::Timestamp => mz_sink_text::parse_timestamp(text, false)?,
             ColumnType::TimestampTz => mz_sink_text::parse_timestamp(text, true)?,
-            _ => std::str::from_utf8(text).ok()?.parse().ok()?,
+            _ => parse_signed(text)?,
         }),
-        Values::Uints(v) => v.push(std::str::from_utf8(text).ok()?.parse().ok()?),
+        Values::Uints(v) => v.push(parse_unsigned(text)?),
         Values::Floats(v) => {
             let text = std::str::from_utf8(text).ok()?;
             v.push(match ty {
@@ -29,9 +29,16 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
                 _ => text.parse().ok()?,
             });
         }
+        // For short values, this is several times faster than UTF-8 validation.
+        Values::Texts(p) if !matches!(ty, ColumnType::Other(_)) && text.is_ascii() => p.push(text),
         Values::Texts(p) => {
-            std::str::from_utf8(text).ok()?;
-            p.push(text);
+            let string = std::str::from_utf8(text).ok()?;
+            match temporal_element(ty) {
+                Some(element) if string.contains(":60") => {
+                    p.push(&roll_over_leap_seconds(string, &element))
+                }
+                _ => p.push(text),
+            }
         }
         Values::Bytes(p) => {
             mz_sink_text::parse_bytes(text, &mut p.data)?;
@@ -39,6 +46,62 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Like `str::parse`, but the usual case needs neither UTF-8 validation nor overflow checks.
+pub(crate) fn parse_unsigned(text: &[u8]) -> Option<u64> {
+    parse_digits(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok())
+}
+
+/// See [`parse_unsigned`].
+pub(crate) fn parse_signed(text: &[u8]) -> Option<i64> {
+    match parse_digits(text) {
+        Some(number) => number.try_into().ok(),
+        None => std::str::from_utf8(text).ok()?.parse().ok(),
+    }
+}
+
+fn parse_digits(text: &[u8]) -> Option<u64> {
+    if !(1..=19).contains(&text.len()) {
+        return None;
+    }
+    text.iter().try_fold(0, |number, byte| {
+        let digit = byte.wrapping_sub(b'0');
+        (digit < 10).then(|| number * 10 + u64::from(digit))
+    })
+}
+
+/// The element type of an array or range that can contain a leap second. The catalog does not name
+/// the element types of lists, maps and records, so these stay as they are: they may hold strings.
+fn temporal_element(ty: &ColumnType) -> Option<ColumnType> {
+    let ColumnType::Other(name) = ty else {
+        return None;
+    };
+    match name.trim_end_matches("[]") {
+        "time" => Some(ColumnType::Time),
+        "timestamp without time zone" | "tsrange" => Some(ColumnType::Timestamp),
+        "timestamp with time zone" | "tstzrange" => Some(ColumnType::TimestampTz),
+        _ => None,
+    }
+}
+
+/// Rewrites each element of an array or range as a column of type `element` would have it.
+fn roll_over_leap_seconds(text: &str, element: &ColumnType) -> Vec<u8> {
+    const DELIMITERS: [char; 9] = ['{', '}', '[', ']', '(', ')', ',', '"', '\\'];
+    let mut out = Vec::with_capacity(text.len());
+    for piece in text.split_inclusive(DELIMITERS) {
+        let value = piece.trim_end_matches(DELIMITERS).as_bytes();
+        let micros = match element {
+            ColumnType::Time => mz_sink_text::parse_time(value),
+            _ => mz_sink_text::parse_timestamp(value, *element == ColumnType::TimestampTz),
+        };
+        match micros {
+            Some(micros) => write(Value::Int(micros), element, &mut out),
+            None => out.extend_from_slice(value),
+        }
+        out.extend_from_slice(&piece.as_bytes()[value.len()..]);
+    }
+    out
 }
 
 /// Writes a value in Materialize's own text form. NULL writes nothing.

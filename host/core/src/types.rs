@@ -83,6 +83,16 @@ pub struct View {
     pub key: Vec<usize>,
 }
 
+impl View {
+    /// The names of the key columns, in key order.
+    pub fn key_names(&self) -> Vec<String> {
+        self.key
+            .iter()
+            .map(|at| self.columns[*at].name.clone())
+            .collect()
+    }
+}
+
 /// How changes are expressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

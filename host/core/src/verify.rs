@@ -11,6 +11,8 @@
 //! ```
 
 mod form;
+mod normalize;
+mod page;
 #[cfg(test)]
 mod tests;
 
@@ -36,8 +38,9 @@ pub enum Change {
 /// What the view had for a key during the pass.
 #[derive(Debug, Default)]
 struct Known {
-    /// The values beside the key, from the first to the last.
-    versions: Vec<Box<[u8]>>,
+    /// The latest values beside the key, and the earlier ones, which few keys have.
+    latest: Option<Box<[u8]>>,
+    earlier: Vec<Box<[u8]>>,
     /// The number of rows: now, and the least and the most until now.
     now: u64,
     least: u64,
@@ -130,7 +133,7 @@ impl Comparison {
             Change::Violation => known.is_unclear = true,
         }
         if let Change::Before(_) | Change::Put(_) | Change::Replace = change {
-            known.versions.push(row.rest.into());
+            known.earlier.extend(known.latest.replace(row.rest.into()));
         }
         known.least = known.least.min(known.now);
         known.most = known.most.max(known.now);
@@ -140,7 +143,12 @@ impl Comparison {
     pub fn found(&mut self, row: Row) {
         let known = self.keys.entry(row.key).or_default();
         known.found += 1;
-        if !known.versions.iter().any(|version| **version == *row.rest) {
+        if !known
+            .latest
+            .iter()
+            .chain(&known.earlier)
+            .any(|version| **version == *row.rest)
+        {
             known.wrong = Some(row.rest.into());
         }
     }
@@ -165,8 +173,8 @@ impl Comparison {
             counts.extra += extra;
             counts.different += u64::from(is_different);
             if differences.len() < most {
-                let last = known.versions.last().filter(|_| known.now > 0);
-                let found = known.wrong.as_ref().or(last).or(known.versions.last());
+                let last = known.latest.as_ref().filter(|_| known.now > 0);
+                let found = known.wrong.as_ref().or(last).or(known.latest.as_ref());
                 differences.push(Difference {
                     key,
                     fault: match (missing, extra) {

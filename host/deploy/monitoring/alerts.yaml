@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. ../OPERATE.md says for each what it means and what to do.
+# Alert rules for Prometheus. host/docs/operations.md says for each what it means and what to do.
 groups:
   - name: mz-wasm-sink
     rules:
@@ -8,37 +8,37 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} does not deliver: {{ $labels.reason }}"
-          runbook: host/deploy/OPERATE.md#mzsinkstuck
+          runbook: host/docs/operations.md#mzsinkstuck
       - alert: MzSinkHistoryEnds
         expr: mz_sink_history_left_seconds < 1800 and on (tenant, sink) (mz_sink_state{state=~"paused|restarting|failed"} == 1 or mz_sink_stuck == 1)
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} needs a new snapshot in {{ $value | humanizeDuration }}"
-          runbook: host/deploy/OPERATE.md#mzsinkhistoryends
+          runbook: host/docs/operations.md#mzsinkhistoryends
       - alert: MzSinkPausedLong
         expr: mz_sink_state{state="paused"} == 1
         for: 30m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} is still paused"
-          runbook: host/deploy/OPERATE.md#mzsinkpausedlong
+          runbook: host/docs/operations.md#mzsinkpausedlong
       - alert: MzSinkLagging
         expr: mz_sink_lag_seconds > 300 and on (tenant, sink) mz_sink_state{state="running"} == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} is {{ $value | humanizeDuration }} behind"
-          runbook: host/deploy/OPERATE.md#mzsinklagging
+          runbook: host/docs/operations.md#mzsinklagging
       - alert: MzSinkDeadLetters
         expr: sum by (tenant, sink) (increase(mz_sink_dead_letters_total[15m])) > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} has rejected rows"
-          runbook: host/deploy/OPERATE.md#mzsinkdeadletters
+          runbook: host/docs/operations.md#mzsinkdeadletters
       - alert: MzSinkNearMemoryLimit
         expr: mz_sink_component_memory_bytes / mz_sink_component_memory_limit_bytes > 0.9
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} has used {{ $value | humanizePercentage }} of its memory"
-          runbook: host/deploy/OPERATE.md#mzsinknearmemorylimit
+          runbook: host/docs/operations.md#mzsinknearmemorylimit

@@ -2,19 +2,23 @@
 
 use std::io;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::netting;
-use mz_sink_core::release::{Segment, SegmentId};
+use mz_sink_core::release::{STREAMED, Segment, SegmentId};
 use mz_sink_core::session::{DeadLetter, Write};
 use mz_sink_core::types::View;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 use crate::spill::Spill;
+use streamed::{RowRequests, Streamed};
 
+mod streamed;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +26,7 @@ mod tests;
 #[derive(Clone)]
 pub(crate) struct Prepare {
     pub(crate) spill: Spill,
+    pub(crate) requests: RowRequests,
     pub(crate) dead_letters: Arc<dyn DeadLetters>,
 }
 
@@ -39,6 +44,10 @@ impl Part {
                 rows: segment.rows,
             },
         }
+    }
+
+    fn is_streamed(&self) -> bool {
+        matches!(self, Self::Spilled { id: STREAMED, .. })
     }
 
     fn rows(&self) -> usize {
@@ -59,17 +68,26 @@ impl Prepare {
         } else {
             write.segments.iter().map(Part::of).collect()
         };
+        let (mut first, mut streamed) = (0, 0);
+        let place = |part: Part| {
+            let rows = part.rows() as u64;
+            let placed = Placed {
+                first,
+                streamed_first: part.is_streamed().then_some(streamed),
+                part,
+            };
+            first += rows;
+            streamed += placed.streamed_first.map_or(0, |_| rows);
+            placed
+        };
         Ok(BatchReader {
             info,
-            parts,
-            part: 0,
-            row: 0,
-            first_row: 0,
-            loaded: None,
-            refused_of: None,
+            parts: parts.into_iter().map(place).collect(),
+            position: 0,
+            pulls: Loaded::default(),
+            rejects: Loaded::default(),
             views: write.views.clone(),
-            spill: self.spill.clone(),
-            dead_letters: self.dead_letters.clone(),
+            prepare: self.clone(),
         })
     }
 
@@ -78,6 +96,11 @@ impl Prepare {
         let mut netted = Vec::new();
         for (view, index) in write.views.iter().zip(0..) {
             let segments = write.segments.iter().filter(|s| s.view == index);
+            if segments.clone().any(|segment| segment.id == STREAMED) {
+                // A snapshot has each key once.
+                netted.extend(segments.map(Part::of));
+                continue;
+            }
             let chunks = segments
                 .map(|segment| load(&Part::of(segment), &self.spill))
                 .collect::<Result<Vec<_>, _>>()?;
@@ -154,43 +177,84 @@ fn lost(error: PullError) -> SinkError {
     })
 }
 
+/// A part with the position of its first row: in the batch, and among the streamed rows.
+struct Placed {
+    part: Part,
+    first: u64,
+    streamed_first: Option<u64>,
+}
+
+/// The rows that were last needed, because their neighbours are likely to be next.
+#[derive(Default)]
+struct Loaded {
+    part: Option<(u64, Arc<Chunk>)>,
+    streamed: Streamed,
+}
+
 /// The rows of one write.
 pub struct BatchReader {
     info: BatchInfo,
-    parts: Vec<Part>,
-    /// The part to read next, and the row in it.
-    part: usize,
-    row: usize,
-    /// Position in the batch of the part's first row.
-    first_row: u64,
-    loaded: Option<Arc<Chunk>>,
-    /// The part with the last rejected row. It is kept because more of its rows may be rejected.
-    refused_of: Option<(usize, Arc<Chunk>)>,
+    parts: Vec<Placed>,
+    /// The next row to pull.
+    position: u64,
+    pulls: Loaded,
+    rejects: Loaded,
     views: Arc<[View]>,
-    spill: Spill,
-    dead_letters: Arc<dyn DeadLetters>,
+    prepare: Prepare,
 }
 
 impl BatchReader {
-    /// Returns the part to read next; `None` at the end.
-    fn load(&mut self) -> Result<Option<Arc<Chunk>>, PullError> {
-        let Some(part) = self.parts.get(self.part) else {
-            return Ok(None);
+    /// The part that an access needs and the row's index in it; `None` beyond the end.
+    fn locate(&mut self, access: Access) -> Option<(&Placed, u64, &mut Loaded, &Prepare)> {
+        let (row, loaded) = match access {
+            Access::Next(_) => (self.position, &mut self.pulls),
+            Access::Reject(row) => (row, &mut self.rejects),
         };
-        if self.loaded.is_none() {
-            self.loaded = Some(load(part, &self.spill)?);
-        }
-        Ok(self.loaded.clone())
+        let at = self
+            .parts
+            .partition_point(|placed| placed.first + placed.part.rows() as u64 <= row);
+        let placed = self.parts.get(at)?;
+        Some((placed, row - placed.first, loaded, &self.prepare))
     }
 
-    /// Continues at row `end` of the current part, or at the next part if this one has no more rows.
-    fn go_to(&mut self, end: usize, part: Arc<Chunk>) {
-        self.row = end;
-        if end == part.rows() {
-            self.part += 1;
-            self.row = 0;
-            self.first_row += end as u64;
-            self.loaded = None;
+    /// The chunk that an access needs and the row's index in it. Does not wait for the source.
+    fn load(&mut self, access: Access) -> Result<Option<(Arc<Chunk>, usize)>, PullError> {
+        let Some((placed, row, loaded, prepare)) = self.locate(access) else {
+            return Ok(None);
+        };
+        if let Some(first) = placed.streamed_first {
+            let unready = || {
+                Err(PullError::Limit(
+                    "a streamed snapshot needs `poll_ready` on this runtime".into(),
+                ))
+            };
+            return loaded
+                .streamed
+                .get(first + row)
+                .unwrap_or_else(unready)
+                .map(Some);
+        }
+        let chunk = match loaded.part.take() {
+            Some((first, chunk)) if first == placed.first => chunk,
+            _ => load(&placed.part, &prepare.spill)?,
+        };
+        loaded.part = Some((placed.first, chunk.clone()));
+        Ok(Some((chunk, row as usize)))
+    }
+
+    /// Waits on behalf of a native sink that does not call `poll_ready`.
+    fn block_until_ready(&mut self, access: Access) {
+        if self
+            .poll_ready(&mut Context::from_waker(Waker::noop()), access)
+            .is_pending()
+            && let Ok(runtime) = Handle::try_current()
+            && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+        {
+            blocking(|| {
+                runtime.block_on(std::future::poll_fn(|context| {
+                    self.poll_ready(context, access)
+                }))
+            });
         }
     }
 }
@@ -200,66 +264,73 @@ impl BatchRows for BatchReader {
         &self.info
     }
 
+    fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
+        let max_bytes = match access {
+            Access::Next(max_bytes) => max_bytes,
+            Access::Reject(_) => 0,
+        };
+        if let Some((placed, row, loaded, prepare)) = self.locate(access)
+            && let Some(first) = placed.streamed_first
+        {
+            return loaded.streamed.poll(
+                context,
+                first + row,
+                max_bytes,
+                &prepare.requests,
+                &prepare.spill,
+            );
+        }
+        Poll::Ready(())
+    }
+
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let at = self.first_row + self.row as u64;
-        let Some(part) = self.load()? else {
+        let (at, access) = (self.position, Access::Next(max_bytes));
+        self.block_until_ready(access);
+        let Some((part, row)) = self.load(access)? else {
             return Ok(None);
         };
         // A row that is larger comes alone.
-        let end = part.end_within(self.row, max_bytes).max(self.row + 1);
-        let is_whole = self.row == 0 && end == part.rows();
-        let mut pulled = if is_whole {
-            part.clone()
+        let end = part.end_within(row, max_bytes).max(row + 1);
+        let mut pulled = if row == 0 && end == part.rows() {
+            part
         } else {
-            Arc::new(part.slice(self.row..end))
+            Arc::new(part.slice(row..end))
         };
-        self.go_to(end, part);
+        self.position += (end - row) as u64;
         // A part has only about 1 MiB. Sinks send what they get at once in one request, so more rows
         // make fewer requests. If the next part cannot be read, the next call returns the error.
-        while let Ok(Some(part)) = self.load() {
-            let left = max_bytes.saturating_sub(pulled.byte_len());
-            let end = part.end_within(self.row, left);
-            if part.view != pulled.view || end == self.row {
+        while let Ok(Some((part, row))) = self.load(access) {
+            let end = part.end_within(row, max_bytes.saturating_sub(pulled.byte_len()));
+            if part.view != pulled.view || end == row {
                 break;
             }
-            Arc::make_mut(&mut pulled).extend_from(&part, self.row..end);
-            self.go_to(end, part);
+            Arc::make_mut(&mut pulled).extend_from(&part, row..end);
+            self.position += (end - row) as u64;
         }
         Ok(Some((at, pulled)))
     }
 
     fn rewind(&mut self) {
-        self.part = 0;
-        self.row = 0;
-        self.first_row = 0;
-        self.loaded = None;
+        self.position = 0;
+        self.pulls.part = None;
     }
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        let mut first = 0;
-        for (index, part) in self.parts.iter().enumerate() {
-            let rows = part.rows() as u64;
-            if row < first + rows {
-                let chunk = match self.refused_of.take() {
-                    Some((known, chunk)) if known == index => chunk,
-                    _ => load(part, &self.spill)?,
-                };
-                self.refused_of = Some((index, chunk.clone()));
-                let Some(view) = self.views.get(chunk.view as usize) else {
-                    break;
-                };
-                let refused = Refused {
-                    is_snapshot: self.info.snapshot_of.contains(&chunk.view),
-                    ..refused(view, &chunk, (row - first) as usize, category, message)
-                };
-                return blocking(|| self.dead_letters.keep(&refused)).map_err(|e| {
-                    PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
-                });
-            }
-            first += rows;
+        self.block_until_ready(Access::Reject(row));
+        if let Some((chunk, index)) = self.load(Access::Reject(row))?
+            && let Some(view) = self.views.get(chunk.view as usize)
+        {
+            let refused = Refused {
+                is_snapshot: self.info.snapshot_of.contains(&chunk.view),
+                ..refused(view, &chunk, index, category, message)
+            };
+            return blocking(|| self.prepare.dead_letters.keep(&refused)).map_err(|e| {
+                PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
+            });
         }
         Err(PullError::Limit(format!(
-            "row {row} cannot be rejected: this batch has {first} rows"
+            "row {row} cannot be rejected: this batch has {} rows",
+            self.info.rows
         )))
     }
 }

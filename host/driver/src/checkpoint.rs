@@ -10,50 +10,14 @@
 //!                          space for C1?
 //! ```
 
-use std::future::Future;
-
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::{Frontier, View};
 
+use crate::checkpoint_store::CheckpointStore;
+use crate::lease::{Lease, LeaseTerms};
 use crate::retire::Retire;
 use crate::sink::Sink;
 use crate::verify::{Page, ReadBack};
-
-/// A place that holds the checkpoint of one sink. Several workers may use it at the same time.
-///
-/// Errors are [`SinkError::Retryable`] when nothing was changed, [`SinkError::Unknown`] when the
-/// checkpoint may have been replaced, and [`SinkError::Store`] when a retry cannot help.
-pub trait CheckpointStore: Send + 'static {
-    /// Reads the checkpoint, seeing the latest change. What it returns is durable.
-    fn read(&mut self) -> impl Future<Output = Result<Option<String>, SinkError>> + Send;
-
-    /// Makes as sure as possible that [`replace`](Self::replace) will succeed. Changes nothing that
-    /// others can see.
-    ///
-    /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint than `expected` is stored.
-    fn prepare(
-        &mut self,
-        expected: Option<&str>,
-        next: &str,
-    ) -> impl Future<Output = Result<(), SinkError>> + Send;
-
-    /// Replaces the checkpoint `expected` (`None`: there is none) by `next`, durably.
-    ///
-    /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint is stored.
-    fn replace(
-        &mut self,
-        expected: Option<&str>,
-        next: &str,
-    ) -> impl Future<Output = Result<(), SinkError>> + Send;
-
-    /// Removes the checkpoint `expected`, and everything that belongs to it.
-    ///
-    /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint is stored.
-    fn remove(&mut self, expected: &str) -> impl Future<Output = Result<(), SinkError>> + Send;
-}
 
 /// Who keeps the checkpoint of a sink.
 #[derive(Debug)]
@@ -75,6 +39,7 @@ pub struct Checkpointed<S, C> {
     /// The sink alone.
     pub sink: S,
     keeper: Keeper<C>,
+    lease: Option<Lease>,
 }
 
 impl<C> Keeper<C> {
@@ -98,7 +63,21 @@ impl<C> Keeper<C> {
 impl<S, C> Checkpointed<S, C> {
     /// Joins a sink and the keeper of its checkpoint.
     pub fn new(sink: S, keeper: Keeper<C>) -> Self {
-        Self { sink, keeper }
+        Self {
+            sink,
+            keeper,
+            lease: None,
+        }
+    }
+
+    /// Joins a keyed sink without compare-and-set and the store of its checkpoint. The sink is called only
+    /// for batches with rows or snapshots, and only while this worker holds a lease in the store.
+    pub fn leased(sink: S, store: C, terms: LeaseTerms) -> Self {
+        Self {
+            sink,
+            keeper: Keeper::Host(store),
+            lease: Some(Lease::new(terms)),
+        }
     }
 }
 
@@ -135,6 +114,11 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
             }
             return Ok(());
         };
+        if let Some(lease) = &mut self.lease {
+            return lease
+                .write(&mut self.sink, store, rows, expected.as_deref(), &next)
+                .await;
+        }
         // A worker that was replaced sends nothing more, and nothing is sent again and again because
         // a disk is full.
         store.prepare(expected.as_deref(), &next).await?;
@@ -171,6 +155,10 @@ impl<S: Retire, C: CheckpointStore> Retire for Checkpointed<S, C> {
         let Some(store) = self.keeper.store() else {
             return self.sink.retire(expected, keep_data).await;
         };
+        if let Some(lease) = &self.lease {
+            lease.wait().await;
+            self.sink.retire(expected, keep_data).await?;
+        }
         store.remove(expected).await?;
         Ok(true)
     }

@@ -1,12 +1,18 @@
 //! Looking objects up outside of a run.
 
-use mz_sink_core::catalog::{LookUp, Object, Table};
+use mz_sink_core::catalog::{
+    BatchLookUp, CatalogError, LookUpResult, Object, ObjectName, ResolvedObject, Table,
+};
 use mz_sink_core::classify::{ErrorClass, Phase, classify};
+use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 
 use crate::source::Source;
+
+/// How often a lookup is repeated while the catalog lists no storage for a new object.
+const STORAGE_RETRIES: u32 = 4;
 
 /// Says what an error means that came in this phase.
 pub fn server_error(phase: Phase, error: ServerError) -> SessionError {
@@ -31,7 +37,7 @@ pub async fn connect(
     source: &mut impl Source,
     cluster: Option<&str>,
 ) -> Result<String, SessionError> {
-    let connected = source.connect().await;
+    let connected = log_in(source, cluster).await;
     connected.map_err(|error| match server_error(Phase::SetUp, error) {
         SessionError::Server {
             class: ErrorClass::Transient,
@@ -39,10 +45,25 @@ pub async fn connect(
         } => SessionError::Unreachable(error),
         other => other,
     })?;
+    show_cluster(source)
+        .await
+        .map_err(|error| server_error(Phase::SetUp, error))
+}
+
+/// Connects and applies the settings that every session needs.
+pub(crate) async fn log_in(
+    source: &mut impl Source,
+    cluster: Option<&str>,
+) -> Result<(), ServerError> {
+    source.connect().await?;
     for statement in statements::session_settings(cluster) {
-        run(source, &statement).await?;
+        source.run(&statement).await?;
     }
-    let shown = run(source, "SHOW cluster").await?;
+    Ok(())
+}
+
+pub(crate) async fn show_cluster(source: &mut impl Source) -> Result<String, ServerError> {
+    let shown = source.run("SHOW cluster").await?;
     let name = shown.rows.first().and_then(|row| row.first().cloned());
     Ok(name.flatten().unwrap_or_default())
 }
@@ -56,11 +77,61 @@ pub async fn look_up(
     object: &str,
     cluster: &str,
 ) -> Result<(Object, String), SessionError> {
-    let mut look_up = LookUp::new(object)?;
+    let mut results = look_up_all(source, &[ObjectName::parse(object)?], cluster).await?;
+    let found = results.remove(0)?;
+    Ok((found.object, found.kind))
+}
+
+/// Looks up several objects together, and returns a result for each.
+///
+/// # Errors
+/// [`SessionError::Server`].
+pub async fn look_up_all(
+    source: &mut impl Source,
+    names: &[ObjectName],
+    cluster: &str,
+) -> Result<Vec<LookUpResult>, SessionError> {
+    let mut failures = 0;
     loop {
-        let answer = run(source, &look_up.query()).await?;
-        if let Some(object) = look_up.answer(&answer, cluster)? {
-            return Ok((object, look_up.sql_kind()));
+        let results = run_batch(source, names.to_vec(), cluster).await;
+        let results = results.map_err(|error| server_error(Phase::SetUp, error))?;
+        let is_too_new = results
+            .iter()
+            .any(|result| matches!(result, Err(CatalogError::NoStorage(_))));
+        if !is_too_new || failures == STORAGE_RETRIES {
+            return Ok(results);
+        }
+        tokio::time::sleep(RetryPolicy::default().backoff(failures, 0.5)).await;
+        failures += 1;
+    }
+}
+
+pub(crate) async fn run_batch(
+    source: &mut impl Source,
+    names: Vec<ObjectName>,
+    cluster: &str,
+) -> Result<Vec<LookUpResult>, ServerError> {
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut look_up = BatchLookUp::new(names);
+    loop {
+        let response = source.run(&look_up.query()).await?;
+        if let Some(results) = look_up.handle(&response, cluster) {
+            return Ok(results);
         }
     }
+}
+
+/// Adds the keys that Materialize has proved.
+///
+/// # Errors
+/// [`SessionError::Server`].
+pub async fn prove_keys(
+    source: &mut impl Source,
+    found: &mut ResolvedObject,
+) -> Result<(), SessionError> {
+    let plan = run(source, &found.keys_query()).await?;
+    found.set_keys(&plan);
+    Ok(())
 }

@@ -1,26 +1,28 @@
 //! Opens a sink beside its worker, with the columns that its checkpoint has.
 
-use mz_sink_core::catalog::{CatalogError, IdentityPolicy, Object, Reconciled};
+use mz_sink_core::catalog::{CatalogError, IdentityPolicy, Reconciled, ResolvedObject};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::session::{SessionConfig, SessionError};
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Envelope, View};
 
-use crate::look_up::{connect, look_up};
+use crate::look_up::{connect, look_up_all, prove_keys};
 use crate::sink::Sink;
 use crate::source::Source;
 
 /// An open sink that has committed.
 pub(crate) struct Opened {
-    pub(crate) objects: Vec<Object>,
+    pub(crate) objects: Vec<ResolvedObject>,
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint.
     pub(crate) stored: String,
     pub(crate) found: Checkpoint,
+    /// When the checkpoint was read.
+    pub(crate) at: tokio::time::Instant,
 }
 
 /// The objects of the configuration as they are now, and the text that the target has.
 pub(crate) struct Seen {
-    pub(crate) objects: Vec<Object>,
+    pub(crate) objects: Vec<ResolvedObject>,
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint. It may be damaged.
     pub(crate) stored: Option<String>,
@@ -35,12 +37,18 @@ pub(crate) async fn see(
     let cluster = connect(source, config.cluster.as_deref()).await?;
     let mut objects = Vec::new();
     let mut views = Vec::new();
-    for view in &config.views {
-        let (object, _) = look_up(source, &view.object, &cluster).await?;
-        object.check_index()?;
-        let name = view.name.as_ref().unwrap_or(&object.full_name[2]);
-        views.push(object.view(name, &view.key, config.envelope)?);
-        objects.push(object);
+    let results = look_up_all(source, &config.object_names()?, &cluster).await?;
+    for (view, result) in config.views.iter().zip(results) {
+        let mut found = result?;
+        // An index hides the object's retention. Without retention, a worker's holds cover both.
+        if found.resumable_for() >= config.commit_lag() {
+            found.object.check_index()?;
+        }
+        if config.envelope == Envelope::Upsert && view.key.is_empty() {
+            prove_keys(source, &mut found).await?;
+        }
+        views.push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
+        objects.push(found);
     }
     let stored = sink.open(&views).await;
     Ok(Seen {
@@ -80,7 +88,9 @@ pub(crate) async fn open(
         ..config.identity
     };
     let mut seen = Vec::new();
-    for ((object, view), then) in objects.iter().zip(views.clone()).zip(&found.views) {
+    for ((ResolvedObject { object, .. }, view), then) in
+        objects.iter().zip(views.clone()).zip(&found.views)
+    {
         let then = found
             .views
             .iter()
@@ -102,6 +112,7 @@ pub(crate) async fn open(
         return Ok(None);
     };
     Ok(Some(Opened {
+        at: tokio::time::Instant::now(),
         found: Checkpoint::parse(&stored, &config.sink_id)?,
         objects,
         views,

@@ -1,26 +1,24 @@
 //! Replays dead letters into a target. A running worker waits meanwhile.
 
 use std::sync::PoisonError;
-use std::time::Duration;
 
-use mz_sink_core::classify::Phase;
+use mz_sink_core::catalog;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::decode::Decoder;
+use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::Start;
 use mz_sink_core::replay::{ReplayError, Replayed, ViewReplay, Writes};
+use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::Relation;
 use mz_sink_core::statements;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::types::{Envelope, Timestamp, View};
 
 use crate::command::{CommandFailure, Rows, TRIES, release, write};
-use crate::look_up::{run, server_error};
+use crate::cursor::{Consumer, Cursor};
+use crate::look_up::run;
 use crate::open::{Opened, open};
 use crate::sink::Sink;
-use crate::source::{BlockEnd, RowBlock, Source};
-
-/// If the server sends neither a row nor an end for this long, it counts as dead. This is long
-/// because the first row of a snapshot comes only when its dataflow is ready.
-const SILENCE: Duration = Duration::from_secs(600);
+use crate::source::Source;
 
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +146,8 @@ async fn read_all(
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let mut replayed = Vec::new();
     for (index, entries) in entries {
-        let (view, object) = (&opened.views[index], &opened.objects[index]);
+        let (view, found) = (&opened.views[index], &opened.objects[index]);
+        let object = &found.object;
         let mut replay = ViewReplay::new(
             &config.sink_id,
             index as u32,
@@ -157,20 +156,37 @@ async fn read_all(
             writes.frontier,
             entries,
         )?;
+        if found.awaits_refresh_at(writes.frontier) {
+            replay.read_no_later_than(present(source, &object.full_name).await?);
+        }
         if let Some(as_of) = replay.reads_at() {
-            let sql = statements::subscribe(
-                &object.id,
-                &object.full_name,
-                config.envelope,
-                &config.views[index].key,
+            let scan = Scan::new(
+                Relation::new(object, view, config),
                 Start::SnapshotAt(as_of),
                 Some(writes.frontier),
             );
-            read(source, &sql, view, &mut replay).await?;
+            let mut cursor = Cursor::open(source, scan).await?;
+            let mut rows = CurrentRows {
+                view,
+                decoder: None,
+                replay: &mut replay,
+            };
+            while cursor.step(&mut rows).await? {}
         }
         replayed.push(replay.finish()?);
     }
     Ok(replayed)
+}
+
+/// A time at which an object is still readable for the next statement, and soon complete.
+async fn present(source: &mut impl Source, name: &[String; 3]) -> Result<Timestamp, SessionError> {
+    const LEAD_MS: u64 = 2000;
+    for statement in statements::hold_readable([name]) {
+        run(source, &statement).await?;
+    }
+    let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
+    run(source, "COMMIT").await?;
+    Ok(now.saturating_add(LEAD_MS))
 }
 
 /// The entries of each view that has some.
@@ -196,49 +212,26 @@ fn by_view(
     Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())
 }
 
-/// Reads a snapshot, and the changes that follow, to the end.
-async fn read<S: Source>(
-    source: &mut S,
-    [begin, declare]: &[String; 2],
-    view: &View,
-    replay: &mut ViewReplay,
-) -> Result<(), ReplayFailure> {
-    run(source, begin).await?;
-    let declared = source.run(declare).await;
-    declared.map_err(|error| server_error(Phase::Declare, error))?;
-    let mut decoder: Option<(Vec<String>, Decoder)> = None;
-    loop {
-        let mut rows = 0_u64;
-        let failed = |error| server_error(Phase::Fetch, error);
-        let fetched = source.fetch(&statements::fetch_or_end()).await;
-        fetched.map_err(failed)?;
-        loop {
-            let mut block = S::Block::default();
-            let end = source
-                .next_block(&mut block, SILENCE)
-                .await
-                .map_err(failed)?;
-            for row in block.rows() {
-                rows += 1;
-                if decoder
-                    .as_ref()
-                    .is_none_or(|(names, _)| names != block.names())
-                {
-                    let names = block.names().to_vec();
-                    let made = Decoder::new(view, Envelope::Upsert, &names);
-                    decoder = Some((names, made.map_err(ReplayError::from)?));
-                }
-                if let Some((_, decoder)) = &decoder {
-                    replay.accept(decoder, &row)?;
-                }
-            }
-            if end == BlockEnd::Complete {
-                break;
-            }
+/// Passes a snapshot, and the changes that follow, to a replay.
+struct CurrentRows<'a> {
+    view: &'a View,
+    decoder: Option<Decoder>,
+    replay: &'a mut ViewReplay,
+}
+
+impl Consumer for CurrentRows<'_> {
+    type Error = ReplayFailure;
+
+    fn columns(&mut self, names: &[String]) -> Result<(), ReplayFailure> {
+        self.decoder =
+            Some(Decoder::new(self.view, Envelope::Upsert, names).map_err(ReplayError::from)?);
+        Ok(())
+    }
+
+    fn row(&mut self, row: &impl Fields) -> Result<(), ReplayFailure> {
+        if let Some(decoder) = &self.decoder {
+            self.replay.accept(decoder, row)?;
         }
-        if rows == 0 {
-            run(source, "COMMIT").await?;
-            return Ok(());
-        }
+        Ok(())
     }
 }

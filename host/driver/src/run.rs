@@ -6,19 +6,25 @@ use std::time::Duration;
 
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{
-    Command, Event, Notice, Outcome, Session, SessionConfig, SourceCommand, SourceEvent,
+    Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
+    SourceEvent, SourcePolicy,
 };
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::batch::Prepare;
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
+use crate::holds::HoldLease;
 use crate::progress::Progress;
+use crate::shared_catalog::SharedCatalog;
 use crate::sink::{self, Sink};
 use crate::source::{self, RowBlock, Source, What};
 use crate::spill::{Spill, SpillStore};
+
+/// How long a fenced worker keeps its hold, for its successor to subscribe and reach its own.
+const HANDOVER: Duration = Duration::from_secs(5);
 
 /// What a run needs besides a source and a sink.
 pub struct Options {
@@ -42,20 +48,66 @@ pub struct Options {
     pub sink_threads: Option<Handle>,
 }
 
+/// The source policy of a run, and the connections that it shares with other runs.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct SourceOptions {
+    /// The settings.
+    pub policy: SourcePolicy,
+    /// Holds history. Without it, [`SourcePolicy::hold_limit`] is ignored.
+    pub lease: Option<Arc<HoldLease>>,
+    /// Reads the catalog. Without it, the run does so over its own connections.
+    pub catalog: Option<SharedCatalog>,
+}
+
+impl SourceOptions {
+    /// Options that share nothing.
+    pub fn new(policy: SourcePolicy) -> Self {
+        Self {
+            policy,
+            ..Self::default()
+        }
+    }
+}
+
 /// Runs until the stream ends, an error ends the session, or a shutdown is requested.
 ///
 /// `sources` are as many connections as [`SessionConfig::connections`] says.
 pub async fn run<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,
-    mut options: Options,
+    options: Options,
 ) -> Outcome {
+    run_with(sources, sink, options, SourceOptions::default()).await
+}
+
+/// [`run`] with source options. `sources` are as many as [`SourcePolicy::peak_connections`] says.
+pub async fn run_with<S: Source>(
+    sources: impl IntoIterator<Item = S>,
+    sink: impl Sink,
+    mut options: Options,
+    source_options: SourceOptions,
+) -> Outcome {
+    let SourceOptions {
+        mut policy,
+        lease,
+        catalog,
+    } = source_options;
+    policy.shares_catalog = catalog.is_some();
+    policy.hold_limit = policy.hold_limit.filter(|_| lease.is_some());
+    let hold_limit = policy.hold_limit.unwrap_or_default();
+    let (reply_to, mut replies) = mpsc::unbounded_channel();
     let start = Instant::now();
     let spill = Spill::new(options.spill);
     let stop_within = options.session.stop_within;
     let most_waiting = options.session.memory_bytes;
     let sink_id = options.session.sink_id.clone();
-    let mut session = Session::new(options.session, options.seed);
+    let sources: Vec<_> = sources.into_iter().collect();
+    if sources.len() < policy.peak_connections(&options.session) {
+        policy.stream_above = None;
+    }
+    let mut session = Session::with_policy(options.session, policy, options.seed);
+    let mut resume = session.resume_point();
     // After a request to stop: when to end without the sink's answer.
     let mut ends_by = None;
     let mut sources: Vec<_> = sources
@@ -63,7 +115,10 @@ pub async fn run<S: Source>(
         .map(|source| source::spawn(source, sink_id.clone()))
         .collect();
     let mut turn = 0;
+    let (requests, mut row_requests) = mpsc::unbounded_channel();
+    let mut rows_to = None::<oneshot::Sender<_>>;
     let prepare = Prepare {
+        requests,
         spill: spill.clone(),
         dead_letters: Arc::new(Counted {
             kept_by: options.dead_letters,
@@ -76,6 +131,7 @@ pub async fn run<S: Source>(
     let mut disk = Disk::spawn();
     let progress = options.progress.clone();
     let show = |session: &Session, waiting: usize| {
+        progress.set_loading(session.snapshot_progress());
         progress.set(
             session.committed(),
             session.read_frontier(),
@@ -87,6 +143,12 @@ pub async fn run<S: Source>(
     let mut writing_since = start;
     session.start(start.elapsed());
     loop {
+        if let Some(lease) = &lease
+            && resume != session.resume_point()
+        {
+            resume = session.resume_point();
+            lease.advance(resume);
+        }
         while let Some(command) = session.poll_command() {
             match command {
                 Command::Stop(outcome) => {
@@ -96,7 +158,35 @@ pub async fn run<S: Source>(
                     sink.close(until).await;
                     spill.discard_all();
                     disk.close(until).await;
+                    if let Some(lease) = &lease {
+                        hand_over(lease, &outcome, &mut options.shutdown).await;
+                    }
                     return outcome;
+                }
+                Command::Rows(rows) => {
+                    if let Some(sink) = rows_to.take() {
+                        // The write may have ended meanwhile.
+                        let _ = sink.send(rows);
+                    }
+                }
+                Command::HoldHistory(targets) => {
+                    if let Some(lease) = &lease {
+                        lease.hold(
+                            targets,
+                            hold_limit,
+                            resume,
+                            reply_to.clone(),
+                            progress.clone(),
+                        );
+                    }
+                }
+                Command::Catalog { id, request } => {
+                    if !catalog
+                        .as_ref()
+                        .is_some_and(|catalog| catalog.send(id, request, reply_to.clone()))
+                    {
+                        return lost("catalog");
+                    }
                 }
                 Command::Tell(notice) => {
                     options.progress.told(&notice);
@@ -165,6 +255,10 @@ pub async fn run<S: Source>(
                 ends_by = Some(after(stop_within));
                 session.handle(start.elapsed(), Event::Shutdown);
             }
+            Some((event, reply_to)) = row_requests.recv() => {
+                rows_to = Some(reply_to);
+                session.handle(start.elapsed(), event);
+            }
             event = sink.answer() => match event {
                 Some(event) => {
                     if matches!(event, Event::Written(_)) {
@@ -179,6 +273,7 @@ pub async fn run<S: Source>(
                 Some(None) => {}
                 None => return lost("disk"),
             },
+            Some(event) = replies.recv() => session.handle(start.elapsed(), event),
             () = sleep_until(wake) => session.handle(start.elapsed(), Event::Timeout),
             report = source::next_report(&mut sources, &mut turn, |i| has_room && session.wants_rows(i)) => {
                 // A source task that is gone has panicked.
@@ -200,6 +295,18 @@ pub async fn run<S: Source>(
     }
 }
 
+async fn hand_over(lease: &HoldLease, outcome: &Outcome, shutdown: &mut watch::Receiver<bool>) {
+    match outcome {
+        Outcome::Finished => lease.release(),
+        Outcome::Failed(SessionError::Fenced { .. })
+            if lease.is_holding() && !*shutdown.borrow() =>
+        {
+            let _ = tokio::time::timeout(HANDOVER, asked(shutdown)).await;
+        }
+        Outcome::ShutDown | Outcome::Failed(_) => {}
+    }
+}
+
 /// The time so long from now, but at most a year, so that it cannot overflow.
 fn after(time: Duration) -> Instant {
     const FAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -207,7 +314,7 @@ fn after(time: Duration) -> Instant {
 }
 
 fn lost(task: &'static str) -> Outcome {
-    Outcome::Failed(mz_sink_core::session::SessionError::Unexpected {
+    Outcome::Failed(SessionError::Unexpected {
         event: "the end of a task",
         state: task,
     })

@@ -59,6 +59,11 @@ pub trait Source: Send + 'static {
         silence: Duration,
     ) -> impl Future<Output = Result<BlockEnd, ServerError>> + Send;
 
+    /// Whether the connection is known to have ended, without asking the server.
+    fn is_closed(&self) -> bool {
+        false
+    }
+
     /// Closes the connection, if there is one.
     fn disconnect(&mut self) -> impl Future<Output = ()> + Send;
 }

@@ -99,7 +99,7 @@ impl SpillStore for SpillFiles {
     fn read(&self, id: SegmentId) -> io::Result<Chunk> {
         let (file, offset, len) = match lock(&self.files).places.get(&id) {
             Some(place) => (place.file.clone(), place.offset, place.len),
-            None => return Err(io::Error::other("these rows were given up")),
+            None => return Err(io::Error::other("these rows were discarded")),
         };
         let mut bytes = vec![0; len];
         file.read_exact_at(&mut bytes, offset)?;

@@ -65,12 +65,12 @@ async fn of_seen(
     seen: &Seen,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
-    let ids = seen.objects.iter().map(|object| object.id.as_str());
+    let ids = seen.objects.iter().map(|found| found.object.id.as_str());
     let table = run(source, &statements::frontiers(ids)).await?;
     let found: BTreeMap<String, Frontiers> = catalog::frontiers(&table)?;
-    let frontiers = seen.objects.iter().map(|object| {
+    let frontiers = seen.objects.iter().map(|resolved| {
         let shape = catalog::CatalogError::Shape("mz_frontiers");
-        found.get(&object.id).copied().ok_or(shape)
+        found.get(&resolved.object.id).copied().ok_or(shape)
     });
     Ok(Standing {
         stored: seen.stored.clone(),
@@ -81,7 +81,7 @@ async fn of_seen(
 
 pub(crate) fn identities(seen: &Seen, config: &SessionConfig) -> Vec<ViewIdentity> {
     let both = seen.objects.iter().zip(&seen.views);
-    both.map(|(object, view)| object.identity(view, config.envelope))
+    both.map(|(found, view)| found.object.identity(view, config.envelope))
         .collect()
 }
 
@@ -116,7 +116,10 @@ async fn attempt(
     config: &SessionConfig,
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let seen = see(source, sink, config).await?;
+    let mut seen = see(source, sink, config).await?;
+    // Opening can take longer than the time between two commits. A sink whose target is damaged fails
+    // here, and must still accept the command.
+    seen.stored = sink.checkpoint().await.unwrap_or(seen.stored);
     let next = decide(seen.stored.as_deref(), identities(&seen, config))?;
     let text = next.encode().map_err(SteerError::from)?;
     let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);

@@ -1,5 +1,7 @@
 //! Runs all scenarios, and those that are for it with a fault at each call.
 
+mod shrink;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,6 +11,7 @@ use futures::StreamExt as _;
 use mz_sink_core::session::FailedCall;
 use mz_sink_core::types::Guarantee;
 
+use crate::error::Unusable;
 use crate::fault::{Fault, Point};
 use crate::finding::{Finding, Test};
 use crate::problem::{Problem, diagnose};
@@ -17,25 +20,14 @@ use crate::rules::IN_TIME;
 use crate::run::{Played, play};
 use crate::scenario::Scenario;
 use crate::select::{self, Chosen, Selection};
-use crate::shrink::shrink;
 use crate::target::Target;
+use shrink::shrink;
 
 /// The scenarios that every sink must pass before others can tell anything.
 const SIMPLEST: [&str; 3] = ["snapshot", "empty-batches", "inserts"];
 
 /// The scenario that a sink must pass before faults can tell anything: most of them lead to a conflict.
 const CONFLICT: &str = "conflict";
-
-/// The kit cannot test this. The text says what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum Unusable {
-    /// No test has this id.
-    #[error("{0}")]
-    Selection(String),
-    /// The target, the configuration or a scenario is wrong.
-    #[error("{0}")]
-    Target(String),
-}
 
 /// What is run, and how much of it.
 #[derive(Clone, Debug)]
@@ -197,6 +189,16 @@ impl<T: Target> Arena<T> {
             scenario.has_faults &= knows_conflicts.get() || !options.only.is_empty();
             let scenario = &scenario;
             let chosen = Chosen::of(&options.only, &scenario.name);
+            if scenario.changes_schema() && !self.target.schema_policy().sink_follows {
+                if chosen.is_any() && !options.only.is_empty() {
+                    let reason = format!(
+                        "{} is for sinks with \"mz:schema-changes\": true in their configuration schema",
+                        scenario.name
+                    );
+                    return Err(Unusable::Selection(reason).into());
+                }
+                continue;
+            }
             if chosen.is_any() && !(is_for_events && scenario.is_for_states()) {
                 self.chosen(scenario, &chosen, options, &mut add).await?;
             }

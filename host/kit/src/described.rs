@@ -1,6 +1,6 @@
 //! What a trace says of a call.
 
-use mz_sink_plugin::interpose::Call;
+use mz_sink_sandbox::interpose::Call;
 
 /// Letters of an URL or a statement that are shown.
 const SHOWN: usize = 100;

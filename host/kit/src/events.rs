@@ -51,7 +51,7 @@ struct Mark<'a> {
 }
 
 /// A sink for chat messages may mean it.
-const OMITS_DELETIONS: &str = "no event tells of a deleted row: if this is not on purpose, the sink \
+const OMITS_DELETIONS: &str = "no event reports a deleted row: if this is not on purpose, the sink \
                                loses deletions";
 
 /// Some targets want Base64 or compressed bodies.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use mz_sink_plugin::interpose::Call;
+use mz_sink_sandbox::interpose::Call;
 
 /// Something that goes wrong at one call of the sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -131,7 +131,7 @@ impl FromStr for Point {
             fault: fault.ok_or_else(|| format!("{name:?} is none of {}", names()))?,
             call: call
                 .parse()
-                .map_err(|_| format!("{call:?} is no number of a call"))?,
+                .map_err(|_| format!("{call:?} is not a call number"))?,
         })
     }
 }

@@ -1,61 +1,63 @@
 //! Results in the form that most systems for continuous integration read.
 
-use std::fmt::Write as _;
+use std::io;
+
+use quick_xml::Writer;
+use quick_xml::events::{BytesDecl, BytesText, Event};
 
 use crate::finding::Test;
 
 /// All results as one JUnit file.
 #[must_use]
 pub fn junit(sink: &str, tests: &[Test]) -> String {
-    let failures = tests.iter().filter(|test| test.finding.is_some()).count();
-    let seconds: f64 = tests.iter().map(|test| test.took.as_secs_f64()).sum();
-    let mut xml = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"{}\" tests=\"{}\" \
-         failures=\"{failures}\" time=\"{seconds:.3}\">\n",
-        escaped(sink),
-        tests.len()
-    );
-    for test in tests {
-        // Writing to a string cannot fail.
-        let _ = write!(
-            xml,
-            "  <testcase classname=\"{}\" name=\"{}\" time=\"{:.3}\"",
-            escaped(sink),
-            escaped(&test.id),
-            test.took.as_secs_f64()
-        );
-        let _ = match &test.finding {
-            None => writeln!(xml, "/>"),
-            Some(finding) => {
-                let lines = [&finding.details[..], &finding.trace[..]].concat();
-                writeln!(
-                    xml,
-                    ">\n    <failure type=\"{}\" message=\"{}\">{}\n</failure>\n  </testcase>",
-                    finding.rule.id,
-                    escaped(&format!("{}: {}", finding.rule.line, finding.what)),
-                    escaped(&lines.join("\n"))
-                )
-            }
-        };
-    }
-    xml + "</testsuite>\n"
+    let mut xml = Writer::new_with_indent(Vec::new(), ' ', 2);
+    // Writing to a vector cannot fail.
+    let _ = write_suite(&mut xml, &sanitize(sink), tests);
+    format!("{}\n", String::from_utf8_lossy(xml.get_ref()))
 }
 
-/// A text as XML. Characters that XML cannot have are replaced.
-fn escaped(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => safe += "&amp;",
-            '<' => safe += "&lt;",
-            '>' => safe += "&gt;",
-            '"' => safe += "&quot;",
-            '\n' => safe.push('\n'),
-            c if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => safe.push('\u{fffd}'),
-            c => safe.push(c),
-        }
-    }
-    safe
+fn write_suite(xml: &mut Writer<Vec<u8>>, sink: &str, tests: &[Test]) -> io::Result<()> {
+    let failures = tests.iter().filter(|test| test.finding.is_some()).count();
+    let seconds: f64 = tests.iter().map(|test| test.took.as_secs_f64()).sum();
+    xml.write_event(Event::Decl(BytesDecl::new("1.0", Some("UTF-8"), None)))?;
+    xml.create_element("testsuite")
+        .with_attribute(("name", sink))
+        .with_attribute(("tests", &*tests.len().to_string()))
+        .with_attribute(("failures", &*failures.to_string()))
+        .with_attribute(("time", &*format!("{seconds:.3}")))
+        .write_inner_content(|xml| {
+            tests
+                .iter()
+                .try_for_each(|test| write_case(xml, sink, test))
+        })
+        .map(drop)
+}
+
+fn write_case(xml: &mut Writer<Vec<u8>>, sink: &str, test: &Test) -> io::Result<()> {
+    let case = xml.create_element("testcase").with_attributes([
+        ("classname", sink),
+        ("name", &*sanitize(&test.id)),
+        ("time", &*format!("{:.3}", test.took.as_secs_f64())),
+    ]);
+    let Some(finding) = &test.finding else {
+        return case.write_empty().map(drop);
+    };
+    let message = sanitize(&format!("{}: {}", finding.rule.line, finding.what));
+    let lines = [&finding.details[..], &finding.trace[..]].concat();
+    case.write_inner_content(|xml| {
+        xml.create_element("failure")
+            .with_attributes([("type", finding.rule.id), ("message", &*message)])
+            .write_text_content(BytesText::new(&(sanitize(&lines.join("\n")) + "\n")))
+            .map(drop)
+    })
+    .map(drop)
+}
+
+/// Replaces the characters that XML cannot represent.
+fn sanitize(text: &str) -> String {
+    let is_invalid =
+        |c: char| (c.is_control() && c != '\n') || matches!(c, '\u{fffe}' | '\u{ffff}');
+    text.replace(is_invalid, "\u{fffd}")
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@
 
 mod attack;
 mod described;
+mod error;
 mod events;
 mod fault;
 mod finding;
@@ -28,14 +29,14 @@ mod rules;
 mod run;
 mod scenario;
 mod select;
-mod shrink;
 mod stream;
 mod tap;
 mod target;
 mod watched;
 mod words;
 
-pub use attack::{Options, Progress, Unusable, attack};
+pub use attack::{Options, Progress, attack};
+pub use error::Unusable;
 pub use fault::{Fault, Point};
 pub use finding::{Finding, Test};
 pub use junit::junit;

@@ -5,7 +5,6 @@ use mz_sink_core::session::SessionError;
 
 use crate::fault::{Fault, Point};
 use crate::rules::*;
-use crate::run::is_of_scenario;
 use crate::scenario::{Scenario, Step};
 
 /// When the target was looked at.
@@ -218,6 +217,19 @@ impl Scenario {
     /// Whether a step needs a target that keeps the checkpoint itself.
     pub(crate) fn is_for_states(&self) -> bool {
         let is = |step: &Step| matches!(step, Step::Bystander | Step::Intrude | Step::Replay);
-        self.steps.iter().any(is)
+        self.steps.iter().any(is) || self.changes_schema()
+    }
+}
+
+/// Whether an error is about what Materialize has sent. Here, that comes from the scenario.
+pub(crate) fn is_of_scenario(error: &SessionError) -> bool {
+    match error {
+        SessionError::RetriesSpent { last, .. } => is_of_scenario(last),
+        SessionError::Catalog(_)
+        | SessionError::Server { .. }
+        | SessionError::Spill(_)
+        | SessionError::Stream { .. }
+        | SessionError::TimestampTooLarge { .. } => true,
+        _ => false,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::attack::Unusable;
+use crate::error::Unusable;
 use crate::fault::{Fault, Point};
 use crate::random;
 use crate::scenario::Scenario;

@@ -73,7 +73,7 @@ impl Scenario {
         let mut lines = lines.lines().zip(1..);
         let first = lines.next().and_then(|(line, _)| line.ok());
         let header: StreamHeader = serde_json::from_str(&first.unwrap_or_default())
-            .map_err(|error| wrong(1, format!("this is no recorded stream: {error}")))?;
+            .map_err(|error| wrong(1, format!("this is not a recorded stream: {error}")))?;
         let mut reading = Reading::new(&header).map_err(|reason| wrong(1, reason))?;
         for (line, number) in lines.take(ROWS) {
             let line = line.map_err(|error| wrong(number, error.to_string()))?;
@@ -126,7 +126,7 @@ impl Reading {
             Ok(Column {
                 name: column.name.clone(),
                 ty: column.ty.clone(),
-                type_mod: type_mod.map_err(|_| "a type_mod is no number".to_owned())?,
+                type_mod: type_mod.map_err(|_| "a type_mod is not a number".to_owned())?,
                 nullable: column.nullable == "t",
             })
         };
@@ -173,7 +173,7 @@ impl Reading {
             (true, "delete") => (Op::Delete, values(&self.key)?, 1),
             (true, other) => return Err(format!("a stream with {other:?} cannot be played")),
             (false, diff) => {
-                let diff: i64 = diff.parse().map_err(|_| "mz_diff is no number")?;
+                let diff: i64 = diff.parse().map_err(|_| "mz_diff is not a number")?;
                 let op = if diff > 0 { Op::Insert } else { Op::Delete };
                 (op, values(&self.places)?, diff.unsigned_abs())
             }
@@ -213,7 +213,7 @@ mod tests {
         let told = Scenario::of_stream("s", wrong.as_bytes()).expect_err("a violation");
         assert!(told.to_string().contains("line 6"), "{told}");
         let wrong = STREAM.replace("\"upsert\",\"1\",\"y\"", "\"upsert\",\"one\",\"y\"");
-        let told = Scenario::of_stream("s", wrong.as_bytes()).expect_err("no number");
+        let told = Scenario::of_stream("s", wrong.as_bytes()).expect_err("not a number");
         assert!(
             told.to_string().contains("line 5: \"one\" is no bigint"),
             "{told}"

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mz_sink_core::batch::Failure;
-use mz_sink_plugin::interpose::{Call, Ending, Fate, Interposer, Pause};
+use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::described::described;
@@ -93,6 +93,8 @@ pub(crate) struct Record {
     /// Late requests that the target has not answered yet.
     pub(crate) late: watch::Sender<usize>,
     keeps_bodies: bool,
+    /// Faults that are never injected.
+    pub(crate) exempt: &'static [Fault],
 }
 
 impl Record {
@@ -110,6 +112,7 @@ impl Record {
             released: watch::Sender::new(false),
             late: watch::Sender::new(0),
             keeps_bodies,
+            exempt: &[],
         };
         (record, struck)
     }
@@ -242,12 +245,12 @@ impl Log {
     }
 
     /// Learns whether the target can be reached.
-    fn learn(&mut self, request: &Request, ending: Ending<'_>) {
+    fn learn(&mut self, request: &Request, ending: CallOutcome<'_>) {
         match ending {
             _ if request.fault.is_some() => {}
-            Ending::Refused => {}
-            Ending::Status(_) | Ending::Done => self.has_answer = true,
-            Ending::Failed(text) => {
+            CallOutcome::Refused => {}
+            CallOutcome::Status(_) | CallOutcome::Done => self.has_answer = true,
+            CallOutcome::Failed(text) => {
                 let outage = || format!("{}: {text}", request.text);
                 self.outage.get_or_insert_with(outage);
             }
@@ -308,26 +311,26 @@ impl Tap {
         drop(self.record.strikes.send((self.worker, strike)));
     }
 
-    fn fate(&self, fault: Option<Fault>) -> Pause<Fate> {
+    fn fate(&self, fault: Option<Fault>) -> Pause<FaultAction> {
         let fate = match fault {
-            None | Some(Fault::CrashAfter | Fault::Slow) => Fate::Passes,
+            None | Some(Fault::CrashAfter | Fault::Slow) => FaultAction::Passes,
             Some(Fault::CrashBefore) => {
                 self.die();
                 self.strike(Strike::Crash);
                 return Box::pin(std::future::pending());
             }
-            Some(Fault::Refused) => Fate::Refused,
-            Some(Fault::Lost) => Fate::Lost,
-            Some(Fault::AnswerLost) => Fate::AnswerLost,
-            Some(Fault::Throttled) => Fate::Status(429),
-            Some(Fault::Unavailable) => Fate::Status(503),
-            Some(Fault::Twice) => Fate::Twice,
+            Some(Fault::Refused) => FaultAction::Refused,
+            Some(Fault::Lost) => FaultAction::Lost,
+            Some(Fault::AnswerLost) => FaultAction::AnswerLost,
+            Some(Fault::Throttled) => FaultAction::Status(429),
+            Some(Fault::Unavailable) => FaultAction::Status(503),
+            Some(Fault::Twice) => FaultAction::Twice,
             Some(Fault::Late) => {
                 let mut released = self.record.released.subscribe();
                 let late = self.record.late.clone();
                 late.send_modify(|late| *late += 1);
                 let landing = Landing(late);
-                Fate::Late(Box::pin(async move {
+                FaultAction::Late(Box::pin(async move {
                     // If the run is over, it does not matter any more.
                     let _ = released.wait_for(|released| *released).await;
                     Box::new(landing) as Box<dyn Send>
@@ -339,12 +342,12 @@ impl Tap {
                 return Box::pin(async move {
                     // If the run is over, this worker is, too.
                     let _ = resumed.await;
-                    Fate::Passes
+                    FaultAction::Passes
                 });
             }
             Some(Fault::Stopped) => {
                 self.strike(Strike::Stop);
-                Fate::Passes
+                FaultAction::Passes
             }
         };
         Box::pin(std::future::ready(fate))
@@ -352,7 +355,7 @@ impl Tap {
 }
 
 impl Interposer for Tap {
-    fn before(&self, call: Call<'_>) -> (u64, Pause<Fate>) {
+    fn before(&self, call: Call<'_>) -> (u64, Pause<FaultAction>) {
         if self.is_dead() {
             return (0, Box::pin(std::future::pending()));
         }
@@ -370,11 +373,13 @@ impl Interposer for Tap {
                 body: Arc::default(),
                 fault: None,
             });
-            return (number, Box::pin(std::future::ready(Fate::Passes)));
+            return (number, Box::pin(std::future::ready(FaultAction::Passes)));
         }
         log.calls += 1;
         let number = log.calls;
-        let impossible = Fault::ALL.into_iter().filter(|it| !it.is_possible(call));
+        let impossible = Fault::ALL
+            .into_iter()
+            .filter(|it| !it.is_possible(call) || self.record.exempt.contains(it));
         let impossible = impossible.map(|fault| Point {
             call: number,
             fault,
@@ -408,7 +413,7 @@ impl Interposer for Tap {
         (number, self.fate(fault))
     }
 
-    fn after(&self, number: u64, ending: Ending<'_>) -> Pause<()> {
+    fn after(&self, number: u64, ending: CallOutcome<'_>) -> Pause<()> {
         if self.is_dead() {
             return Box::pin(std::future::pending());
         }
@@ -420,12 +425,12 @@ impl Interposer for Tap {
             return Box::pin(std::future::ready(()));
         };
         let ended = match ending {
-            Ending::Status(status) => status.to_string(),
-            Ending::Done => "done".into(),
-            Ending::Failed(text) => text.into(),
-            Ending::Refused => "the host does not allow it".into(),
+            CallOutcome::Status(status) => status.to_string(),
+            CallOutcome::Done => "done".into(),
+            CallOutcome::Failed(text) => text.into(),
+            CallOutcome::Refused => "the host does not allow it".into(),
         };
-        let is_accepted = matches!(ending, Ending::Status(200..=299) | Ending::Done)
+        let is_accepted = matches!(ending, CallOutcome::Status(200..=299) | CallOutcome::Done)
             || request.fault == Some(Fault::AnswerLost);
         let mut log = self.record.log();
         log.learn(&request, ending);

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{ReadBack, Retire};
-use mz_sink_plugin::interpose::Interposer;
+use mz_sink_sandbox::interpose::Interposer;
 
 /// What a component says of itself.
 #[derive(Clone, Debug)]
@@ -30,6 +31,17 @@ pub trait Target: Send + Sync + 'static {
 
     /// What the component says of itself.
     fn facts(&self) -> &Facts;
+
+    /// Whether the host keeps the sink's checkpoint and fences it with a lease. Such a sink is not tested with
+    /// requests that arrive after the lease, because it does not promise to survive them.
+    fn is_leased(&self) -> bool {
+        false
+    }
+
+    /// What the sink declares about schema changes. Only one that follows gets the scenarios for them.
+    fn schema_policy(&self) -> SchemaPolicy {
+        SchemaPolicy::default()
+    }
 
     /// A place that nothing else writes to. `run` differs between all runs.
     ///

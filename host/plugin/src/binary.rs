@@ -39,6 +39,16 @@ impl Binary {
         let file = File::open(path).map_err(failed)?;
         let mut file = file.take(limits.size.saturating_add(1));
         file.read_to_end(&mut bytes).map_err(failed)?;
+        Self::new(path, bytes, limits, pinned)
+    }
+
+    /// The same for bytes in memory, which `path` names in errors.
+    pub(crate) fn new(
+        path: &Path,
+        bytes: Vec<u8>,
+        limits: &ComponentLimits,
+        pinned: Option<&str>,
+    ) -> Result<Self, LoadError> {
         let binary = Self {
             path: path.to_owned(),
             digest: digest(&bytes),

@@ -6,18 +6,20 @@
 //! | idle | the guest makes no progress with its rows | `limits.idle_timeout` |
 //! | call | the call lasts | `limits.call_timeout` |
 //!
+//! Progress in a snapshot also restarts the CPU and call clocks, unless their limits were lowered.
+//!
 //! They are checked whenever the guest yields, which is every [`TICK`](crate::TICK) while it
 //! computes, and also while it waits. A sink of `serve` also waits for its turn at the processor
 //! each time, so that tenants get equal shares.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use crate::limits::{Exceeded, Limit, Limits, Usage};
-use crate::turns::Share;
+use mz_sink_scheduler::Share;
 
 /// The clocks of the running call. They are shared by the guest's state, which records progress,
 /// and by the code that waits for the call.
@@ -35,6 +37,8 @@ pub(crate) struct Clocks {
     taken_up: AtomicU64,
     /// CPU time before that.
     cpu: AtomicU64,
+    /// Whether the guest is waiting for the source, which is not idleness.
+    is_starved: AtomicBool,
     /// Where a turn at the processor comes from; `None` if the sink need not wait for one.
     processor: Option<Share>,
 }
@@ -54,6 +58,7 @@ impl Clocks {
             waited: AtomicU64::new(0),
             taken_up: AtomicU64::new(0),
             cpu: AtomicU64::new(0),
+            is_starved: AtomicBool::new(false),
             processor,
         }
     }
@@ -72,6 +77,25 @@ impl Clocks {
     pub(crate) fn progress(&self) {
         self.progress.store(self.now(), Relaxed);
         self.waited.store(self.usage.waited(), Relaxed);
+    }
+
+    /// A snapshot has advanced. It may be of any size, so only limits that an operator has lowered
+    /// apply to the whole of it.
+    pub(crate) fn renew(&self) {
+        let ([(_, cpu), _, (_, call)], default) = (self.limits, Limits::default());
+        if cpu >= default.cpu_timeout {
+            self.cpu.store(0, Relaxed);
+        }
+        if call >= default.call_timeout {
+            self.began.store(self.now(), Relaxed);
+        }
+    }
+
+    /// Stops the idle clock while the guest waits for the source, and restarts it afterwards.
+    pub(crate) fn set_starved(&self, is_starved: bool) {
+        if self.is_starved.swap(is_starved, Relaxed) {
+            self.progress();
+        }
     }
 
     /// Whether the guest has made progress since the last call of this function.
@@ -94,7 +118,11 @@ impl Clocks {
         let waited = waited.min(idle.as_nanos() as u64);
         [
             self.cpu.load(Relaxed) + working,
-            since(&self.progress).saturating_sub(waited),
+            if self.is_starved.load(Relaxed) {
+                0
+            } else {
+                since(&self.progress).saturating_sub(waited)
+            },
             since(&self.began),
         ]
         .map(Duration::from_nanos)
@@ -189,6 +217,27 @@ mod tests {
     }
 
     const LONG: u64 = 60_000;
+
+    #[test]
+    fn a_snapshot_that_advances_outlasts_only_the_default_limits() {
+        let default = Clocks::new(&Limits::default(), Arc::default(), None);
+        for (clocks, outlasts) in [(default, true), (clocks(LONG, LONG, LONG), false)] {
+            clocks.cpu.store(u64::MAX / 2, Relaxed);
+            clocks.renew();
+            assert_eq!(clocks.check().is_ok(), outlasts);
+            assert_eq!(clocks.began.load(Relaxed) > 0, outlasts);
+        }
+    }
+
+    #[tokio::test]
+    async fn waiting_for_the_source_is_not_idle() {
+        let clocks = clocks(LONG, 1, 50);
+        clocks.set_starved(true);
+        assert_eq!(
+            met(clocks.run(std::future::pending()).await),
+            Some(Limit::Call)
+        );
+    }
 
     #[tokio::test]
     async fn waiting_is_idle_and_no_computing() {

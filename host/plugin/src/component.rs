@@ -11,14 +11,14 @@ use crate::artifact::Origin;
 use crate::binary::Binary;
 use crate::bindings::exports::materialize::sink::{maintenance, read_back, retirement, sink};
 use crate::bindings::materialize::sink as offered;
+use crate::capability::Capabilities;
 use crate::contract;
 use crate::convert;
 use crate::engine::Engine;
 use crate::error::LoadError;
-use crate::http::HttpClient;
+use crate::host::Account;
 use crate::limits::{Exceeded, Limit, Limits};
-use crate::postgres::PostgresClient;
-use crate::state::{Account, State};
+use crate::state::State;
 use crate::structure::Structure;
 use crate::text::{clean, shown};
 
@@ -104,12 +104,32 @@ impl SinkComponent {
         path: &Path,
         pinned: Option<&str>,
     ) -> Result<Self, LoadError> {
-        let binary = Binary::read(path, &engine.limits, pinned)?;
+        Self::link(engine, path, Binary::read(path, &engine.limits, pinned)?)
+    }
+
+    /// The same for a component in memory, which `name` stands for in errors.
+    ///
+    /// # Errors
+    /// As [`Self::load_pinned`].
+    pub fn from_bytes(
+        engine: &Engine,
+        name: &Path,
+        bytes: Vec<u8>,
+        pinned: Option<&str>,
+    ) -> Result<Self, LoadError> {
+        Self::link(
+            engine,
+            name,
+            Binary::new(name, bytes, &engine.limits, pinned)?,
+        )
+    }
+
+    fn link(engine: &Engine, path: &Path, binary: Binary) -> Result<Self, LoadError> {
         let structure = binary.structure(&engine.limits)?;
-        let wit_version = contract::check(path, &structure)?;
+        let wit_version = contract::check(path, &structure, engine.capabilities)?;
         let component = compiled(engine, &binary)?;
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
-        let pre = linker(&engine.wasm)
+        let pre = linker(engine)
             .and_then(|linker| linker.instantiate_pre(&component))
             .map_err(shape)?;
         let sink = sink::GuestIndices::new(&pre).map_err(shape)?;
@@ -161,7 +181,7 @@ impl SinkComponent {
             ..Limits::default()
         };
         let account = Account::new(limits, 0, "inspect");
-        let state = State::new(&account, HttpClient::deny_all(), PostgresClient::deny_all());
+        let state = State::new(&account, Capabilities::default());
         let mut state = state.map_err(|error| not_described(error.into()))?;
         let clocks = state.begin_call();
         let described = clocks.run(async {
@@ -268,15 +288,16 @@ fn compiled(engine: &Engine, binary: &Binary) -> Result<Component, LoadError> {
 }
 
 /// Everything that the host offers. What a guest does not import costs nothing.
-fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<State>> {
+fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     type Own = HasSelf<State>;
-    let mut linker = Linker::new(engine);
+    let mut linker = Linker::new(&engine.wasm);
     offered::types::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::changes::add_to_linker::<_, Own>(&mut linker, |state| state)?;
-    offered::http::add_to_linker::<_, Own>(&mut linker, |state| state)?;
-    offered::postgres::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::log::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::clock::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::random::add_to_linker::<_, Own>(&mut linker, |state| state)?;
+    for capability in engine.capabilities.0 {
+        (capability.add_to_linker)(&mut linker)?;
+    }
     Ok(linker)
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::error::LoadError;
+use crate::registry::CapabilityRegistry;
 use crate::structure::Structure;
 
 /// The export that makes a component a sink.
@@ -11,13 +12,15 @@ const SINK: &str = "materialize:sink/sink@0.1.0";
 const PACKAGE: &str = "materialize:sink/";
 /// The versions of the contract that this host runs.
 const SUPPORTED: &str = "0.1.x";
-/// The interfaces of the contract that the host offers.
-const OFFERED: [&str; 7] = [
-    "types", "changes", "http", "postgres", "log", "clock", "random",
-];
+/// The interfaces of the contract that need no capability.
+const OFFERED: [&str; 5] = ["types", "changes", "log", "clock", "random"];
 
 /// Checks the component's imports and exports, and returns its version of the contract.
-pub(crate) fn check(path: &Path, structure: &Structure) -> Result<String, LoadError> {
+pub(crate) fn check(
+    path: &Path,
+    structure: &Structure,
+    capabilities: CapabilityRegistry,
+) -> Result<String, LoadError> {
     let path = path.to_owned();
     let Structure { imports, exports } = structure;
     for name in imports.iter().chain(exports) {
@@ -44,6 +47,7 @@ pub(crate) fn check(path: &Path, structure: &Structure) -> Result<String, LoadEr
     let unknown: Vec<String> = imports
         .iter()
         .filter(|name| !interface(name).is_some_and(|i| OFFERED.contains(&i.as_str())))
+        .filter(|name| capabilities.describe(name).is_none())
         .cloned()
         .collect();
     if unknown.is_empty() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cache::Cache;
 use crate::compile::Compiler;
 use crate::error::LoadError;
+use crate::registry::CapabilityRegistry;
 use crate::runtime;
 use crate::structure::ComponentLimits;
 
@@ -52,6 +53,7 @@ pub struct Engine {
     /// `None` only takes components from the cache.
     pub(crate) compiler: Option<Compiler>,
     pub(crate) limits: ComponentLimits,
+    pub(crate) capabilities: CapabilityRegistry,
 }
 
 impl Engine {
@@ -84,11 +86,21 @@ impl Engine {
             cache,
             compiler: Some(options.compiler),
             limits: options.limits,
+            capabilities: CapabilityRegistry(&[]),
         })
     }
 }
 
 impl Engine {
+    /// Sets the capabilities that components may import. A new engine offers none.
+    #[must_use]
+    pub fn with_capabilities(self, capabilities: CapabilityRegistry) -> Self {
+        Self {
+            capabilities,
+            ..self
+        }
+    }
+
     /// The same engine and cache, with other limits for the components that are loaded with it.
     #[must_use]
     pub fn with_limits(&self, compiler: Compiler, limits: ComponentLimits) -> Self {

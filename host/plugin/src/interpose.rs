@@ -1,11 +1,11 @@
 //! Stands between a sink and its targets, to test what the sink does when something fails there.
 //!
 //! ```text
-//!   guest ── call ──> before: Fate ──> target, or not ──> after ── answer, or a failure ──> guest
+//!   guest ── call ──> before: FaultAction ──> target, or not ──> after ── answer, or a failure ──> guest
 //! ```
 //!
 //! Without an [`Interposer`], nothing of this runs. An interposer decides, and the capabilities do
-//! what it says: each turns a [`Fate`] into what the guest would see of the real failure.
+//! what it says: each turns a [`FaultAction`] into what the guest would see of the real failure.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,10 +33,17 @@ pub enum Call<'a> {
         /// The text of the first statement; empty if there is none.
         sql: &'a str,
     },
+    /// A call of any other capability.
+    Other {
+        /// The capability's name.
+        capability: &'static str,
+        /// The command or function, without row values.
+        operation: &'a str,
+    },
 }
 
-/// What becomes of a call.
-pub enum Fate {
+/// The fault to inject into a call.
+pub enum FaultAction {
     /// It reaches the target, and the answer comes back.
     Passes,
     /// It certainly does not reach the target, and the sink knows that.
@@ -47,7 +54,7 @@ pub enum Fate {
     AnswerLost,
     /// The sink gets no answer, and the call reaches the target when the pause ends. What the pause
     /// gives is dropped as soon as the target has answered. Only for HTTP; otherwise like
-    /// [`Fate::Lost`].
+    /// [`FaultAction::Lost`].
     Late(Pause<Box<dyn Send>>),
     /// It reaches the target twice, and the second answer comes back. Only for HTTP; otherwise it
     /// passes.
@@ -59,7 +66,7 @@ pub enum Fate {
 
 /// How a call ended.
 #[derive(Clone, Copy, Debug)]
-pub enum Ending<'a> {
+pub enum CallOutcome<'a> {
     /// With this HTTP status.
     Status(u16),
     /// As it should.
@@ -74,10 +81,10 @@ pub enum Ending<'a> {
 pub trait Interposer: Send + Sync + 'static {
     /// Called for each call, in the order in which the sink makes them. Returns a number for
     /// [`Self::after`], and what to wait for before the call is made.
-    fn before(&self, call: Call<'_>) -> (u64, Pause<Fate>);
+    fn before(&self, call: Call<'_>) -> (u64, Pause<FaultAction>);
 
     /// Called when the call has ended. The sink learns of it after the pause.
-    fn after(&self, number: u64, ending: Ending<'_>) -> Pause<()>;
+    fn after(&self, number: u64, ending: CallOutcome<'_>) -> Pause<()>;
 
     /// Called for each message that the sink logs.
     fn logged(&self, _message: &str) {}
@@ -88,4 +95,4 @@ pub trait Interposer: Send + Sync + 'static {
 }
 
 /// The interposer of a sink, if it has one.
-pub(crate) type Interposed = Option<Arc<dyn Interposer>>;
+pub type Interposed = Option<Arc<dyn Interposer>>;

@@ -3,11 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::http::Traffic;
+use crate::traffic::Traffic;
 
-/// What one sink may use. Set by the operator under `limits`; what HTTP and PostgreSQL may use
-/// is in [`HttpOptions`](crate::http::HttpOptions) and
-/// [`PostgresOptions`](crate::postgres::PostgresOptions).
+/// What one sink may use. Set by the operator under `limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Memory of the guest in bytes: all its linear memories and tables together.
@@ -84,15 +82,15 @@ pub enum Limit {
     Call,
     /// See [`Limits::http_exchanges`].
     HttpExchanges,
-    /// See [`HttpOptions::request_bytes`](crate::http::HttpOptions::request_bytes).
+    /// See `HttpOptions::request_bytes`.
     HttpRequest,
-    /// See [`HttpOptions::response_bytes`](crate::http::HttpOptions::response_bytes).
+    /// See `HttpOptions::response_bytes`.
     HttpResponse,
-    /// See [`HttpOptions::header_bytes`](crate::http::HttpOptions::header_bytes).
+    /// See `HttpOptions::header_bytes`.
     HttpHeaders,
-    /// See [`PostgresOptions::transactions`](crate::postgres::PostgresOptions::transactions).
+    /// See `PostgresOptions::transactions`.
     PostgresTransactions,
-    /// See [`PostgresOptions::result_bytes`](crate::postgres::PostgresOptions::result_bytes).
+    /// See `PostgresOptions::result_bytes`.
     PostgresResult,
     /// See [`Limits::handles`].
     Handles,
@@ -260,17 +258,20 @@ impl Usage {
     }
 
     /// Nanoseconds for which rates have made the sink wait so far. Waits at the same time add up.
-    pub(crate) fn waited(&self) -> u64 {
+    pub fn waited(&self) -> u64 {
         self.waited.load(Relaxed)
     }
 
     /// Notes that a rate makes the sink wait.
-    pub(crate) fn has_waited(&self, time: Duration) {
+    pub fn has_waited(&self, time: Duration) {
         self.waited.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
     /// Notes that `wanted` is used, or refuses it when it is more than `allowed`.
-    pub(crate) fn check(&self, limit: Limit, wanted: u64, allowed: u64) -> Result<(), Exceeded> {
+    ///
+    /// # Errors
+    /// Returns the exceeded limit.
+    pub fn check(&self, limit: Limit, wanted: u64, allowed: u64) -> Result<(), Exceeded> {
         self.most[limit as usize].fetch_max(wanted, Relaxed);
         self.allowed[limit as usize].store(allowed, Relaxed);
         if wanted > allowed {

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use crate::bindings::materialize::sink::log::Level;
-use crate::http::Denial;
 use crate::text::clean;
 
 /// The longest message, and the longest list of fields, in bytes.
@@ -77,13 +76,13 @@ impl GuestLog {
 
     /// Tells the operator what was denied. This counts as a line of the sink, which decides how often
     /// it happens.
-    pub(crate) fn denied(&mut self, now: Instant, denial: &Denial) {
+    pub(crate) fn denied(&mut self, now: Instant, code: &str, message: &str) {
         if !self.has_room(now) {
             return;
         }
-        let text = clean(&denial.text, TEXT);
+        let text = clean(message, TEXT);
         self.count(text.len());
-        tracing::warn!(sink = self.sink, denied = %denial.code, "{text}");
+        tracing::warn!(sink = self.sink, denied = %code, "{text}");
     }
 
     /// Whether there may be a line now. Otherwise it counts as dropped.

@@ -8,15 +8,15 @@ use mz_sink_core::types::{Frontier, View};
 use crate::bindings::exports::materialize::sink::sink::Context;
 use crate::bindings::materialize::sink::types;
 use crate::call::Clocks;
+use crate::capability::Capabilities;
 use crate::component::{Instance, SinkComponent};
 use crate::convert::{self, host_failure};
-use crate::http::{HttpClient, Pace};
+use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
-use crate::postgres::PostgresClient;
-use crate::state::{Account, Counts, State, Stop};
+use crate::state::{State, Stop};
 use crate::text::shown;
-use crate::turns::Share;
+use mz_sink_scheduler::Share;
 
 /// The longest text about a trap in the log, in bytes. It has a line for each function on the
 /// stack.
@@ -27,10 +27,8 @@ const TRAP: usize = 16 << 10;
 pub struct PluginOptions {
     /// What it may use.
     pub limits: Limits,
-    /// Its way to the network, with the operator's grants and secrets inside.
-    pub http: HttpClient,
-    /// Its ways to PostgreSQL.
-    pub postgres: PostgresClient,
+    /// What the operator granted.
+    pub capabilities: Capabilities,
     /// The sink's identity, also in its log lines.
     pub sink_id: String,
     /// Its own configuration as JSON, already valid against its schema.
@@ -62,7 +60,7 @@ pub struct PluginSink {
 impl PluginSink {
     /// A sink without an instance yet.
     pub fn new(component: SinkComponent, options: PluginOptions) -> Self {
-        let request_bytes = options.http.request_bytes();
+        let request_bytes = options.capabilities.max_request_bytes();
         Self {
             component,
             account: Account::new(options.limits, request_bytes, &options.sink_id),
@@ -72,18 +70,21 @@ impl PluginSink {
         }
     }
 
-    /// Lets the sink go on with the counts of earlier workers, take turns at the processor with the
-    /// sinks of other tenants, and share a rate with those of its own.
-    pub fn join_others(&mut self, counts: Counts, processor: Share, pace: Pace) {
-        self.options.http.join(pace);
+    /// Lets the sink go on with the counts of earlier workers, and take turns at the processor with the
+    /// sinks of other tenants.
+    pub fn join_others(&mut self, counts: Counts, processor: Share) {
         self.account.set_counts(&self.options.sink_id, counts);
         self.account.processor = Some(processor);
     }
 
     /// Lets an interposer decide what becomes of the calls to targets.
     pub fn interpose(&mut self, interposer: Arc<dyn Interposer>) {
-        self.options.http.interpose(interposer.clone());
-        self.options.postgres.interpose(interposer);
+        self.account.interposer = Some(interposer);
+    }
+
+    /// The capabilities that the next instance gets.
+    pub fn capabilities_mut(&mut self) -> &mut Capabilities {
+        &mut self.options.capabilities
     }
 
     /// How much of its limits the sink uses. This can be read while the sink runs and afterwards.
@@ -234,8 +235,7 @@ impl PluginSink {
     }
 
     async fn instantiate(&mut self) -> wasmtime::Result<Instance> {
-        let PluginOptions { http, postgres, .. } = &self.options;
-        let mut state = State::new(&self.account, http.clone(), postgres.clone())?;
+        let mut state = State::new(&self.account, self.options.capabilities.clone())?;
         let clocks = state.begin_call();
         clocks.run(self.component.instantiate(state)).await
     }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::compiled::{self, Programs};
+use crate::compiled::{self, Programs, starts};
 use crate::create::install;
 use crate::error::Error;
 use crate::language::Language;
@@ -158,15 +158,6 @@ fn not_installed(project: &Path, language: Language) -> Error {
         folder: project.to_owned(),
         command: install(language).unwrap_or_default(),
     }
-}
-
-/// Whether a command can be started and succeeds; nothing is shown.
-pub(crate) fn starts(command: &mut Command) -> bool {
-    let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
-    quiet
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
 }
 
 fn run(

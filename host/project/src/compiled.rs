@@ -7,7 +7,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::build::starts;
 use crate::component;
 use crate::error::Error;
 
@@ -176,6 +175,15 @@ fn make(
         Err(error) if status.success() => Err(Error::file(module)(error)),
         _ => Err(Error::Failed { tool }),
     }
+}
+
+/// Whether a command can be started and succeeds; nothing is shown.
+pub(crate) fn starts(command: &mut Command) -> bool {
+    let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
+    quiet
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success())
 }
 
 #[cfg(test)]

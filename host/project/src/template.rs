@@ -23,7 +23,7 @@ const RUST: Places = &[
     ("guest-sdk/rust/template/", Some("")),
     ("guest-sdk/rust/", Some("sdk/rust/")),
     ("guest-sdk/text/", Some("sdk/text/")),
-    ("sinks/kv/rust/src/", Some("src/")),
+    ("sinks/examples/kv/rust/src/", Some("src/")),
     ("wit/v0.1/", Some("wit/v0.1/")),
     // The versions that this release was tested with; cargo removes those that a sink does not
     // need.
@@ -53,7 +53,7 @@ const C: Places = &[
     TESTING,
     ("guest-sdk/c/template/", Some("")),
     ("guest-sdk/c/", Some("sdk/")),
-    ("sinks/kv/c/src/", Some("src/")),
+    ("sinks/examples/kv/c/src/", Some("src/")),
     ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
 ];
 
@@ -62,7 +62,7 @@ const GO: Places = &[
     TESTING,
     ("guest-sdk/go/template/", Some("")),
     ("guest-sdk/go/", Some("sdk/")),
-    ("sinks/kv/go/main", Some("main")),
+    ("sinks/examples/kv/go/main", Some("main")),
     ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
 ];
 
@@ -120,6 +120,10 @@ pub(crate) fn files(name: &str, language: Language) -> Vec<File> {
                 // Where an SDK refers to the page.
                 false if path.ends_with(".md") => {
                     text.replace("../README.md", "CONTRACT.md").into()
+                }
+                // Here the SDK has a link to the contract; a project has one copy, at its root.
+                false if path.starts_with("sdk/rust/src/") => {
+                    text.replace("path: \"wit/", "path: \"../../wit/").into()
                 }
                 false => (*text).into(),
             },

@@ -17,7 +17,7 @@ use url::{Host, Url};
 
 use crate::access::{self, Wanted};
 use crate::error::FetchError;
-use crate::fetch::{Login, MayReach, Options};
+use crate::options::{Login, MayReach, Options, Proxy};
 
 /// How long connecting may take.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -43,27 +43,36 @@ pub(crate) struct Client {
     repository: String,
     login: Option<Login>,
     may_reach: MayReach,
+    has_proxy: bool,
     /// What the registry accepts. It goes to no other server.
     authorization: Option<HeaderValue>,
+    /// Whether the last password began or ended with whitespace.
+    is_password_padded: bool,
 }
 
 impl Client {
-    pub fn new(options: &Options) -> Result<Self, FetchError> {
+    pub fn new(options: &Options, proxy: Option<Proxy>) -> Result<Self, FetchError> {
         let host = match options.registry.as_str() {
             name if name == DOCKER_HUB[0] => DOCKER_HUB[1],
             other => other,
         };
         let setup = |error: &dyn std::fmt::Display| FetchError::Setup(error.to_string());
         let registry = Url::parse(&format!("https://{host}/")).map_err(|error| setup(&error))?;
-        let http = reqwest::Client::builder()
+        let mut builder = reqwest::Client::builder().no_proxy();
+        if let Some(Proxy { url, applies_to }) = proxy.clone() {
+            builder = builder.proxy(reqwest::Proxy::custom(move |target| {
+                applies_to(&target.host()?.to_owned()).then(|| url.clone())
+            }));
+        }
+        let http = builder
             .tls_backend_preconfigured(tls(options.certificates.as_deref())?)
             .dns_resolver(Names {
+                proxy: proxy.as_ref().map(|proxy| place(&proxy.url).to_owned()),
                 registry: registry.host_str().unwrap_or_default().to_owned(),
                 may_reach: options.may_reach.clone(),
             })
             // They are followed here, where each place is checked.
             .redirect(redirect::Policy::none())
-            .no_proxy()
             // Digests are those of the bytes that are sent.
             .no_gzip()
             .no_brotli()
@@ -81,7 +90,9 @@ impl Client {
             repository: options.repository.clone(),
             login: options.login.clone(),
             may_reach: options.may_reach.clone(),
+            has_proxy: proxy.is_some(),
             authorization: None,
+            is_password_padded: false,
         })
     }
 
@@ -176,7 +187,7 @@ impl Client {
             let location = response.headers().get(LOCATION);
             let location = location.and_then(|location| location.to_str().ok());
             url = match location.and_then(|location| url.join(location).ok()) {
-                Some(next) => self.allowed(next)?,
+                Some(next) => self.allowed(next).await?,
                 None => return Ok(response),
             };
         }
@@ -198,6 +209,9 @@ impl Client {
                 Some((&login.username, password.map_err(FetchError::Password)?))
             }
         };
+        self.is_password_padded = password
+            .as_ref()
+            .is_some_and(|(_, text)| text.trim() != text);
         let request = match wanted {
             Wanted::Password => {
                 let Some((username, password)) = password else {
@@ -211,7 +225,7 @@ impl Client {
                 return Ok(());
             }
             Wanted::Token(url) => {
-                let request = self.http.get(self.allowed(url)?);
+                let request = self.http.get(self.allowed(url).await?);
                 match password {
                     Some((username, password)) => request.basic_auth(username, Some(password)),
                     None => request,
@@ -243,7 +257,7 @@ impl Client {
     }
 
     /// Checks a place that the registry has named.
-    fn allowed(&self, url: Url) -> Result<Url, FetchError> {
+    async fn allowed(&self, url: Url) -> Result<Url, FetchError> {
         let place = place(&url);
         if url.scheme() != "https" {
             return Err(FetchError::Elsewhere {
@@ -256,6 +270,15 @@ impl Client {
         let address = match url.host() {
             Some(Host::Ipv4(address)) => IpAddr::from(address),
             Some(Host::Ipv6(address)) => IpAddr::from(address),
+            // The proxy resolves the name itself, so the check has to come first.
+            Some(Host::Domain(name)) if self.has_proxy => {
+                let found = tokio::net::lookup_host((name.to_owned(), 0)).await;
+                let mut addresses = found.into_iter().flatten().map(|found| found.ip());
+                match addresses.find(|address| !(self.may_reach)(*address)) {
+                    Some(forbidden) => forbidden,
+                    None => return Ok(url),
+                }
+            }
             _ => return Ok(url),
         };
         match url.host() == self.registry.host() || (self.may_reach)(address) {
@@ -281,6 +304,9 @@ impl Client {
             repository: self.repository.clone(),
             status: status.as_u16(),
             remedy: match self.login {
+                Some(_) if self.is_password_padded => {
+                    "check password_secret: the password begins or ends with whitespace"
+                }
                 Some(_) => "check username and password_secret of this registry",
                 None => {
                     "check the name, or add the registry with username and password_secret to the \
@@ -296,10 +322,11 @@ fn place(url: &Url) -> &str {
     url.host_str().unwrap_or(url.scheme())
 }
 
-/// Resolves names. The operator has chosen the registry, so it may be anywhere. The registry has
-/// chosen all others.
+/// Resolves names. The operator has chosen the registry and the proxy, so they may be anywhere. The
+/// registry has chosen all others.
 struct Names {
     registry: String,
+    proxy: Option<String>,
     may_reach: MayReach,
 }
 
@@ -313,12 +340,13 @@ struct RefusedAddress {
 
 impl Resolve for Names {
     fn resolve(&self, name: Name) -> Resolving {
-        let is_registry = name.as_str() == self.registry;
+        let is_chosen =
+            name.as_str() == self.registry || self.proxy.as_deref() == Some(name.as_str());
         let may_reach = self.may_reach.clone();
         Box::pin(async move {
             let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
             let found: Vec<SocketAddr> = found.collect();
-            let is_allowed = |found: &SocketAddr| is_registry || may_reach(found.ip());
+            let is_allowed = |found: &SocketAddr| is_chosen || may_reach(found.ip());
             let allowed: Vec<_> = found.iter().copied().filter(is_allowed).collect();
             match (allowed.is_empty(), found.first()) {
                 (true, Some(refused)) => Err(RefusedAddress {

@@ -1,14 +1,12 @@
 //! One component: its manifest, its signature and its file. What was fetched before is used again.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::FetchError;
 use crate::folder::{self, Folder, Kind};
 use crate::manifest::{self, Manifest, Part};
+use crate::options::{Options, Proxy};
 use crate::signature::{BUNDLE, PublicKey};
 
 /// The longest manifest, in bytes. The protocol says that registries need not take longer ones.
@@ -17,45 +15,8 @@ const MANIFEST_SIZE: u64 = 4 << 20;
 const SIGNATURE_SIZE: u64 = 1 << 20;
 /// How many signatures of one component are looked at.
 const SIGNATURES: usize = 32;
-
-/// Says whether a registry may lead to an address.
-pub type MayReach = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
-
-/// What to fetch, from where, and within which limits.
-#[derive(Clone)]
-pub struct Options {
-    /// The host of the registry, with its port if it has one.
-    pub registry: String,
-    /// The name in the registry, such as `acme/orders-sink`.
-    pub repository: String,
-    /// The digest of the manifest: `sha256:` and 64 hex digits.
-    pub digest: String,
-    /// Who asks, if the registry wants to know.
-    pub login: Option<Login>,
-    /// Only what this key has signed is fetched.
-    pub public_key: Option<PublicKey>,
-    /// A file with authorities (PEM) that are trusted beside those of the system.
-    pub certificates: Option<PathBuf>,
-    /// Where the registry may lead. It may itself be anywhere.
-    pub may_reach: MayReach,
-    /// The folder for everything that was fetched.
-    pub folder: PathBuf,
-    /// Its size in bytes. The least recently used files are removed first.
-    pub folder_size: u64,
-    /// The longest component, in bytes.
-    pub component_size: u64,
-    /// How long everything may take.
-    pub timeout: Duration,
-}
-
-/// A user of a registry.
-#[derive(Clone)]
-pub struct Login {
-    /// The name.
-    pub username: String,
-    /// Reads the password. It is called only if the registry asks for it, and may block.
-    pub password: Arc<dyn Fn() -> Result<String, String> + Send + Sync>,
-}
+/// The media type of an empty configuration.
+const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 
 /// A component in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +32,14 @@ pub struct Fetched {
 /// # Errors
 /// [`FetchError`] says what is wrong, and whether it may pass.
 pub async fn fetch(options: Options) -> Result<Fetched, FetchError> {
+    fetch_via(options, None).await
+}
+
+/// Like [`fetch`], through a proxy if there is one.
+///
+/// # Errors
+/// As [`fetch`].
+pub async fn fetch_via(options: Options, proxy: Option<Proxy>) -> Result<Fetched, FetchError> {
     let late = FetchError::Late {
         server: options.registry.clone(),
         limit: options.timeout,
@@ -79,6 +48,7 @@ pub async fn fetch(options: Options) -> Result<Fetched, FetchError> {
     let fetching = Fetching {
         folder: Folder::new(options.folder.clone(), options.folder_size),
         client: None,
+        proxy,
         options,
     };
     let fetched = tokio::time::timeout(limit, fetching.run()).await;
@@ -87,6 +57,7 @@ pub async fn fetch(options: Options) -> Result<Fetched, FetchError> {
 
 struct Fetching {
     options: Options,
+    proxy: Option<Proxy>,
     folder: Folder,
     /// `None` until somebody has to be asked.
     client: Option<Client>,
@@ -122,7 +93,7 @@ impl Fetching {
     fn client(&mut self) -> Result<&mut Client, FetchError> {
         let client = match self.client.take() {
             Some(client) => client,
-            None => Client::new(&self.options)?,
+            None => Client::new(&self.options, self.proxy.clone())?,
         };
         Ok(self.client.insert(client))
     }
@@ -160,8 +131,9 @@ impl Fetching {
         }
         let mut reason = "the registry has no signature for it".to_owned();
         for entry in self.signatures(digest).await? {
-            let bundle = match self.bundle(&entry.digest).await {
-                Ok(bundle) => bundle,
+            let bundle = match self.bundle(&entry).await {
+                Ok(Some(bundle)) => bundle,
+                Ok(None) => continue,
                 // Whoever can write there can add one that cannot be read.
                 Err(error) if matches!(error, FetchError::Missing { .. }) || !error.may_pass() => {
                     reason = error.to_string();
@@ -180,18 +152,23 @@ impl Fetching {
         })
     }
 
-    /// Downloads a signature. Its manifest has one layer.
-    async fn bundle(&mut self, digest: &str) -> Result<Vec<u8>, FetchError> {
-        let manifest = self.download_manifest(digest).await?;
-        let manifest = Manifest::read(&manifest, digest)?;
-        let layer = manifest.layers.first().map(|layer| layer.digest.as_str());
-        let Some(bundle) = layer.filter(|layer| manifest::is_digest(layer)) else {
-            return Ok(Vec::new());
+    /// Downloads a signature. Returns `None` for another kind of artifact, such as an SBOM.
+    async fn bundle(&mut self, entry: &Part) -> Result<Option<Vec<u8>>, FetchError> {
+        let manifest = self.download_manifest(&entry.digest).await?;
+        let manifest = Manifest::read(&manifest, &entry.digest)?;
+        let layer = manifest.layers.first().filter(|layer| {
+            (is_bundle(entry) || layer.media_type.starts_with(BUNDLE))
+                && manifest::is_digest(&layer.digest)
+        });
+        let Some(layer) = layer else {
+            return Ok(None);
         };
-        self.short(&format!("blobs/{bundle}"), SIGNATURE_SIZE).await
+        self.short(&format!("blobs/{}", layer.digest), SIGNATURE_SIZE)
+            .await
+            .map(Some)
     }
 
-    /// What refers to a manifest, as far as it is a signature.
+    /// What refers to a manifest, as far as it may be a signature.
     async fn signatures(&mut self, digest: &str) -> Result<Vec<Part>, FetchError> {
         let list = match self
             .short(&format!("referrers/{digest}"), MANIFEST_SIZE)
@@ -207,12 +184,15 @@ impl Fetching {
             }
             other => other?,
         };
-        let list = Manifest::read(&list, digest)?.manifests.into_iter();
-        let is_signature = |entry: &Part| {
-            let kind = entry.artifact_type.as_deref().unwrap_or_default();
-            kind.starts_with(BUNDLE) && manifest::is_digest(&entry.digest)
-        };
-        Ok(list.filter(is_signature).take(SIGNATURES).collect())
+        let mut list = Manifest::read(&list, digest)?.manifests;
+        // cosign and some registries list a signature under the type of its configuration, or under none.
+        list.retain(|entry| {
+            let is_untyped = matches!(entry.artifact_type.as_deref(), None | Some("" | EMPTY));
+            (is_bundle(entry) || is_untyped) && manifest::is_digest(&entry.digest)
+        });
+        list.sort_by_key(|entry| !is_bundle(entry));
+        list.truncate(SIGNATURES);
+        Ok(list)
     }
 
     async fn component(&mut self, component: &Part) -> Result<PathBuf, FetchError> {
@@ -251,6 +231,13 @@ impl Fetching {
             }),
         }
     }
+}
+
+fn is_bundle(entry: &Part) -> bool {
+    entry
+        .artifact_type
+        .as_ref()
+        .is_some_and(|kind| kind.starts_with(BUNDLE))
 }
 
 /// Does something with files on a thread that may block.

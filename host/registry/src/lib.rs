@@ -26,10 +26,12 @@ mod error;
 mod fetch;
 mod folder;
 mod manifest;
+mod options;
 mod signature;
 
 pub use client::tls;
 pub use error::FetchError;
-pub use fetch::{Fetched, Login, MayReach, Options, fetch};
+pub use fetch::{Fetched, fetch, fetch_via};
 pub use manifest::{Manifest, Part};
+pub use options::{Login, MayReach, Options, Proxy};
 pub use signature::PublicKey;

@@ -1,11 +1,19 @@
 //! Reads manifests: which parts a name in a registry has.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use crate::error::FetchError;
 
 /// The media type of a component, as the Wasm OCI artifact layout of the CNCF has it.
 const COMPONENT: &str = "application/wasm";
+
+/// The media type that `oras push` gives a file by default, although it does not archive it.
+const ORAS_DEFAULT: &str = "application/vnd.oci.image.layer.v1.tar";
+
+/// The annotation with the name of a pushed file.
+const TITLE: &str = "org.opencontainers.image.title";
 
 /// Most media types that an error names.
 const SHOWN: usize = 5;
@@ -32,6 +40,15 @@ pub struct Part {
     pub size: u64,
     /// In a list, what a manifest is about.
     pub artifact_type: Option<String>,
+    /// Metadata, such as the name of the file.
+    pub annotations: Option<BTreeMap<String, String>>,
+}
+
+impl Part {
+    fn is_untyped_wasm_file(&self) -> bool {
+        let title = self.annotations.as_ref().and_then(|all| all.get(TITLE));
+        self.media_type == ORAS_DEFAULT && title.is_some_and(|title| title.ends_with(".wasm"))
+    }
 }
 
 impl Manifest {
@@ -42,9 +59,10 @@ impl Manifest {
     pub fn read(bytes: &[u8], digest: &str) -> Result<Self, FetchError> {
         serde_json::from_slice(bytes).map_err(|_| FetchError::NotAComponent {
             digest: digest.to_owned(),
-            reason: "it leads to something that is no manifest; use the digest that the registry \
+            reason:
+                "it leads to something that is not a manifest; use the digest that the registry \
                      shows for the component's name"
-                .to_owned(),
+                    .to_owned(),
         })
     }
 
@@ -62,10 +80,12 @@ impl Manifest {
                         manifest";
             return Err(not(text.to_owned()));
         }
+        let is_typed = |layer: &Part| layer.media_type == COMPONENT;
+        let has_typed = self.layers.iter().any(is_typed);
         let mut components = self
             .layers
             .iter()
-            .filter(|layer| layer.media_type == COMPONENT);
+            .filter(|layer| is_typed(layer) || (!has_typed && layer.is_untyped_wasm_file()));
         let found = components.next().filter(|layer| is_digest(&layer.digest));
         match (found, components.next()) {
             (Some(component), None) => Ok(component),
@@ -75,7 +95,7 @@ impl Manifest {
                 let types: Vec<_> = types.map(|layer| shown(&layer.media_type)).collect();
                 Err(not(format!(
                     "it has layers of the types [{}]; push it as {COMPONENT}, with `wkg oci push` \
-                     or `oras push`",
+                     or `oras push NAME:TAG sink.wasm:{COMPONENT}`",
                     types.join(", ")
                 )))
             }
@@ -131,6 +151,21 @@ mod tests {
     }
 
     #[test]
+    fn a_wasm_file_that_oras_pushed_without_a_type_is_the_component() {
+        for (title, is_component) in [("sink.wasm", true), ("README.md", false)] {
+            let manifest = serde_json::json!({ "layers": [{
+                "mediaType": "application/vnd.oci.image.layer.v1.tar",
+                "digest": format!("sha256:{}", "1".repeat(64)),
+                "size": 7,
+                "annotations": { "org.opencontainers.image.title": title },
+            }] });
+            let manifest =
+                Manifest::read(manifest.to_string().as_bytes(), "d").expect("a manifest");
+            assert_eq!(manifest.component("d").is_ok(), is_component);
+        }
+    }
+
+    #[test]
     fn a_list_and_other_documents_are_told_from_a_manifest() {
         let list = br#"{"manifests":[{"mediaType":"m","digest":"sha256:1","size":1}]}"#;
         let list = Manifest::read(list, "sha256:d").expect("a list");
@@ -138,7 +173,7 @@ mod tests {
         assert!(error.contains("list of several images"), "{error}");
         for other in ["", "<html>", r#"{"layers":1}"#] {
             let error = Manifest::read(other.as_bytes(), "sha256:d").expect_err(other);
-            assert!(error.to_string().contains("no manifest"), "{error}");
+            assert!(error.to_string().contains("not a manifest"), "{error}");
         }
     }
 }

@@ -12,6 +12,9 @@ const NULL: usize = 1 << (usize::BITS - 1);
 /// A block takes no more rows once it holds this many bytes of values.
 const FULL_BYTES: usize = 256 * 1024;
 
+/// After so many bytes at once, more are likely to follow.
+const BULK_BYTES: usize = 2048;
+
 /// A block takes no more rows than this.
 const FULL_ROWS: usize = 4096;
 
@@ -70,7 +73,17 @@ impl RowBlock {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.data.len() >= FULL_BYTES || self.len() >= FULL_ROWS
+        self.data.len() >= FULL_BYTES || self.ends.len() >= FULL_ROWS * self.names.len().max(1)
+    }
+
+    /// Whether this looks like the beginning of a large result. If so, reserves room for more.
+    pub(crate) fn expect_more(&mut self) -> bool {
+        let is_bulk = self.data.len() >= BULK_BYTES;
+        if is_bulk {
+            self.data
+                .reserve((FULL_BYTES + BULK_BYTES).saturating_sub(self.data.len()));
+        }
+        is_bulk
     }
 
     pub(crate) fn push(&mut self, row: &SimpleQueryRow) -> Result<(), Error> {
@@ -95,6 +108,7 @@ pub struct Row<'a> {
 
 impl<'a> Row<'a> {
     /// The value at `index`; `None` for NULL and past the end.
+    #[inline]
     pub fn value(&self, index: usize) -> Option<&'a [u8]> {
         if index >= self.len() {
             return None;
@@ -108,10 +122,12 @@ impl<'a> Row<'a> {
 }
 
 impl Fields for Row<'_> {
+    #[inline]
     fn len(&self) -> usize {
         self.block.names.len()
     }
 
+    #[inline]
     fn get(&self, index: usize) -> Option<&[u8]> {
         self.value(index)
     }

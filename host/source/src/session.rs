@@ -29,6 +29,8 @@ pub struct Session {
 struct Fetch {
     stream: Pin<Box<SimpleQueryStream>>,
     names: Arc<Vec<String>>,
+    /// Rows that are not handed out yet.
+    block: RowBlock,
     /// How it ended. It is kept here until the rows before the end have been handed out.
     ended: Option<Result<(), ServerError>>,
 }
@@ -51,6 +53,11 @@ impl Session {
     /// `None` if it is not Materialize.
     pub fn mz_version(&self) -> Option<&str> {
         self.connection.mz_version.as_deref()
+    }
+
+    /// Whether the connection is known to have ended.
+    pub fn is_closed(&self) -> bool {
+        self.connection.client.is_closed()
     }
 
     /// Runs one statement and collects its rows: for small answers.
@@ -95,6 +102,7 @@ impl Session {
         self.fetch = Some(Fetch {
             stream: Box::pin(stream),
             names: Arc::default(),
+            block: RowBlock::default(),
             ended: None,
         });
         Ok(())
@@ -104,7 +112,7 @@ impl Session {
     /// about 256 KiB or 4096 rows, replacing what it held. `true` if the FETCH is complete; the
     /// block may hold its last rows. Rows that came before an error are handed out before it.
     ///
-    /// Cancel-safe: no row is taken from the connection before the wait is over.
+    /// Cancel-safe: rows that were taken from the connection come with the next call.
     ///
     /// # Errors
     /// What the server reported, a lost connection, nothing received for `silence`, or no FETCH
@@ -119,7 +127,7 @@ impl Session {
             return Err(not_connected("no FETCH is running".into()));
         };
         block.clear(fetch.names.clone());
-        if fetch.ended.is_none() {
+        if fetch.ended.is_none() && fetch.block.is_empty() {
             let Ok(first) = tokio::time::timeout(silence, fetch.stream.next()).await else {
                 self.fetch = None;
                 return Err(not_connected(format!(
@@ -133,16 +141,23 @@ impl Session {
                 fetch.ended = match message {
                     None => Some(Ok(())),
                     Some(message) => fetch
-                        .take(message, block)
+                        .take(message)
                         .err()
                         .map(|error| Err(lost.explain(&error))),
                 };
-                if fetch.ended.is_some() || block.is_full() {
+                if fetch.ended.is_some() || fetch.block.is_full() {
                     break;
                 }
                 next = fetch.stream.next().now_or_never();
+                if next.is_none() && fetch.block.expect_more() {
+                    // The connection's task delivers a few kilobytes at a time, and each block has a cost.
+                    tokio::task::yield_now().await;
+                    next = fetch.stream.next().now_or_never();
+                }
             }
         }
+        std::mem::swap(block, &mut fetch.block);
+        fetch.block.clear(fetch.names.clone());
         match fetch.ended.take() {
             None => Ok(false),
             Some(Err(error)) if !block.is_empty() => {
@@ -174,18 +189,14 @@ impl Session {
 }
 
 impl Fetch {
-    fn take(
-        &mut self,
-        message: Result<SimpleQueryMessage, Error>,
-        block: &mut RowBlock,
-    ) -> Result<(), Error> {
+    fn take(&mut self, message: Result<SimpleQueryMessage, Error>) -> Result<(), Error> {
         match message? {
             SimpleQueryMessage::RowDescription(columns) => {
                 let names = columns.iter().map(|column| column.name().to_owned());
                 self.names = Arc::new(names.collect());
-                block.clear(self.names.clone());
+                self.block.clear(self.names.clone());
             }
-            SimpleQueryMessage::Row(row) => block.push(&row)?,
+            SimpleQueryMessage::Row(row) => self.block.push(&row)?,
             _ => {}
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use mz_sink_guest::{Error, Exchange, Failure, Http, HttpError, Request, Response};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::config::Config;
 
@@ -219,6 +220,49 @@ pub(crate) fn answered(
     Err(trouble(response.status, &error, quotable, pause))
 }
 
+/// Fails if a search or refresh is partial, which the server reports with status 200.
+///
+/// This is not for writes: there, a failed replica is taken out of service, and the write stands.
+pub(crate) fn of_all_shards(response: Response) -> Result<Response, Trouble> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Summary {
+        #[serde(rename = "_shards")]
+        shards: Shards,
+        timed_out: bool,
+        hits: Option<IgnoredAny>,
+        pit_id: Option<IgnoredAny>,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Shards {
+        total: u64,
+        successful: u64,
+        failed: u64,
+    }
+    let summary: Summary = serde_json::from_slice(&response.body).map_err(|_| unexpected())?;
+    let Shards {
+        total,
+        successful,
+        mut failed,
+    } = summary.shards;
+    // A search may not count unavailable shards as failed. A refresh has unassigned replicas in its total.
+    if summary.hits.is_some() || summary.pit_id.is_some() {
+        failed = failed.max(total.saturating_sub(successful));
+    }
+    let what = match failed {
+        0 if !summary.timed_out => return Ok(response),
+        0 => "the search timed out".to_owned(),
+        _ => format!("{failed} of {total} shards failed"),
+    };
+    let message =
+        format!("the search server gave a partial result: {what}. Check `GET /_cluster/health`");
+    Err(Trouble::MaybeProcessed(Failure::new(
+        "shards-failed",
+        message,
+    )))
+}
+
 /// What an error of the server means.
 pub(crate) fn trouble(
     status: u16,
@@ -358,6 +402,24 @@ mod tests {
             let message = message(status, body.to_string().as_bytes());
             assert!(message.contains(says), "{message}");
             assert!(!message.contains("secret"), "{message}");
+        }
+    }
+
+    #[test]
+    fn an_unassigned_shard_fails_a_search_but_not_a_refresh() {
+        // What OpenSearch 2.19 reports for an unassigned primary.
+        let shards = r#""_shards":{"total":2,"successful":1,"skipped":0,"failed":0}"#;
+        for (rest, is_complete) in [
+            (r#","hits":{}"#, false),
+            (r#","pit_id":"a""#, false),
+            ("", true),
+        ] {
+            let response = Response {
+                status: 200,
+                headers: Vec::new(),
+                body: format!("{{{shards}{rest}}}").into(),
+            };
+            assert_eq!(of_all_shards(response).is_ok(), is_complete, "{rest}");
         }
     }
 

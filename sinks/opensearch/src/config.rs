@@ -8,12 +8,23 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+/// The settings that only a snapshot applies to all documents.
+const STORED_SETTINGS: &[&str] = &[
+    "fields/{column}",
+    "rename/{column}",
+    "routing",
+    "settings/analysis",
+    "settings/index/analysis",
+    "settings/index.analysis",
+];
+
 /// Configuration of the sink for OpenSearch and Elasticsearch.
 ///
 /// `fields`, `rename` and `routing` name columns: `"column"` in every view that has it, or
 /// `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
     /// Where the server is, such as `https://search.example.com:9200`.
     pub url: String,
@@ -168,8 +179,7 @@ impl Config {
         }
         let mut aliases: Vec<String> = Vec::with_capacity(views.len());
         for view in views {
-            let name = view.name.to_lowercase().replace(|c| !is_allowed(c), "-");
-            let alias = format!("{}-{name}", self.index);
+            let alias = alias(&self.index, &view.name, views.len());
             check_name("index", &alias)?;
             if aliases.contains(&alias) || alias == self.control_index() {
                 return Err(invalid(format!(
@@ -187,6 +197,17 @@ impl Config {
             .clone()
             .unwrap_or_else(|| format!("{}-control", self.index))
     }
+}
+
+/// The alias of a view in a sink with this many views.
+pub(crate) fn alias(index: &str, view: &str, views: usize) -> String {
+    if views == 1 {
+        return index.to_owned();
+    }
+    format!(
+        "{index}-{}",
+        view.to_lowercase().replace(|c| !is_allowed(c), "-")
+    )
 }
 
 fn is_allowed(c: char) -> bool {

@@ -7,6 +7,8 @@
 //! | `active` | the index of each view, by the view's name |
 //! | `retired` | indices that were active once, and since when they are not |
 //! | `form` | the settings `routing` and `rename` that the documents were written with |
+//! | `forms` | the same for each view where it differs from `form` |
+//! | `aliases` | the view of each alias from a time with another number of views |
 //! | `awaits_snapshot` | an index cannot be used any more, and an operator has asked for a snapshot |
 //! | `written_at` | milliseconds since 1970 |
 //!
@@ -16,13 +18,15 @@
 //! index cannot change the document in the new one. It goes through a second alias, which only this index
 //! has. Otherwise the server would create the deleted index again.
 
+use std::collections::BTreeMap;
+
 use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey, digest};
-use mz_sink_guest::{Error, Http};
+use mz_sink_guest::{Error, Http, View};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble};
-use crate::config::Config;
+use crate::config::{self, Config};
 use crate::fields::MAX_ID_LEN;
 use crate::requests::{Found, existing, parsed, segment};
 use crate::settings;
@@ -44,11 +48,13 @@ fn document_alias(index: &str) -> String {
 }
 
 /// Where the control document is, and which state of it is known.
+#[derive(Clone)]
 pub(crate) struct Document {
     alias: String,
     id: String,
-    /// The names of the views.
-    views: Vec<String>,
+    pub(crate) views: Vec<View>,
+    /// The setting `index`.
+    index: String,
     /// Settings of the index, if it must be created.
     settings: Map<String, Value>,
     /// The settings that decide where documents are and how they look. With others, older documents could
@@ -68,6 +74,10 @@ struct Content {
     /// See [`Document::form`]. Earlier versions have not written it.
     #[serde(default)]
     form: Option<Value>,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    forms: Map<String, Value>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    aliases: BTreeMap<String, String>,
     #[serde(default)]
     awaits_snapshot: bool,
     written_at: u64,
@@ -80,11 +90,12 @@ struct RetiredIndex {
 }
 
 impl Document {
-    pub(crate) fn new(alias: String, sink_id: &str, views: Vec<String>, config: &Config) -> Self {
+    pub(crate) fn new(alias: String, sink_id: &str, views: Vec<View>, config: &Config) -> Self {
         Document {
             alias,
             id: TextKey::bounded(sink_id, MAX_ID_LEN),
             views,
+            index: config.index.clone(),
             settings: settings::of_control(&config.settings),
             form: json!({ "routing": config.routing, "rename": config.rename }),
             known: None,
@@ -97,19 +108,68 @@ impl Document {
         known.is_some_and(|found| found.source["awaits_snapshot"] == true)
     }
 
-    /// Refuses settings that do not fit the documents that are there.
-    pub(crate) fn check_form(&self) -> Result<(), Error> {
-        let stored = self
-            .known
+    /// The entries of an object in the stored document.
+    fn entries(&self, field: &str) -> impl Iterator<Item = (&String, &Value)> + use<'_> {
+        self.known
             .as_ref()
-            .and_then(|found| found.source.get("form"));
-        match stored.filter(|form| !form.is_null() && **form != self.form) {
+            .and_then(|found| found.source[field].as_object())
+            .into_iter()
+            .flatten()
+    }
+
+    /// The active indices in the stored document, including those of views that were removed since.
+    pub(crate) fn indices(&self) -> impl Iterator<Item = String> {
+        self.entries("active")
+            .filter_map(|(_, index)| Some(index.as_str()?.to_owned()))
+    }
+
+    /// The view of each alias that readers may know from earlier configurations.
+    pub(crate) fn former_aliases(&self) -> BTreeMap<String, String> {
+        let stored = self
+            .entries("aliases")
+            .filter_map(|(alias, view)| Some((alias.clone(), view.as_str()?.to_owned())));
+        let mut aliases: BTreeMap<_, _> = stored.collect();
+        let count = self.entries("active").count();
+        for (view, _) in self.entries("active") {
+            aliases.insert(config::alias(&self.index, view, count), view.clone());
+        }
+        for view in &self.views {
+            aliases.remove(&config::alias(&self.index, &view.name, self.views.len()));
+        }
+        aliases
+    }
+
+    fn stored_form(&self, view: &str) -> Option<&Value> {
+        let source = &self.known.as_ref()?.source;
+        source["forms"]
+            .get(view)
+            .or(source.get("form"))
+            .filter(|form| !form.is_null())
+    }
+
+    /// Refuses settings that do not fit the documents of a view.
+    pub(crate) fn check_form(&self, view: usize) -> Result<(), Error> {
+        let view = &self.views[view];
+        let effect = |form: &Value| {
+            let routing = form["routing"]
+                .as_str()
+                .filter(|name| view.has_setting(name));
+            let names = view.columns.iter().map(|column| {
+                view.setting(column, |name| form["rename"].get(name))
+                    .cloned()
+            });
+            (routing.map(str::to_owned), names.collect::<Vec<_>>())
+        };
+        match self
+            .stored_form(&view.name)
+            .filter(|form| effect(form) != effect(&self.form))
+        {
             None => Ok(()),
             Some(form) => Err(Error::permanent(
                 "schema-conflict",
                 format!(
                     "the documents were written with other settings of `routing` or `rename`: {form}. \
-                     Change them back, or {START_AGAIN}"
+                     Change them back, or run `mz-wasm-sink resnapshot`"
                 ),
             )),
         }
@@ -138,7 +198,7 @@ impl Document {
     }
 
     fn understood(&self, content: Content) -> Option<Stored> {
-        let active = |view: &String| match content.active.get(view) {
+        let active = |view: &View| match content.active.get(&view.name) {
             None | Some(Value::Null) => Some(None),
             Some(Value::String(index)) => Some(Some(index.clone())),
             Some(_) => None,
@@ -241,7 +301,11 @@ impl Document {
     }
 
     fn content(&self, next: &Stored, commit: Commit) -> Content {
-        let active = self.views.iter().zip(&next.incarnations.active);
+        let active = self
+            .views
+            .iter()
+            .map(|view| &view.name)
+            .zip(&next.incarnations.active);
         let retired = next.incarnations.retired.iter();
         // Documents that stay keep their form.
         let known = self.known.as_ref().map(|found| &found.source);
@@ -251,7 +315,17 @@ impl Document {
         };
         let form = known.map(|known| &known["form"]);
         let form = form.filter(|form| !form.is_null() && active.clone().any(stays));
+        let form = form.unwrap_or(&self.form);
+        let forms = active.clone().filter_map(|(view, index)| {
+            let own = self
+                .stored_form(view)
+                .filter(|_| stays((view, index)))
+                .unwrap_or(&self.form);
+            (own != form).then(|| (view.clone(), own.clone()))
+        });
         Content {
+            forms: forms.collect(),
+            aliases: self.former_aliases(),
             checkpoint: next.text.clone(),
             frontier: commit.frontier.map(|frontier| frontier.min(MAX_FRONTIER)),
             active: active
@@ -263,7 +337,7 @@ impl Document {
                     at: retired.at_ms,
                 })
                 .collect(),
-            form: Some(form.unwrap_or(&self.form).clone()),
+            form: Some(form.clone()),
             awaits_snapshot: false,
             written_at: commit.at_ms,
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::{Clock, Error, Http, Level, Log};
+use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
 use serde_json::Value;
 
 use crate::client::Trouble;
@@ -82,14 +82,29 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Why an index that the checkpoint names cannot be used.
     fn unusable(&self, view: usize, index: &str) -> Result<Option<Error>, Error> {
-        if let Err(error) = self.document.check_form() {
+        let current = &self.document.views[view];
+        if StoredView::find(self.control.text(), &current.name)
+            .is_some_and(|stored| !stored.is_current(current))
+        {
+            // The host either stops or replaces the index.
+            return Ok(None);
+        }
+        if let Err(error) = self.document.check_form(view) {
             return Ok(Some(error));
         }
         let stored = self.client.fields(index).map_err(Trouble::of_idempotent)?;
         let Some(stored) = stored else {
             return Ok(Some(self.lost(view, index)));
         };
-        let wanted = self.tables[view].mapping["properties"].as_object();
+        let mapping = self.tables[view].mapping_for(&stored);
+        if mapping != self.tables[view].mapping {
+            let what = "this index maps numbers as `keyword`, so they sort as strings: \
+                        `mz-wasm-sink resnapshot` builds one that sorts them as numbers";
+            self.client
+                .host()
+                .log(Level::Warn, what, &[("index", index)]);
+        }
+        let wanted = mapping["properties"].as_object();
         let changed = wanted.into_iter().flatten().find(|(name, definition)| {
             let stored = stored.get(*name);
             stored.is_some_and(|stored| type_of(stored) != type_of(definition))

@@ -42,15 +42,12 @@ pub(crate) enum Encoding {
 pub(crate) enum Elements {
     /// As strings.
     Texts,
-    /// As numbers, for example for a vector.
+    /// As numbers where they are numbers, and otherwise as strings.
     Numbers,
-}
-
-impl Encoding {
-    /// Whether the stored value has the text of the column's value again.
-    pub(crate) fn is_exact(self) -> bool {
-        !matches!(self, Encoding::Nested(_, Elements::Numbers))
-    }
+    /// `t` and `f` as JSON booleans.
+    Booleans,
+    /// Timestamps in ISO 8601, and other values as for `Numbers`.
+    Timestamps,
 }
 
 /// What a type of another name is.
@@ -71,6 +68,11 @@ pub(crate) struct Field {
     /// The name as a JSON string with a colon.
     pub(crate) label: Vec<u8>,
     pub(crate) encoding: Encoding,
+    /// Whether the column's value can be restored from the document.
+    pub(crate) is_exact: bool,
+    /// Whether it has a default mapping for numbers. Indices of earlier versions have `keyword` there,
+    /// with the same documents.
+    was_keyword: bool,
 }
 
 /// Everything that is known about one view.
@@ -86,26 +88,59 @@ pub(crate) struct Table {
     pub(crate) mapping: Value,
 }
 
+impl Table {
+    /// Whether [`Self::mapping_for`] depends on the stored fields.
+    pub(crate) fn has_former_keywords(&self) -> bool {
+        self.fields.iter().any(|field| field.was_keyword)
+    }
+
+    /// The mapping for an existing index with these fields. The type of a field cannot be changed.
+    pub(crate) fn mapping_for(&self, stored: &Map<String, Value>) -> Value {
+        let mut mapping = self.mapping.clone();
+        for field in self.fields.iter().filter(|field| field.was_keyword) {
+            if let Some(old) = stored
+                .get(&field.name)
+                .filter(|old| old["type"] == "keyword")
+            {
+                mapping["properties"][&field.name] = old.clone();
+            }
+        }
+        mapping
+    }
+}
+
 /// Builds all tables; an error when the configuration names a column that no view has.
 pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Error> {
     if views.is_empty() {
         return Err(invalid("the sink has no view"));
     }
+    check_names("routing", &config.routing, views)?;
+    views.iter().map(|view| table(config, view)).collect()
+}
+
+/// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
+pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
     let named = [
         ("fields", config.fields.keys().collect::<Vec<_>>()),
         ("rename", config.rename.keys().collect()),
-        ("routing", config.routing.iter().collect()),
     ];
-    for (field, names) in named {
-        let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
-        if let Some(name) = names.into_iter().find(|name| !is_known(name)) {
-            return Err(invalid(format!(
-                "`{field}` names `{name}`, which no view has: use a column's name, or \
-                 `view.column`"
-            )));
-        }
+    named
+        .into_iter()
+        .try_for_each(|(field, names)| check_names(field, names, views))
+}
+
+fn check_names<'a>(
+    field: &str,
+    names: impl IntoIterator<Item = &'a String>,
+    views: &[View],
+) -> Result<(), Error> {
+    let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
+    match names.into_iter().find(|name| !is_known(name)) {
+        Some(name) => Err(invalid(format!(
+            "`{field}` names `{name}`, which no view has: use a column's name, or `view.column`"
+        ))),
+        None => Ok(()),
     }
-    views.iter().map(|view| table(config, view)).collect()
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {
@@ -144,11 +179,20 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         let mut label = Vec::new();
         push_text(name.as_bytes(), &mut label);
         label.push(b':');
+        let kind = definition["type"].as_str().unwrap_or_default();
+        let was_keyword = given.is_none() && number_in_string(&column.ty).is_some();
+        let encoding = encoding(&column.ty, if was_keyword { "keyword" } else { kind });
+        // Servers may round vectors or leave them out of `_source`. A list does not name the type of its
+        // elements, so a timestamp in it cannot be told from a string in ISO 8601.
+        let is_exact = !matches!(kind, "knn_vector" | "dense_vector")
+            && encoding != Encoding::Nested(Shape::List, Elements::Timestamps);
         fields.push(Field {
             column: index,
             name: name.clone(),
             label,
-            encoding: encoding(&column.ty, definition["type"].as_str().unwrap_or_default()),
+            encoding,
+            is_exact: is_exact || view.key.contains(&index),
+            was_keyword,
         });
         properties.insert(name.clone(), definition);
     }
@@ -205,8 +249,29 @@ fn routing(config: &Config, view: &View) -> Result<Option<TextKey>, Error> {
     Ok(TextKey::new(view, &[column], MAX_ID_LEN))
 }
 
+/// The field type for numbers that are strings in `_source`, where no JSON reader can round them.
+fn number_in_string(ty: &ColumnType) -> Option<&'static str> {
+    match ty {
+        ColumnType::Numeric(_) => Some("double"),
+        ColumnType::Other(name) => match name.strip_suffix("[]")? {
+            "smallint" | "integer" | "bigint" | "uint2" | "uint4" => Some("long"),
+            "uint8" => Some("unsigned_long"),
+            "real" | "double precision" | "numeric" => Some("double"),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 /// The default definition for a type. It keeps every value exactly.
 fn usual(ty: &ColumnType) -> Value {
+    if let Some(name) = number_in_string(ty) {
+        // `ignore_malformed` keeps rows with NaN. The subfield matches digits that a double does not have.
+        return json!({
+            "type": name, "ignore_malformed": true,
+            "fields": { "keyword": { "type": "keyword" } },
+        });
+    }
     match shape(ty) {
         Some(Shape::Array | Shape::List) => {
             return json!({ "type": "keyword", "ignore_above": MAX_EXACT_CHARS });
@@ -221,11 +286,9 @@ fn usual(ty: &ColumnType) -> Value {
         ColumnType::Int64 | ColumnType::Uint32 => "long",
         ColumnType::Uint64 | ColumnType::MzTimestamp => "unsigned_long",
         ColumnType::Float32 => "float",
-        ColumnType::Float64 => "double",
+        ColumnType::Float64 | ColumnType::Numeric(_) => "double",
         ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz => "date",
-        ColumnType::Numeric(_) | ColumnType::Uuid | ColumnType::Time | ColumnType::Interval => {
-            "keyword"
-        }
+        ColumnType::Uuid | ColumnType::Time | ColumnType::Interval => "keyword",
         ColumnType::Bytes => "binary",
         ColumnType::Json => return json!({ "type": "object", "enabled": false }),
         ColumnType::Text => {
@@ -246,9 +309,14 @@ fn encoding(ty: &ColumnType, field: &str) -> Encoding {
         "keyword" | "text" | "wildcard" | "match_only_text" | "search_as_you_type" | "completion"
     );
     if let Some(shape) = shape(ty) {
-        let elements = match is_text || matches!(field, "object" | "flat_object" | "flattened") {
-            true => Elements::Texts,
-            false => Elements::Numbers,
+        let may_hold_timestamps = shape == Shape::List
+            || matches!(ty, ColumnType::Other(name) if name.starts_with("timestamp"));
+        let elements = match field {
+            _ if is_text => Elements::Texts,
+            "object" | "flat_object" | "flattened" => Elements::Texts,
+            "boolean" => Elements::Booleans,
+            "date" | "date_nanos" if may_hold_timestamps => Elements::Timestamps,
+            _ => Elements::Numbers,
         };
         return Encoding::Nested(shape, elements);
     }

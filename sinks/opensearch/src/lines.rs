@@ -143,13 +143,7 @@ fn push_node(node: &Node<'_>, elements: Elements, out: &mut Vec<u8>) {
     let mut separator = b"".as_slice();
     match node {
         Node::Null => out.extend_from_slice(b"null"),
-        // `NaN` and infinities stay texts, which the server refuses.
-        Node::Text(text)
-            if elements == Elements::Numbers && text.ends_with(|c: char| c.is_ascii_digit()) =>
-        {
-            out.extend_from_slice(text.as_bytes());
-        }
-        Node::Text(text) => push_text(text.as_bytes(), out),
+        Node::Text(text) => push_element(text, elements, out),
         Node::List(nodes) => {
             out.push(b'[');
             for node in nodes {
@@ -168,6 +162,21 @@ fn push_node(node: &Node<'_>, elements: Elements, out: &mut Vec<u8>) {
             }
             out.push(b'}');
         }
+    }
+}
+
+fn push_element(text: &str, elements: Elements, out: &mut Vec<u8>) {
+    match elements {
+        Elements::Booleans if matches!(text, "t" | "f") => push_bool(text == "t", out),
+        Elements::Timestamps if text.contains(' ') => {
+            let utc = text.strip_suffix("+00").unwrap_or(text);
+            push_text(format!("{}Z", utc.replacen(' ', "T", 1)).as_bytes(), out);
+        }
+        // Anything but a valid JSON number is quoted, so that no value becomes syntax.
+        Elements::Numbers | Elements::Timestamps if text.parse::<serde_json::Number>().is_ok() => {
+            out.extend_from_slice(text.as_bytes());
+        }
+        _ => push_text(text.as_bytes(), out),
     }
 }
 

@@ -46,6 +46,31 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// Deletes what earlier workers left of their snapshots. Maintenance runs only after a commit, which a
+    /// worker in a crash loop never reaches.
+    pub(crate) fn remove_abandoned(&self, view: usize) -> Result<(), Error> {
+        let known = self.control.incarnations();
+        let mut abandoned = self.own_indices()?;
+        abandoned.retain(|index, aliases| {
+            self.names[view].is_abandoned_before(index, &known, self.epoch)
+                && !self.aliases.iter().any(|alias| aliases.contains_key(alias))
+        });
+        if abandoned.is_empty() {
+            return Ok(());
+        }
+        // Epochs start again when the checkpoint is deleted. The copy keeps this read from changing
+        // the version that the next compare-and-set expects.
+        let stored = self.document.clone().read(&self.client)?;
+        if stored.as_ref().map(|stored| stored.text.as_str()) == self.control.text() {
+            for index in abandoned.keys() {
+                self.client
+                    .delete_index(index)
+                    .map_err(Trouble::of_idempotent)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes retired indices after `retired_grace`, and those of attempts that failed.
     fn remove_unread(&mut self) -> Result<(), Error> {
         let now_ms = self.client.host().now_ms();
@@ -53,7 +78,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let known = self.control.incarnations();
         let text = self.control.text().unwrap_or_default().to_owned();
-        let own = self.own_indices()?;
+        let (own, all_names) = (self.own_indices()?, self.all_names());
         self.seen.retain(|index, _| own.contains_key(index));
         let mut left = MAX_DELETED;
         for (index, aliases) in own {
@@ -71,7 +96,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 false => u64::MAX,
             };
             let unread = |names: &Names| names.unread(&index, &known, epoch, now_ms, grace_ms);
-            let Some(unread) = self.names.iter().find_map(unread) else {
+            let Some(unread) = all_names.iter().find_map(unread) else {
                 continue;
             };
             if left == 0 {

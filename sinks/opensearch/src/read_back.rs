@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use crate::client::{Refusal, Trouble};
-use crate::fields::{Encoding, Field, Table};
+use crate::client::{Refusal, Trouble, of_all_shards};
+use crate::fields::{Elements, Encoding, Field, Table};
 use crate::requests::{existing, parsed, segment};
 use crate::sink::OpenSearch;
 
@@ -138,7 +138,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let alias = segment(alias);
         let open = |path: &str| {
             let path = format!("/{alias}/{path}?keep_alive={KEEP_ALIVE}");
-            self.client.send("POST", &path, Vec::new())
+            self.client
+                .send("POST", &path, Vec::new())
+                .and_then(of_all_shards)
         };
         let (product, response) = match open("_search/point_in_time") {
             // Elasticsearch does not have this path.
@@ -168,7 +170,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if !position.after.is_empty() {
                 search["search_after"] = json!(position.after);
             }
-            self.client.ask("POST", "/_search", &search)
+            self.client
+                .ask("POST", "/_search", &search)
+                .and_then(of_all_shards)
         };
         let found = search(&position);
         if let Err(Trouble::Refused(Refusal { status: 400, .. })) = &found
@@ -197,7 +201,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
 fn row(table: &Table, source: &BTreeMap<String, &RawValue>) -> Value {
     let mut row = Map::new();
-    for field in table.fields.iter().filter(|f| f.encoding.is_exact()) {
+    for field in table.fields.iter().filter(|f| f.is_exact) {
         let column = &table.columns[field.column];
         let stored = source.get(&field.name);
         let value = stored.map_or(Value::Null, |stored| of_column(field, &column.ty, stored));
@@ -221,13 +225,7 @@ pub(crate) fn of_column(field: &Field, ty: &ColumnType, stored: &RawValue) -> Va
                 _ => Value::Number(number),
             }
         }
-        (Encoding::Timestamp, Value::String(text)) => {
-            let plain = text.trim_end_matches('Z').replace('T', " ");
-            match ty {
-                ColumnType::TimestampTz => json!(plain + "+00"),
-                _ => json!(plain),
-            }
-        }
+        (Encoding::Timestamp, Value::String(text)) => json!(sql_timestamp(&text, ty)),
         (Encoding::Text(Some(PlainText::Base64)), Value::String(text)) => {
             let bytes = STANDARD.decode(&text).ok();
             bytes.map_or(json!(text), |bytes| {
@@ -235,11 +233,53 @@ pub(crate) fn of_column(field: &Field, ty: &ColumnType, stored: &RawValue) -> Va
             })
         }
         (Encoding::Text(Some(PlainText::Bool)), Value::String(text)) => json!(text == "true"),
-        (Encoding::Nested(..), value @ (Value::Array(_) | Value::Object(_))) => {
+        (Encoding::Nested(_, elements), Value::Array(_) | Value::Object(_)) => {
             let mut text = String::new();
-            nested::write(&Node::from(&value), false, &mut text);
+            nested::write(&node(stored, elements, ty), false, &mut text);
             json!(text)
         }
         (_, other) => other,
+    }
+}
+
+/// Restores the elements of an array, list or map. It reads raw JSON, so numbers keep their digits.
+fn node<'a>(stored: &'a RawValue, elements: Elements, ty: &ColumnType) -> Node<'a> {
+    let raw = stored.get();
+    let inner = |value| node(value, elements, ty);
+    match raw.bytes().next() {
+        Some(b'[') => {
+            let items: Vec<&RawValue> = serde_json::from_str(raw).unwrap_or_default();
+            Node::List(items.into_iter().map(inner).collect())
+        }
+        Some(b'{') => {
+            let entries: BTreeMap<String, &RawValue> =
+                serde_json::from_str(raw).unwrap_or_default();
+            Node::Map(
+                entries
+                    .into_iter()
+                    .map(|(key, value)| (key.into(), inner(value)))
+                    .collect(),
+            )
+        }
+        Some(b'"') => {
+            let text: String = serde_json::from_str(raw).unwrap_or_default();
+            match elements {
+                Elements::Timestamps => Node::Text(sql_timestamp(&text, ty).into()),
+                _ => Node::Text(text.into()),
+            }
+        }
+        Some(b'n') => Node::Null,
+        Some(b't' | b'f') => Node::Text(raw[..1].into()),
+        _ => Node::Text(raw.into()),
+    }
+}
+
+/// Materialize's form of a timestamp that the sink wrote in ISO 8601.
+fn sql_timestamp(iso: &str, ty: &ColumnType) -> String {
+    let plain = iso.trim_end_matches('Z').replace('T', " ");
+    match ty {
+        ColumnType::TimestampTz => plain + "+00",
+        ColumnType::Other(name) if name.contains("with time zone") => plain + "+00",
+        _ => plain,
     }
 }

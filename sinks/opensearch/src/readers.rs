@@ -5,7 +5,6 @@
 //! one for writes and removes only the former one. If the alias is at a newer index by then, it would
 //! have two indices for writes, and the server rejects the whole request.
 
-use mz_sink_guest::convergent::Retired;
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::{Value, json};
 
@@ -97,18 +96,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// checkpoint may not have named them: for example, because it was deleted. The next commit stores
     /// this.
     fn retire_left(&mut self, left: &[&str]) {
-        let Some(mut stored) = self.control.stored().cloned() else {
-            return;
-        };
-        let at_ms = self.client.host().now_ms();
-        let retired = &mut stored.incarnations.retired;
-        for index in left {
-            if retired.iter().all(|retired| retired.name != **index) {
-                let name = (*index).to_owned();
-                retired.push(Retired { name, at_ms });
-            }
-        }
-        self.control.set(Some(stored));
+        let left = left.iter().map(|index| (*index).to_owned());
+        self.control.retire(left, self.client.host().now_ms());
     }
 
     /// The changes that bring each alias to its active index.
@@ -123,18 +112,41 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if let Some(foreign) = foreign {
                 return Err(self.taken(view, &foreign));
             }
-            let former = own.keys().filter(|holder| *holder != index);
-            actions.extend(
-                former.map(|holder| json!({ "remove": { "index": holder, "alias": alias } })),
-            );
-            if !own.get(index).is_some_and(Self::is_right) {
-                let mut add = definition();
-                add["index"] = json!(index);
-                add["alias"] = json!(alias);
-                actions.push(json!({ "add": add }));
+            actions.extend(Self::moves(alias, &own, Some(index)));
+        }
+        for (alias, view) in self.document.former_aliases() {
+            let Behind { own, foreign } = self.holders(&alias)?;
+            // An operator may delete a former alias, or use it for something else.
+            if own.is_empty() || foreign.is_some() {
+                continue;
             }
+            let view = self.tables.iter().position(|table| table.view == view);
+            let index = view.and_then(|view| active[view].as_ref());
+            if index.is_none() {
+                let message = "removing the alias of a view that was removed; its index is deleted after \
+                               `retired_grace`";
+                self.client
+                    .host()
+                    .log(Level::Warn, message, &[("alias", &alias)]);
+            }
+            actions.extend(Self::moves(&alias, &own, index));
         }
         Ok(actions)
+    }
+
+    /// The actions that take an alias from its `holders` to `index`, or remove it.
+    fn moves(alias: &str, holders: &Aliases, index: Option<&String>) -> Vec<Value> {
+        let former = holders.keys().filter(|holder| Some(*holder) != index);
+        let remove = |holder| json!({ "remove": { "index": holder, "alias": alias } });
+        let mut actions: Vec<_> = former.map(remove).collect();
+        if let Some(index) = index.filter(|index| !holders.get(*index).is_some_and(Self::is_right))
+        {
+            let mut add = definition();
+            add["index"] = json!(index);
+            add["alias"] = json!(alias);
+            actions.push(json!({ "add": add }));
+        }
+        actions
     }
 
     /// Whether an alias of readers is as this sink has defined it.
@@ -148,14 +160,19 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// What is behind the alias of a view.
     pub(crate) fn behind(&self, view: usize) -> Result<Behind, Error> {
-        let alias = &self.aliases[view];
+        self.holders(&self.aliases[view])
+    }
+
+    fn holders(&self, alias: &str) -> Result<Behind, Error> {
+        let names = self.all_names();
         let holders = self.client.indices(alias).map_err(Trouble::of_idempotent)?;
         let known = self.control.incarnations();
         let mut behind = Behind::default();
         for (index, mut aliases) in holders {
             let is_retired = known.retired.iter().any(|retired| retired.name == index);
-            // The names were others if there was another number of views.
-            if self.names[view].epoch_of(&index).is_some() || known.is_active(&index) || is_retired
+            if names.iter().any(|names| names.epoch_of(&index).is_some())
+                || known.is_active(&index)
+                || is_retired
             {
                 let definition = aliases.remove(alias).unwrap_or_default();
                 behind.own.insert(index, definition);

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::client::{Client, Trouble, unexpected};
+use crate::client::{Client, Trouble, of_all_shards, unexpected};
 
 /// Everything in a name that has a meaning in a path.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
@@ -183,6 +183,8 @@ impl<H: Http> Client<H> {
     /// Makes everything that was written to an index visible to searches.
     pub(crate) fn refresh(&self, index: &str) -> Result<(), Trouble> {
         let path = format!("/{}/_refresh", segment(index));
-        self.send("POST", &path, Vec::new()).map(drop)
+        self.send("POST", &path, Vec::new())
+            .and_then(of_all_shards)
+            .map(drop)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::convergent::Names;
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Retire};
 
 use crate::client::Trouble;
@@ -34,10 +35,17 @@ impl<H: Http + Clock + Log> Retire for OpenSearch<H> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// The names of current and former views.
+    pub(crate) fn all_names(&self) -> Vec<Names> {
+        let mut known = self.control.incarnations();
+        known.active.extend(self.document.indices().map(Some));
+        Names::with_former(&self.names, &known)
+    }
+
     /// The indices of all views, of every epoch, with the retired ones, and with their aliases.
     pub(crate) fn own_indices(&self) -> Result<BTreeMap<String, Aliases>, Error> {
         let mut own = BTreeMap::new();
-        for names in &self.names {
+        for names in &self.all_names() {
             let found = self.client.indices(&format!("{}*", names.prefix()));
             let mut found = found.map_err(Trouble::of_idempotent)?;
             found.retain(|index, _| names.epoch_of(index).is_some());

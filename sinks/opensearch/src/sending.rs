@@ -7,8 +7,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Parts, Place, Unsent, Window};
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http};
+use mz_sink_guest::convergent::{Backoff, Parts, Place, Unsent, Window};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
 use crate::answer::{Outcome, Stop, outcomes};
 use crate::client::{Client, Quotable, Refusal, Trouble, answered};
@@ -22,7 +22,7 @@ use crate::requests::segment;
 /// guest's memory.
 const MAX_PULL_BYTES: u32 = 4 << 20;
 
-/// How often rows are sent again in one write when the server is overloaded. After that, the host
+/// How often changes are sent again in one write when the server is overloaded. After that, the host
 /// waits, and tries the whole batch again.
 const MAX_ATTEMPTS: u32 = 8;
 
@@ -30,10 +30,10 @@ const MAX_ATTEMPTS: u32 = 8;
 const MAX_DOUBTFUL_ATTEMPTS: u32 = 3;
 
 /// The first pause before rows are sent again. It doubles each time.
-pub(crate) const FIRST_PAUSE_MS: u32 = 50;
+const FIRST_PAUSE_MS: u32 = 50;
 
 /// The longest pause that is made here. The host makes longer ones.
-pub(crate) const MAX_PAUSE_MS: u32 = 5_000;
+const MAX_PAUSE_MS: u32 = 5_000;
 
 /// Leaves out what is not used of an answer, which is most of it.
 const ANSWER: &str = "require_alias=true&filter_path=errors,items.*.status,items.*.error.type,items.*.error.reason,\
@@ -46,6 +46,7 @@ struct Work {
     kind: Kind,
     /// How often they were sent already.
     attempts: u32,
+    backoff: Backoff,
 }
 
 struct InFlight<E> {
@@ -74,7 +75,7 @@ pub(crate) struct Sending<'a, H: Http> {
     views: BTreeSet<usize>,
 }
 
-impl<'a, H: Http + Clock> Sending<'a, H> {
+impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     pub(crate) fn new(
         client: &'a Client<H>,
         tables: &'a [Table],
@@ -109,6 +110,7 @@ impl<'a, H: Http + Clock> Sending<'a, H> {
                 rows,
                 kind: Kind::Change,
                 attempts: 0,
+                backoff: Backoff::default(),
             });
             self.send_queue(batch)?;
         }
@@ -216,7 +218,10 @@ impl<'a, H: Http + Clock> Sending<'a, H> {
                 let why = format!("the server does not accept a request of {bytes} bytes");
                 return self.refuse(&work, work.rows[0], ("row-too-large", &why), batch);
             }
-            Err(Trouble::NotProcessed(failure)) if failure.code == "rate-limited" => {
+            Err(Trouble::NotProcessed(failure))
+                if failure.code == "rate-limited"
+                    || (failure.code != "http-limit" && self.is_snapshot()) =>
+            {
                 return self.again(work, failure, MAX_ATTEMPTS);
             }
             // Each row has its version, so it can be sent twice.
@@ -257,15 +262,22 @@ impl<'a, H: Http + Clock> Sending<'a, H> {
         }
     }
 
+    /// Whether a failure of this batch would restart a snapshot.
+    fn is_snapshot(&self) -> bool {
+        self.places.iter().flatten().any(|place| place.is_new)
+    }
+
     /// Sends rows again after a pause, with fewer requests in flight.
-    fn again(&mut self, work: Work, failure: Failure, attempts: u32) -> Result<(), Unsent> {
+    fn again(&mut self, mut work: Work, failure: Failure, attempts: u32) -> Result<(), Unsent> {
+        let host = self.client.host();
         let doubled = FIRST_PAUSE_MS << work.attempts.min(MAX_ATTEMPTS);
         let pause_ms = failure.retry_after_ms.unwrap_or(doubled);
-        if work.attempts >= attempts || pause_ms > MAX_PAUSE_MS {
+        if work.attempts < attempts && pause_ms <= MAX_PAUSE_MS {
+            host.sleep_ms(pause_ms);
+        } else if !self.is_snapshot() || !work.backoff.wait(host, &failure) {
             return Err(Error::Retryable(failure).into());
         }
         self.window.shrink();
-        self.client.host().sleep_ms(pause_ms);
         self.queue.push_back(Work {
             attempts: work.attempts + 1,
             ..work
@@ -295,6 +307,7 @@ impl<'a, H: Http + Clock> Sending<'a, H> {
                 rows: vec![row],
                 kind: Kind::Hide,
                 attempts: 0,
+                backoff: Backoff::default(),
             });
         }
         Ok(())

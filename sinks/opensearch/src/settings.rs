@@ -18,8 +18,19 @@ const NO_PIPELINE: &str = "_none";
 
 /// The settings of an index with rows. Only `settings` can give it a pipeline, because the target must
 /// equal the view.
-pub(crate) fn of_rows(given: &Map<String, Value>) -> Map<String, Value> {
-    hidden(flat(given))
+pub(crate) fn of_rows(given: &Map<String, Value>, mapping: &Value) -> Map<String, Value> {
+    let mut settings = flat(given);
+    if has_knn_vector(mapping) {
+        // Approximate search needs it, and it cannot be set later.
+        settings.entry("knn").or_insert(json!(true));
+    }
+    hidden(settings)
+}
+
+fn has_knn_vector(definition: &Value) -> bool {
+    let inner = definition["properties"].as_object();
+    definition["type"] == "knn_vector"
+        || inner.is_some_and(|fields| fields.values().any(has_knn_vector))
 }
 
 /// The settings of the control index.
@@ -69,7 +80,7 @@ mod tests {
             "final_pipeline": "stamp",
         });
         let given = given.as_object().expect("an object");
-        let (rows, control) = (of_rows(given), of_control(given));
+        let (rows, control) = (of_rows(given, &Value::Null), of_control(given));
         assert_eq!(rows["sort.field"], "v");
         assert_eq!(rows["final_pipeline"], "stamp");
         assert_eq!(rows["default_pipeline"], "_none");

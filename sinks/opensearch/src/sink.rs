@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::convergent::{self, Commit, Control, Names, Place, Stored, Target, Unsent};
+use mz_sink_guest::convergent::{
+    self, Backoff, Commit, Control, Names, Place, Stored, Target, Unsent,
+};
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
 use serde_json::json;
 
@@ -15,8 +17,11 @@ use crate::examine::Obstacles;
 use crate::fields::{self, Table};
 use crate::readers::{add_rows_alias, rows_alias};
 use crate::requests::Owner;
-use crate::sending::{FIRST_PAUSE_MS, MAX_PAUSE_MS, Sending};
+use crate::sending::Sending;
 use crate::settings;
+
+/// A snapshot up to this size is cheap to repeat.
+const SHORT_SNAPSHOT_ROWS: u64 = 1000;
 
 /// The sink for OpenSearch and Elasticsearch. `H` provides HTTP, a clock and a log.
 pub struct OpenSearch<H> {
@@ -33,6 +38,8 @@ pub struct OpenSearch<H> {
     pub(crate) shown: Vec<Option<String>>,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
+    /// Whether the current batch is a snapshot that a failed commit should not restart.
+    is_long_snapshot: bool,
     /// Marks the indices of this sink.
     pub(crate) owner: Owner,
     /// What `open` has found.
@@ -88,7 +95,6 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         let control = config.control_index();
         let names = aliases.iter();
         let names = names.map(|alias| Names::new(alias, &control, &sink_id));
-        let view_names = views.iter().map(|view| view.name.clone()).collect();
         let mut sink = OpenSearch {
             client: Client::new(host, &config),
             tables: fields::tables(&config, &views)?,
@@ -103,14 +109,21 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
             purpose: Purpose::Nothing,
             seen: BTreeMap::new(),
             control: Control::new(views.len()),
-            document: Document::new(control, &sink_id, view_names, &config),
+            document: Document::new(control, &sink_id, views.clone(), &config),
             shown: vec![None; views.len()],
             epoch: 0,
+            is_long_snapshot: false,
             config,
         };
         sink.read_control()?;
         sink.examine()?;
         let stored = sink.control.text().map(str::to_owned);
+        if let Err(error) = fields::check_column_settings(&sink.config, &views) {
+            if StoredView::all(stored.as_deref()).is_empty() {
+                return Err(error);
+            }
+            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
+        }
         Ok((sink, stored))
     }
 
@@ -131,10 +144,14 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
     ) -> Result<(), Error> {
         let info = batch.info();
         self.epoch = info.epoch;
+        self.is_long_snapshot = info.rows > SHORT_SNAPSHOT_ROWS && !info.snapshot_of.is_empty();
         self.purpose = Purpose::of(&info);
         if self.purpose != Purpose::Checkpoint && self.control.text() == expected {
             self.add_fields(&info)?;
         }
+        // The indices of removed views.
+        self.control
+            .retire(self.document.indices(), self.client.host().now_ms());
         convergent::write(self, batch, expected, next)
     }
 }
@@ -160,16 +177,36 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     ) -> Result<bool, Error> {
         let awaits_snapshot = self.purpose == Purpose::Checkpoint
             && (self.obstacles.unusable.is_some() || self.document.awaits_snapshot());
-        self.document
-            .replace(&self.client, next, commit, awaits_snapshot)
+        let mut backoff = Backoff::default();
+        let mut is_unknown = false;
+        loop {
+            let result = self
+                .document
+                .replace(&self.client, next, commit, awaits_snapshot);
+            is_unknown |= matches!(result, Err(Error::Unknown(_)));
+            match result {
+                Err(Error::Retryable(failure) | Error::Unknown(failure))
+                    if self.is_long_snapshot && backoff.wait(self.client.host(), &failure) => {}
+                Err(Error::Retryable(failure)) if is_unknown => {
+                    return Err(Error::Unknown(failure));
+                }
+                result => return result,
+            }
+        }
     }
 
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
+        if let Err(error) = self.remove_abandoned(view) {
+            let message = "cannot delete the indices of failed snapshots";
+            self.client
+                .host()
+                .log(Level::Warn, message, &[("error", &error.to_string())]);
+        }
         let name = self.names[view].name(info, next);
         let mut mapping = self.tables[view].mapping.clone();
         mapping["_meta"] = self.owner.meta();
         let definition = json!({
-            "settings": settings::of_rows(&self.config.settings),
+            "settings": settings::of_rows(&self.config.settings, &mapping),
             "mappings": mapping,
             "aliases": { rows_alias(&name): { "is_hidden": true } },
         });
@@ -226,7 +263,14 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     }
 
     fn exists(&mut self, view: usize, index: &str) -> Result<bool, Error> {
-        match self.client.put_mapping(index, &self.tables[view].mapping) {
+        let table = &self.tables[view];
+        let stored = if table.has_former_keywords() {
+            self.client.fields(index).map_err(Trouble::of_idempotent)?
+        } else {
+            None
+        };
+        let mapping = table.mapping_for(&stored.unwrap_or_default());
+        match self.client.put_mapping(index, &mapping) {
             Err(Trouble::Refused(refusal))
                 if refusal.status == 400 && refusal.failure.code == "refused" =>
             {
@@ -270,15 +314,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Makes a batch visible. It tries more than once, because a failure means that the whole batch is
     /// written again, which can be a large snapshot.
     fn refresh(&self, index: &str) -> Result<(), Error> {
-        let mut pause_ms = FIRST_PAUSE_MS;
+        let mut backoff = Backoff::default();
         loop {
             match self.client.refresh(index) {
-                Err(Trouble::NotProcessed(_) | Trouble::MaybeProcessed(_))
-                    if pause_ms < MAX_PAUSE_MS =>
-                {
-                    self.client.host().sleep_ms(pause_ms);
-                    pause_ms *= 2;
-                }
+                Err(Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure))
+                    if backoff.wait(self.client.host(), &failure) => {}
                 refreshed => return refreshed.map_err(Trouble::of_idempotent),
             }
         }
@@ -302,7 +342,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             "schema-conflict",
             format!(
                 "the stored documents of view `{}` do not fit the configured fields: {why}. If you \
-                 changed `fields`, change it back; otherwise {START_AGAIN}",
+                 changed `fields`, change it back; otherwise run `mz-wasm-sink resnapshot`",
                 self.tables[view].view,
             ),
         )
@@ -317,7 +357,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if is_replaced || index.is_none() || self.complete[view] == index {
                 continue;
             }
-            self.document.check_form()?;
+            self.document.check_form(view)?;
             if let Some(name) = &index
                 && !self.exists(view, name)?
             {

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::client::Trouble;
+use crate::client::{Trouble, of_all_shards};
 use crate::fields::{DELETED_AT, Field, Table};
 use crate::lines;
 use crate::read_back::of_column;
@@ -140,7 +140,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             "size": MAX_HITS, "query": query, "seq_no_primary_term": true, "_source": names,
         });
         let path = format!("/{}/_search", segment(index));
-        let response = self.client.ask("POST", &path, &search);
+        let response = self
+            .client
+            .ask("POST", &path, &search)
+            .and_then(of_all_shards);
         let response = response.map_err(Trouble::of_idempotent)?;
         let found: Found<'_> = serde_json::from_slice(&response.body)?;
         let strays = found.hits.hits.iter().filter(|hit| is_stray(hit));
@@ -202,6 +205,11 @@ fn key(table: &Table, chunk: &Chunk, row: usize) -> Option<Key> {
     let source: BTreeMap<String, &RawValue> = serde_json::from_slice(&document).ok()?;
     let terms = fields.iter().filter_map(|field| {
         let value: Value = serde_json::from_str(source.get(&field.name)?.get()).ok()?;
+        // The server refuses such terms.
+        let is_double = table.mapping["properties"][&field.name]["type"] == "double";
+        if value.is_array() || (is_double && value == "NaN") {
+            return None;
+        }
         Some(json!({ "term": { exact_name(table, field)?: value } }))
     });
     let terms: Vec<_> = terms.collect();

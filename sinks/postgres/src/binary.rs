@@ -52,6 +52,7 @@ impl Rows {
             let column = &table.columns[*at];
             let is_text = matches!(column.form, Form::Scalar(ColumnType::Text) | Form::Other);
             let wire = match column.sql_type.as_str() {
+                _ if column.conversion.is_some() => return None,
                 "boolean" => Wire::Bool,
                 "smallint" => Wire::Int2,
                 "integer" => Wire::Int4,
@@ -69,7 +70,6 @@ impl Rows {
                 "uuid" => Wire::Uuid,
                 "bytea" => Wire::Bytes,
                 "text" | "character varying" if is_text => Wire::Text,
-                "json" => Wire::Text,
                 "jsonb" => Wire::Jsonb,
                 _ => return None,
             };

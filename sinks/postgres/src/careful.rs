@@ -1,160 +1,324 @@
 //! The way to write a batch in which the database has refused a row.
 //!
 //! All changed rows first give up the values that have to be unique, over the whole batch. So these
-//! values can change places between any two rows. What is still refused then is refused for itself,
-//! and the rows are found by writing ever smaller parts.
+//! values can change places between any two rows. Deletes and upserts then alternate, because an
+//! upsert may need the unique value of a row that can only be deleted after its children have moved.
+//! Rows that cannot give up their values are retried in the same rounds.
+//! What is still refused then is refused for itself, and the rows are found by bisection.
+//!
+//! A row that stays as a stale one must be intact. If it may have given up a value, the transaction
+//! is rolled back and starts again without touching that row.
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_guest::postgres::{Statement, Transaction};
-use mz_sink_guest::{Batch, Chunk, Info};
+use mz_sink_guest::postgres::{Refusal, Transaction};
+use mz_sink_guest::{Batch, Chunk};
 
-use crate::changes::{self, Change, Changes};
-use crate::config::{Config, OnViolation};
-use crate::refusal;
-use crate::rejected::reject;
-use crate::staging::{self, PIECE, Staging};
+use crate::bisect::bisect;
+use crate::changes::{Change, Changes, equal_puts};
+use crate::config::{OnViolation, Settings};
+use crate::deletes::{Blocked, Deletes};
+use crate::key_set::KeySet;
+use crate::rejected::{reject, with_stale_note};
+use crate::staging::{self, PIECE};
 use crate::table::{Room, Table};
 use crate::work::{Stop, Work};
+use crate::{refusal, validate};
 
 /// The category of rows that the database refuses.
 const REFUSED: &str = "refused-by-database";
 
+/// A stale row keeps its unique value, which can make one more row stale in each transaction. After
+/// this many, rows that could become stale give up nothing, and all that collide are rejected.
+const MAX_RESTARTS: usize = 4;
+
+/// How often rows that cannot give up their unique values are retried after others have moved. The
+/// limit keeps the time linear.
+const MAX_RETRIES: usize = 8;
+
 /// Writes all rows but those that the database refuses, and commits.
 pub(crate) fn write<T: Transaction, B: Batch>(
-    mut work: Work<T>,
+    begin: impl Fn() -> Result<Work<T>, Stop>,
     tables: &[Table],
     batch: &mut B,
-    config: &Config,
-) -> Result<(), Stop> {
-    make_room(&mut work, tables, batch, config)?;
-    batch.rewind();
-    while let Some(chunk) = batch.next(PIECE)? {
-        let table = &tables[chunk.view()];
-        let changes = Changes::new(table, &chunk, 0..chunk.len());
-        reject(batch, table, &chunk, &changes.refused, config.on_violation)?;
-        if table.is_counted && !changes.gone.is_empty() {
-            for statement in table.remove(&chunk, &changes.gone) {
-                work.push(statement)?;
-            }
+    config: &Settings,
+) -> Result<Blocked, Stop> {
+    let mut history = History::default();
+    loop {
+        let mut attempt = Attempt {
+            work: begin()?,
+            deletes: Deletes::new(tables),
+            tables,
+            batch,
+            config,
+            history: &mut history,
+            empty: BTreeSet::new(),
+            retries: 0,
+            must_restart: false,
+        };
+        let blocked = attempt.write()?;
+        if !attempt.must_restart {
+            blocked.reject(attempt.batch, config.on_violation)?;
+            attempt.work.commit()?;
+            return Ok(blocked);
         }
-        if !changes.puts.is_empty() {
-            put(
-                &mut work,
-                table,
-                batch,
-                &chunk,
-                &changes.puts,
-                config.on_violation,
-            )?;
-        }
+        attempt.work.rollback()?;
+        history.restarts += 1;
     }
-    work.commit()
 }
 
-/// Deletes what is not there any more, and makes room for the rest.
-fn make_room<T: Transaction, B: Batch>(
-    work: &mut Work<T>,
-    tables: &[Table],
-    batch: &mut B,
-    config: &Config,
-) -> Result<(), Stop> {
-    let info = batch.info();
-    let replaced: BTreeSet<usize> = info.snapshot_of.iter().map(|view| *view as usize).collect();
-    let mut unseen = replaced.clone();
-    let mut next = batch.next(PIECE)?;
-    while let Some(chunk) = next {
-        let view = chunk.view();
-        let table = &tables[view];
-        if unseen.remove(&view) {
-            next = clear(work, batch, (view, table), Some(chunk), &info, config)?;
-            continue;
+/// What earlier transactions for this batch have found out.
+#[derive(Default)]
+struct History {
+    /// The positions of the rows that the database has refused.
+    refused: BTreeSet<u64>,
+    has_blocked_deletes: bool,
+    restarts: usize,
+}
+
+/// One transaction.
+struct Attempt<'a, T, B> {
+    work: Work<T>,
+    deletes: Deletes<'a>,
+    tables: &'a [Table],
+    batch: &'a mut B,
+    config: &'a Settings,
+    history: &'a mut History,
+    /// The views whose snapshot goes into an empty table.
+    empty: BTreeSet<usize>,
+    /// The number of rounds over postponed rows.
+    retries: usize,
+    must_restart: bool,
+}
+
+impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
+    fn write(&mut self) -> Result<Blocked, Stop> {
+        for ddl in self.tables.iter().filter_map(|table| table.ddl.as_ref()) {
+            self.work.alter(ddl)?;
         }
-        // Counted rows are handled when they are written, and a snapshot by `clear`.
-        if !table.is_counted && !replaced.contains(&view) {
-            let changes = Changes::new(table, &chunk, 0..chunk.len());
-            if !changes.gone.is_empty() {
-                for statement in table.remove(&chunk, &changes.gone) {
-                    work.push(statement)?;
+        if self.history.restarts >= MAX_RESTARTS {
+            for constraint in self.tables.iter().flat_map(|table| &table.deferred) {
+                self.work.push(constraint.enforce())?;
+            }
+        }
+        self.make_room()?;
+        let mut blocked = self.deletes.run(&mut self.work)?;
+        let has_changed_blocked = blocked.rows > 0
+            && !self.history.has_blocked_deletes
+            && self.deletes.make_room(&mut self.work)?;
+        let mut postponed = self.put_all(None, true)?;
+        // The first round postpones whole chunks, so a second one is due even without progress.
+        let mut before = (u64::MAX, usize::MAX);
+        loop {
+            if blocked.rows > 0 {
+                blocked = self.deletes.run(&mut self.work)?;
+            }
+            if postponed.is_empty() {
+                break;
+            }
+            self.retries += 1;
+            let has_progress =
+                blocked.rows < before.0 || postponed.len() < before.1 && self.retries < MAX_RETRIES;
+            if !has_progress && self.config.on_violation == OnViolation::Stop {
+                // A blocked delete is the likely cause of the collisions, and needs other advice.
+                blocked.reject(self.batch, OnViolation::Stop)?;
+            }
+            before = (blocked.rows, postponed.len());
+            postponed = self.put_all(Some(&postponed), has_progress)?;
+        }
+        if blocked.rows > 0 && has_changed_blocked {
+            self.history.has_blocked_deletes = true;
+            self.must_restart = true;
+        }
+        if !self.must_restart && self.config.on_violation == OnViolation::Reject {
+            self.reject_deferred()?;
+        }
+        Ok(blocked)
+    }
+
+    /// Rejects the rows with which a deferred unique constraint would fail the commit.
+    fn reject_deferred(&mut self) -> Result<(), Stop> {
+        let known = self.history.refused.len();
+        for (view, table) in self.tables.iter().enumerate() {
+            for constraint in &table.deferred {
+                let Some(refusal) = self.work.attempt(constraint.enforce())? else {
+                    continue;
+                };
+                if self.history.restarts >= MAX_RESTARTS {
+                    return Err(Stop::Refused(refusal));
+                }
+                self.must_restart = true;
+                let message =
+                    with_stale_note(table, format!("refused by {}", refusal::reason(&refusal)));
+                self.batch.rewind();
+                while let Some(chunk) = self.batch.next(PIECE)? {
+                    if chunk.view() != view || self.empty.contains(&view) {
+                        continue;
+                    }
+                    let puts = self.changes(&chunk)?.puts;
+                    for position in constraint.collisions(&mut self.work, table, &chunk, &puts)? {
+                        self.batch.reject(position, REFUSED, &message)?;
+                        self.history.refused.insert(position);
+                    }
                 }
             }
-            if let Some(statement) = table.make_room(&chunk, &changes.puts) {
-                work.push(statement)?;
-            }
         }
-        next = batch.next(PIECE)?;
+        if self.must_restart && self.history.refused.len() == known {
+            // Only bisection under immediate constraints can find the rows.
+            self.history.restarts = MAX_RESTARTS;
+        }
+        Ok(())
     }
-    for view in unseen {
-        clear(work, batch, (view, &tables[view]), None, &info, config)?;
-    }
-    Ok(())
-}
 
-/// Deletes all rows of a table that are not in the snapshot which begins with `first`.
-fn clear<T: Transaction, B: Batch>(
-    work: &mut Work<T>,
-    batch: &mut B,
-    (view, table): (usize, &Table),
-    first: Option<Chunk>,
-    info: &Info,
-    config: &Config,
-) -> Result<Option<Chunk>, Stop> {
-    let is_first = info.committed.is_none();
-    let is_empty = staging::is_empty(work, table, is_first, config.on_existing)?;
-    let first = match first {
-        Some(first) if !is_empty && !table.is_counted => first,
-        _ => {
-            if !is_empty {
-                work.push(Statement::new(format!("DELETE FROM {}", table.sql)))?;
+    /// Deletes what is not there any more, and makes room for the rest.
+    fn make_room(&mut self) -> Result<(), Stop> {
+        let info = self.batch.info();
+        let (is_first, on_existing) = (info.committed.is_none(), self.config.on_existing);
+        let mut snapshots = BTreeMap::new();
+        for view in info.snapshot_of.iter().map(|view| *view as usize) {
+            let table = &self.tables[view];
+            if staging::is_empty(&mut self.work, table, is_first, on_existing)? {
+                self.empty.insert(view);
+            } else {
+                snapshots.insert(view, KeySet::new(table, view));
             }
-            return Ok(batch.next(PIECE)?);
         }
-    };
-    let staged = Staging::create(work, table, view, table.key.clone())?;
-    let next = staged.copy(work, batch, first, config.on_violation)?;
-    staged.delete_others(work)?;
-    staged.make_room(work)?;
-    Ok(next.map(|(chunk, _)| chunk))
-}
+        self.batch.rewind();
+        while let Some(chunk) = self.batch.next(PIECE)? {
+            let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+            // Counted rows are counted down when they are written.
+            if table.is_counted || self.empty.contains(&view) {
+                continue;
+            }
+            let changes = self.changes(&chunk)?;
+            if let Some(keys) = snapshots.get_mut(&view) {
+                keys.extend(&chunk, &changes.puts);
+                keys.extend(&chunk, &changes.stale);
+                keys.spill(&mut self.work)?;
+            } else {
+                self.deletes.remove(&mut self.work, &chunk, &changes.gone)?;
+            }
+            if self.makes_room(view)
+                && let Some(statement) = table.make_room(&chunk, &changes.puts)
+            {
+                self.work.push(statement)?;
+            }
+        }
+        for (view, keys) in snapshots {
+            self.deletes.retain(&mut self.work, view, keys, None)?;
+        }
+        Ok(())
+    }
 
-/// Writes rows, and rejects those that the database refuses.
-fn put<T: Transaction, B: Batch>(
-    work: &mut Work<T>,
-    table: &Table,
-    batch: &mut B,
-    chunk: &Chunk,
-    rows: &[Change],
-    on_violation: OnViolation,
-) -> Result<(), Stop> {
-    if on_violation == OnViolation::Stop {
-        return work.push(table.put(chunk, rows));
+    fn makes_room(&self, view: usize) -> bool {
+        let table = &self.tables[view];
+        matches!(table.room, Room::SetNull(_) | Room::Delete)
+            && !self.empty.contains(&view)
+            && (!table.keeps_stale_rows || self.history.restarts < MAX_RESTARTS)
     }
-    let mut parts = vec![rows];
-    while let Some(part) = parts.pop() {
-        let Some(refusal) = work.attempt(table.put(chunk, part))? else {
-            continue;
-        };
-        if refusal::is_collision(&refusal) && table.room == Room::None {
-            // The other row may be about to give the value up.
-            return Err(Stop::Refused(refusal));
-        }
-        let [change] = part else {
-            let (first, second) = part.split_at(part.len() / 2);
-            parts.extend([second, first]);
-            continue;
-        };
-        let message = format!("refused by {}", refusal::reason(&refusal));
-        if table.is_counted {
-            for row in changes::equal_puts(chunk, change.id) {
-                batch.reject(chunk.position(row), REFUSED, &message)?;
+
+    /// The changes of a chunk, without the rows that are known to be refused.
+    fn changes(&mut self, chunk: &Chunk) -> Result<Changes, Stop> {
+        let (table, refused) = (&self.tables[chunk.view()], &self.history.refused);
+        let mut changes = validate::changes(&mut self.work, table, chunk, 0..chunk.len())?;
+        changes.withdraw(table, |put| refused.contains(&chunk.position(put.row)));
+        Ok(changes)
+    }
+
+    /// Writes all rows, or those at the positions `only`. With `may_postpone`, it returns the
+    /// positions of those that may collide with a row that is not deleted or updated yet.
+    fn put_all(
+        &mut self,
+        only: Option<&BTreeSet<u64>>,
+        may_postpone: bool,
+    ) -> Result<BTreeSet<u64>, Stop> {
+        let (mut postponed, on_violation) = (BTreeSet::new(), self.config.on_violation);
+        self.work.send()?;
+        self.batch.rewind();
+        while let Some(chunk) = self.batch.next(PIECE)? {
+            let table = &self.tables[chunk.view()];
+            let mut changes = self.changes(&chunk)?;
+            if let Some(only) = only {
+                (changes.puts).retain(|put| only.contains(&chunk.position(put.row)));
+                // Values that shift along the keys need one direction or the other.
+                if self.retries.is_multiple_of(2) {
+                    changes.puts.reverse();
+                }
+            } else {
+                reject(self.batch, table, &chunk, &changes.refused, on_violation)?;
+                if table.is_counted {
+                    self.deletes.remove(&mut self.work, &chunk, &changes.gone)?;
+                }
             }
-            continue;
+            let may_postpone = may_postpone
+                && !self.empty.contains(&chunk.view())
+                && (!table.children.is_empty()
+                    || table.keeps_stale_rows && !self.makes_room(chunk.view()));
+            if may_postpone && only.is_none() {
+                // Usually other chunks unblock the deletes, and no bisection is needed.
+                if self
+                    .work
+                    .attempt(table.put(&chunk, &changes.puts))?
+                    .is_some()
+                {
+                    postponed.extend(changes.puts.iter().map(|put| chunk.position(put.row)));
+                }
+            } else if may_postpone || on_violation == OnViolation::Reject {
+                postponed.extend(self.put(&chunk, &changes.puts, may_postpone)?);
+            } else if !changes.puts.is_empty() {
+                self.work.push(table.put(&chunk, &changes.puts))?;
+            }
         }
-        batch.reject(chunk.position(change.row), REFUSED, &message)?;
-        // An older row of this key must not stay.
-        for statement in table.remove(chunk, part) {
-            work.push(statement)?;
-        }
+        Ok(postponed)
     }
-    Ok(())
+
+    /// Writes rows, and rejects or postpones those that the database refuses.
+    fn put(
+        &mut self,
+        chunk: &Chunk,
+        rows: &[Change],
+        may_postpone: bool,
+    ) -> Result<Vec<u64>, Stop> {
+        let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+        // The other row of a collision may be about to give the value up.
+        let is_undecidable = table.room == Room::None && table.is_counted;
+        let equal = LazyCell::new(|| equal_puts(chunk, 0..chunk.len()));
+        let (mut postponed, mut rejected) = (Vec::new(), Vec::new());
+        let refused = |change: Change, refusal: Refusal| {
+            let (position, collides) =
+                (chunk.position(change.row), refusal::is_collision(&refusal));
+            if collides && may_postpone {
+                postponed.push(position);
+                return Ok(());
+            }
+            if collides && is_undecidable || self.config.on_violation == OnViolation::Stop {
+                return Err(Stop::Refused(refusal));
+            }
+            let message = format!("refused by {}", refusal::reason(&refusal));
+            if table.is_counted {
+                for put in equal.get(&change.id).into_iter().flatten() {
+                    self.batch
+                        .reject(chunk.position(put.row), REFUSED, &message)?;
+                }
+            } else {
+                self.batch
+                    .reject(position, REFUSED, &with_stale_note(table, message))?;
+                rejected.push(change);
+            }
+            self.history.refused.insert(position);
+            Ok(())
+        };
+        bisect(
+            rows,
+            |part| self.work.attempt(table.put(chunk, part)),
+            refused,
+        )?;
+        if table.keeps_stale_rows {
+            self.must_restart |= !rejected.is_empty() && self.makes_room(view);
+        } else {
+            self.deletes.remove(&mut self.work, chunk, &rejected)?;
+        }
+        Ok(postponed)
+    }
 }

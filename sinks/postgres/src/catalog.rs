@@ -1,13 +1,59 @@
 //! What the database has under a table's name.
 
 use mz_sink_guest::Error;
-use mz_sink_guest::postgres::{Outcome, Statement};
+use mz_sink_guest::postgres::{Outcome, Statement, Value};
 use serde::Deserialize;
+
+use crate::table::Table;
+
+/// Changes whenever one of the relations `w.oids` is altered, or the name `w.name` goes to another
+/// one. Every transaction runs this, so it only uses indexes: foreign keys show as their triggers.
+const FINGERPRINT: &str = "(
+  SELECT concat(to_regclass(w.name)::oid, ':', count(*), ':', sum(hashtextextended(xmin::text, 0)))
+  FROM (SELECT xmin FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass(w.name) AND attnum > 0
+    UNION ALL SELECT xmin FROM pg_catalog.pg_index WHERE indrelid = ANY (w.oids::oid[])
+    UNION ALL SELECT xmin FROM pg_catalog.pg_constraint WHERE conrelid = ANY (w.oids::oid[])
+    UNION ALL SELECT xmin FROM pg_catalog.pg_class WHERE oid = ANY (w.oids::oid[])
+    UNION ALL SELECT xmin FROM pg_catalog.pg_inherits WHERE inhparent = ANY (w.oids::oid[])
+    UNION ALL SELECT xmin FROM pg_catalog.pg_trigger WHERE tgrelid = ANY (w.oids::oid[])) versions)";
 
 /// Everything that matters for a sink, as one JSON object; no row when there is no such relation.
 const LOOK: &str = "
+WITH RECURSIVE c AS (
+  SELECT c.* FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE n.nspname = $1 AND c.relname = $2),
+family (oids) AS (
+  SELECT ARRAY(SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)
+    UNION SELECT relid::oid FROM pg_partition_ancestors(c.oid)) FROM c),
+tree (oid) AS (SELECT oid FROM c UNION SELECT relid::oid FROM c, pg_partition_tree(c.oid)),
+actions AS (
+  SELECT conname, conrelid, confrelid, confdeltype, confupdtype, conkey, confkey
+  FROM pg_catalog.pg_constraint
+  WHERE contype = 'f' AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))),
+cascades AS (
+  SELECT f.* FROM actions f, family WHERE f.confrelid = ANY (family.oids)
+  UNION SELECT f.* FROM actions f JOIN cascades p ON f.confrelid = p.conrelid
+  WHERE p.confdeltype = 'c' AND f.confdeltype IN ('c', 'n', 'd')
+    OR p.conkey && f.confkey AND f.confupdtype IN ('c', 'n', 'd')),
+w (name, oids) AS (
+  SELECT c.oid::regclass::text, (family.oids || ARRAY(SELECT conrelid FROM cascades))::text
+  FROM c, family)
 SELECT json_build_object(
+  'oid', c.oid::bigint,
+  'family', family.oids::bigint[],
+  'watched', w.oids,
+  'fingerprint', {FINGERPRINT},
+  'cascades', ARRAY(
+    SELECT json_build_object('name', conname, 'from', conrelid::bigint, 'to', confrelid::bigint)
+    FROM cascades),
+  'primary_key', (
+    SELECT json_build_array(conname, ARRAY(
+      SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum = ANY (conkey)))
+    FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
   'kind', c.relkind,
+  'is_inherited', c.relkind = 'r' AND EXISTS (
+    SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_class h ON h.oid = inhrelid
+    WHERE inhparent = c.oid AND h.relnamespace::regnamespace::text <> '_timescaledb_internal'),
   'is_unlogged', c.relpersistence = 'u',
   'has_row_security', row_security_active(c.oid),
   'role', current_user,
@@ -17,14 +63,30 @@ SELECT json_build_object(
   'columns', ARRAY(
     SELECT json_build_object(
       'name', a.attname,
-      'type', format_type(a.atttypid, NULL),
+      'number', a.attnum,
+      'type', (
+        WITH RECURSIVE layers (oid, typmod, is_array, is_domain, depth) AS (
+          SELECT a.atttypid, a.atttypmod, false, false, 0
+          UNION ALL
+          SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END,
+            CASE typtype WHEN 'd' THEN typtypmod ELSE typmod END,
+            is_array OR typtype <> 'd', is_domain OR typtype = 'd', depth + 1
+          FROM layers JOIN pg_catalog.pg_type USING (oid)
+          WHERE typtype = 'd' OR typinput = 'pg_catalog.array_in'::regproc)
+        SELECT json_build_object(
+          'name', typname, 'category', typcategory, 'is_array', is_array, 'is_domain', is_domain,
+          'unmodified', format_type(oid, -1), 'modified', format_type(oid, typmod))
+        FROM layers JOIN pg_catalog.pg_type USING (oid) ORDER BY depth DESC LIMIT 1),
       'full_type', format_type(a.atttypid, a.atttypmod),
       'is_not_null', a.attnotnull,
       'is_checked', EXISTS (
-        SELECT FROM pg_catalog.pg_constraint k
-        WHERE k.conrelid = c.oid AND k.contype = 'c' AND a.attnum = ANY (k.conkey)),
+        SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
+        WHERE p.attname = a.attname AND (p.attnotnull OR EXISTS (
+          SELECT FROM pg_catalog.pg_constraint k
+          WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
       'has_default', a.atthasdef OR a.attidentity <> '',
       'is_computed', a.attidentity = 'a' OR a.attgenerated <> '',
+      'is_generated', a.attgenerated <> '',
       'is_exact', NOT EXISTS (
         SELECT FROM pg_catalog.pg_collation l
         WHERE l.oid = a.attcollation AND NOT l.collisdeterministic))
@@ -34,32 +96,59 @@ SELECT json_build_object(
     SELECT json_build_object(
       'columns', ARRAY(
         SELECT a.attname FROM pg_catalog.pg_attribute a
-        WHERE a.attrelid = c.oid
+        WHERE a.attrelid = x.indrelid
           AND a.attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])),
       'is_deferrable', NOT x.indimmediate,
+      'sql', x.indexrelid::regclass::text,
+      'is_on_partition', x.indrelid <> c.oid,
       'has_one_null', coalesce((to_jsonb(x) ->> 'indnullsnotdistinct')::boolean, false),
       'is_plain', x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL)
     FROM pg_catalog.pg_index x
-    WHERE x.indrelid = c.oid AND (x.indisunique OR x.indisexclusion)),
+    WHERE x.indrelid IN (TABLE tree) AND (x.indisunique OR x.indisexclusion)),
+  'partitions', ARRAY(
+    SELECT json_build_object('oid', p.oid::bigint, 'name', relid::text,
+      'bound', concat(parentrelid, ' ', pg_get_expr(p.relpartbound, p.oid)))
+    FROM pg_partition_tree(c.oid) JOIN pg_catalog.pg_class p ON p.oid = relid WHERE level > 0),
   'references', ARRAY(
     SELECT json_build_object(
       'name', f.conname, 'schema', fn.nspname, 'table', fc.relname,
-      'is_deferrable', f.condeferrable,
-      'columns', ARRAY(
-        SELECT a.attname FROM pg_catalog.pg_attribute a
-        WHERE a.attrelid = c.oid AND a.attnum = ANY (f.confkey)))
+      'from', f.conrelid::bigint, 'is_deferrable', f.condeferrable,
+      'on_delete', f.confdeltype, 'on_update', f.confupdtype,
+      'columns', k.columns, 'from_columns', k.from_columns, 'condition', k.condition)
     FROM pg_catalog.pg_constraint f
     JOIN pg_catalog.pg_class fc ON fc.oid = f.conrelid
     JOIN pg_catalog.pg_namespace fn ON fn.oid = fc.relnamespace
-    WHERE f.confrelid = c.oid AND f.contype = 'f' AND f.conparentid = 0))::text
-FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname = $1 AND c.relname = $2";
+    CROSS JOIN LATERAL (
+      SELECT array_agg(pa.attname), array_agg(fa.attname), string_agg(
+        format('t.%I OPERATOR(%s.%s) c.%I', pa.attname, o.oprnamespace::regnamespace, o.oprname,
+          fa.attname)
+        || CASE WHEN pa.attcollation IN (0, fa.attcollation) THEN ''
+           ELSE ' COLLATE ' || pa.attcollation::regcollation::text END, ' AND ')
+      FROM unnest(f.confkey, f.conkey, f.conpfeqop) u (parent, child, equals)
+      JOIN pg_catalog.pg_attribute pa ON pa.attrelid = f.confrelid AND pa.attnum = u.parent
+      JOIN pg_catalog.pg_attribute fa ON fa.attrelid = f.conrelid AND fa.attnum = u.child
+      JOIN pg_catalog.pg_operator o ON o.oid = u.equals) k (columns, from_columns, condition)
+    WHERE f.confrelid = ANY (family.oids) AND f.contype = 'f' AND f.conparentid = 0))::text
+FROM c, family, w";
 
 /// A relation.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Relation {
+    pub oid: i64,
+    /// Itself, its partitions, and the tables that it is a partition of.
+    pub family: Vec<i64>,
+    /// The relations that `fingerprint` covers, as an array literal.
+    watched: String,
+    pub fingerprint: String,
+    /// The foreign keys whose actions a change of this table can set off, directly or not.
+    pub cascades: Vec<Cascade>,
+    /// The name of the constraint, and its columns.
+    pub primary_key: Option<(String, Vec<String>)>,
     /// As in `pg_class.relkind`.
     pub kind: char,
+    /// Whether other tables inherit from it. Partitions and TimescaleDB's chunks do not count,
+    /// because they hold its own rows.
+    pub is_inherited: bool,
     pub is_unlogged: bool,
     /// Whether row-level security applies to the role of the connection.
     pub has_row_security: bool,
@@ -71,32 +160,102 @@ pub(crate) struct Relation {
     pub indexes: Vec<Index>,
     /// Foreign keys of other tables to this one.
     pub references: Vec<Reference>,
+    /// Its partitions, including those that this worker has seen removed and not replaced.
+    pub partitions: Vec<Partition>,
+}
+
+impl Relation {
+    /// Stands for a table that does not exist, with the fingerprint of such a table.
+    pub fn absent() -> Self {
+        Relation {
+            watched: "{}".into(),
+            fingerprint: ":0:".into(),
+            kind: 'r',
+            ..Relation::default()
+        }
+    }
+
+    pub fn exists(&self) -> bool {
+        self.oid != 0
+    }
+
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+}
+
+/// A partition at any level.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Partition {
+    pub oid: i64,
+    pub name: String,
+    /// Its parent, and the values that it is for.
+    pub bound: String,
 }
 
 /// A column.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Column {
     pub name: String,
-    /// Without length or precision.
+    /// As in `pg_attribute.attnum`, which is never reused.
+    pub number: i16,
     #[serde(rename = "type")]
-    pub ty: String,
+    pub ty: Type,
+    /// The type as it is declared.
     pub full_type: String,
     pub is_not_null: bool,
-    /// Whether a CHECK constraint is about it, which may also refuse NULL.
+    /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
     pub has_default: bool,
     /// Whether the database computes every value.
     pub is_computed: bool,
+    /// Whether it is computed from other columns.
+    pub is_generated: bool,
     /// Whether only the same texts are equal. Not so with some collations.
     pub is_exact: bool,
 }
 
+/// The type of a column, or of its elements, with domains resolved to their base types.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Type {
+    /// As in `pg_type.typname`.
+    pub name: String,
+    /// As in `pg_type.typcategory`.
+    pub category: char,
+    pub is_array: bool,
+    pub is_domain: bool,
+    /// In SQL, without length or precision.
+    pub unmodified: String,
+    /// In SQL, with them.
+    pub modified: String,
+}
+
+impl Type {
+    /// What follows the name of the type in SQL.
+    pub fn brackets(&self) -> &'static str {
+        if self.is_array { "[]" } else { "" }
+    }
+
+    /// Whether it is a string type or an enum.
+    pub fn is_string(&self) -> bool {
+        matches!(self.category, 'S' | 'E') || self.name == "char"
+    }
+
+    /// Whether it is a dense vector of pgvector.
+    pub fn is_vector(&self) -> bool {
+        matches!(self.name.as_str(), "vector" | "halfvec") && self.category == 'U' && !self.is_array
+    }
+}
+
 /// A unique index, or one of an exclusion constraint.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Index {
+    /// Its name in SQL, which is also that of its constraint.
+    pub sql: String,
     pub columns: Vec<String>,
     /// Whether it can be checked at the end of a transaction.
     pub is_deferrable: bool,
+    pub is_on_partition: bool,
     /// Whether NULL counts as a value like any other (`NULLS NOT DISTINCT`, since PostgreSQL 15).
     pub has_one_null: bool,
     /// Whether it is unique over all rows, by columns and not by expressions.
@@ -104,19 +263,95 @@ pub(crate) struct Index {
 }
 
 /// A foreign key to the table.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Reference {
     pub name: String,
     pub schema: String,
     pub table: String,
     pub is_deferrable: bool,
+    /// The oid of the referring table.
+    pub from: i64,
+    /// Whether other tables inherit from the referring one. They do not inherit its foreign keys.
+    #[serde(skip)]
+    pub is_from_inherited: bool,
+    pub from_columns: Vec<String>,
     /// The columns that it refers to.
     pub columns: Vec<String>,
+    /// The condition that a row `c` refers to a row `t`.
+    pub condition: String,
+    pub on_delete: Action,
+    pub on_update: Action,
+}
+
+/// A referential action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum Action {
+    #[serde(rename = "a")]
+    None,
+    #[serde(rename = "r")]
+    Restrict,
+    #[serde(rename = "c")]
+    Cascade,
+    #[serde(rename = "n")]
+    SetNull,
+    #[serde(rename = "d")]
+    SetDefault,
+}
+
+/// A foreign key with an action that changes rows, between the tables with these oids.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Cascade {
+    pub name: String,
+    pub from: i64,
+    pub to: i64,
+}
+
+/// The state of the catalog in which the tables were checked.
+pub(crate) struct Fingerprint {
+    query: Statement,
+    expected: Vec<Vec<Value>>,
+}
+
+impl Fingerprint {
+    /// `relations` has the relation of each table.
+    pub fn new(tables: &[Table], relations: &[Relation]) -> Self {
+        let (mut rows, mut params, mut expected) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, (table, found)) in tables.iter().zip(relations).enumerate() {
+            rows.push(format!(
+                "({at}, ${}::text, ${}::text)",
+                2 * at + 1,
+                2 * at + 2
+            ));
+            params.extend([table.sql.as_str().into(), found.watched.as_str().into()]);
+            expected.push(vec![found.fingerprint.as_str().into()]);
+        }
+        let rows = rows.join(", ");
+        let sql = format!("SELECT {FINGERPRINT} FROM (VALUES {rows}) w (i, name, oids) ORDER BY i");
+        let query = Statement { sql, params };
+        Fingerprint { query, expected }
+    }
+
+    /// Asks for the current state.
+    pub fn query(&self) -> Statement {
+        self.query.clone()
+    }
+
+    /// Expects this outcome of the query from now on.
+    pub fn reset(&mut self, outcome: Outcome) {
+        self.expected = outcome.rows;
+    }
+
+    /// Whether the outcome of the query shows the same state.
+    pub fn matches(&self, outcome: &Outcome) -> bool {
+        outcome.rows == self.expected
+    }
 }
 
 /// Asks for the relation with this name.
 pub(crate) fn look(schema: &str, name: &str) -> Statement {
-    Statement::new(LOOK).param(schema).param(name)
+    Statement::new(LOOK.replace("{FINGERPRINT}", FINGERPRINT))
+        .param(schema)
+        .param(name)
 }
 
 /// Reads the answer; `None` when there is no such relation.

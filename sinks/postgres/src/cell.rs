@@ -5,6 +5,7 @@ use std::io::Write;
 use mz_sink_guest::{Chunk, ColumnType};
 
 use crate::changes::Change;
+use crate::conversion::Conversion;
 use crate::form::Form;
 use crate::json;
 use crate::table::{Source, Table};
@@ -51,6 +52,14 @@ impl<'t> Cells<'t> {
         };
         let value = chunk.columns().get(source)?.get(change.row)?;
         let text = column.form.write(value, &mut self.space);
+        if column
+            .conversion
+            .as_ref()
+            .is_some_and(Conversion::refuses_exponents)
+        {
+            expand_exponents(text, &mut self.replaced);
+            return Some(&self.replaced);
+        }
         if !self.table.replaces_nul || column.form.is_plain() {
             return Some(text);
         }
@@ -65,6 +74,17 @@ impl<'t> Cells<'t> {
         // Writing into a vector cannot fail.
         let _ = self.space.write_fmt(number);
         &self.space
+    }
+}
+
+/// Writes the whole numbers in a float, or in an array of floats, with all their digits.
+fn expand_exponents(text: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+    for token in text.chunk_by(|a, b| !b"{},".contains(a) && !b"{},".contains(b)) {
+        match std::str::from_utf8(token).map(str::parse::<f64>) {
+            Ok(Ok(number)) if number.fract() == 0.0 => out.extend(format!("{number:.0}").bytes()),
+            _ => out.extend_from_slice(token),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the rows of a chunk do to their table.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use mz_sink_guest::{Chunk, ColumnData, ColumnType, Op, ValueRef};
 use sha2::{Digest, Sha256};
@@ -27,6 +28,8 @@ pub(crate) struct Changes {
     pub puts: Vec<Change>,
     /// Rows that are not there afterwards, or that there are fewer of.
     pub gone: Vec<Change>,
+    /// Refused rows whose older version stays; see [`Table::keeps_stale_rows`].
+    pub stale: Vec<Change>,
     /// Rows that the table can never have.
     pub refused: Vec<Refused>,
 }
@@ -47,6 +50,8 @@ pub(crate) enum Why {
     Nul,
     /// The server would cut off the spaces behind this many characters, without an error.
     Spaces(usize),
+    /// The type of the column cannot hold the value, or would change it.
+    DoesNotFit,
 }
 
 impl Changes {
@@ -70,14 +75,33 @@ impl Changes {
                 (Op::Put, None) => changes.puts.push(change),
                 (Op::Put, Some(bad)) => {
                     changes.refused.push(bad);
-                    // An older row of this key must not stay.
-                    changes.gone.extend(has_key.then_some(change));
+                    changes.outdate(table, has_key.then_some(change));
+                }
+                // A key violation: the view still has the key. The host writes the dead letter.
+                (Op::Delete, _) if chunk.count(row) > 1 => {
+                    changes.outdate(table, has_key.then_some(change));
                 }
                 // The table never had a row of a key that it cannot have.
                 (Op::Delete, _) => changes.gone.extend(has_key.then_some(change)),
             }
         }
         changes
+    }
+
+    /// Takes refused rows out of the puts, and returns them.
+    pub fn withdraw(&mut self, table: &Table, is_refused: impl Fn(&Change) -> bool) -> Vec<Change> {
+        let refused: Vec<_> = self.puts.extract_if(.., |put| is_refused(put)).collect();
+        self.outdate(table, refused.iter().copied());
+        refused
+    }
+
+    /// Keeps or deletes the older rows with the keys of refused ones.
+    fn outdate(&mut self, table: &Table, refused: impl IntoIterator<Item = Change>) {
+        if table.keeps_stale_rows {
+            self.stale.extend(refused);
+        } else if !table.is_counted {
+            self.gone.extend(refused);
+        }
     }
 
     /// Adds up the changes of equal rows.
@@ -112,10 +136,15 @@ impl Changes {
     }
 }
 
-/// The rows of a chunk that add to the row with this digest.
-pub(crate) fn equal_puts(chunk: &Chunk, id: u128) -> impl Iterator<Item = usize> {
-    let is_equal = move |row: &usize| chunk.op(*row) == Op::Put && digest(chunk, *row) == id;
-    (0..chunk.len()).filter(is_equal)
+/// The puts among some rows of a chunk, by their digest.
+pub(crate) fn equal_puts(chunk: &Chunk, rows: Range<usize>) -> HashMap<u128, Vec<Change>> {
+    let mut puts: HashMap<_, Vec<_>> = HashMap::new();
+    for row in rows.filter(|row| chunk.op(*row) == Op::Put) {
+        let id = digest(chunk, row);
+        let count = i64::try_from(chunk.count(row)).unwrap_or(i64::MAX);
+        puts.entry(id).or_default().push(Change { row, count, id });
+    }
+    puts
 }
 
 /// A digest of all values of a row. It is stored, so it must stay the same in later versions.
@@ -227,7 +256,7 @@ impl Suspect {
                 let rest = text.char_indices().nth(most).map(|(at, _)| &text[at..]);
                 rest.is_some_and(|rest| rest.bytes().all(|byte| byte == b' '))
             }
-            (Why::Nul | Why::Spaces(_), _) => false,
+            (Why::Nul | Why::Spaces(_) | Why::DoesNotFit, _) => false,
         }
     }
 }

@@ -38,6 +38,30 @@ impl Checkpoint {
             .param(expected)
     }
 
+    /// The id of the row which says that a table needs a snapshot.
+    pub fn marker(&self, table: &str) -> String {
+        format!("{} recreated {table}", self.sink_id)
+    }
+
+    /// Stores a marker, unless this worker is fenced.
+    pub fn mark(&self, table: &str, expected: Option<&str>) -> Statement {
+        let sql = format!(
+            "INSERT INTO {0} (sink_id, checkpoint) SELECT $1::text, 'needs a snapshot' FROM {0} \
+             WHERE sink_id = $2 AND checkpoint = $3 FOR SHARE ON CONFLICT DO NOTHING",
+            self.table
+        );
+        Statement::new(sql)
+            .param(self.marker(table))
+            .param(self.sink_id.as_str())
+            .param(expected)
+    }
+
+    /// Removes a marker.
+    pub fn unmark(&self, table: &str) -> Statement {
+        let sql = format!("DELETE FROM {} WHERE sink_id = $1", self.table);
+        Statement::new(sql).param(self.marker(table))
+    }
+
     /// Replaces `expected` by `next`, or changes nothing when another text is stored. From here to the
     /// end of the transaction, other workers wait.
     pub fn replace(&self, expected: Option<&str>, next: &str, info: &Info) -> Statement {

@@ -5,10 +5,18 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The settings that only a snapshot applies to a table.
+pub(crate) const TABLE_NAME: &str = "tables/{view}/name";
+const RENAME: &str = "tables/{view}/rename/{column}";
+const TYPES: &str = "tables/{view}/types/{column}";
+
 /// Configuration of the PostgreSQL sink.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Config {
+#[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
+#[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
+#[non_exhaustive]
+pub struct Settings {
     /// The connection: `main` stands for the table `[postgres.main]` of the configuration.
     #[serde(default = "default_connection")]
     pub connection: String,
@@ -18,7 +26,7 @@ pub struct Config {
     /// The table of each view, by the name of the view. A view that is not here gets a table of its
     /// own name.
     #[serde(default)]
-    pub tables: BTreeMap<String, TableConfig>,
+    pub tables: BTreeMap<String, TableSettings>,
     /// What to do at the first start with a table that has rows.
     #[serde(default)]
     pub on_existing: OnExisting,
@@ -29,6 +37,14 @@ pub struct Config {
     /// What to do with the character U+0000, which PostgreSQL cannot store in text.
     #[serde(default)]
     pub on_nul: OnNul,
+    /// What to do with a column that has left its view.
+    #[serde(default)]
+    pub on_removed_column: OnRemovedColumn,
+    /// How long a schema change waits for its table's lock before it is retried, in milliseconds.
+    /// Readers queue behind it meanwhile.
+    #[serde(default = "default_lock_timeout_ms")]
+    #[schemars(range(min = 1, max = 3600000))]
+    pub lock_timeout_ms: u32,
     /// The table with the checkpoints, in the same schema. Several sinks can share it.
     #[serde(default = "default_checkpoint_table")]
     pub checkpoint_table: String,
@@ -37,12 +53,17 @@ pub struct Config {
 /// The table of a view.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct TableConfig {
+#[non_exhaustive]
+pub struct TableSettings {
     /// Its name; the name of the view when absent.
     pub name: Option<String>,
     /// Columns with another name in the table: `{ id = "order_id" }`.
     #[serde(default)]
     pub rename: BTreeMap<String, String>,
+    /// Column types that replace the defaults, by the name of the
+    /// column in the view: `{ embedding = "vector(384)" }`.
+    #[serde(default)]
+    pub types: BTreeMap<String, String>,
 }
 
 /// What to do at the first start with a table that has rows.
@@ -63,7 +84,8 @@ pub enum OnViolation {
     /// Stop.
     #[default]
     Stop,
-    /// Write all other rows. The row becomes a dead letter, and the table has no row for its key.
+    /// Write all other rows. The row becomes a dead letter. An older row of its key is deleted,
+    /// unless a foreign key refers to the table or the table has further columns.
     Reject,
 }
 
@@ -71,21 +93,38 @@ pub enum OnViolation {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OnNul {
-    /// The row becomes a dead letter, and the table has no row for its key.
+    /// The row becomes a dead letter. An older row of its key is deleted,
+    /// unless a foreign key refers to the table or the table has further columns.
     #[default]
     Reject,
     /// Store U+FFFD in its place. In a key, the row is rejected all the same.
     Replace,
 }
 
-fn default_connection() -> String {
+/// What to do with a column that has left its view.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum OnRemovedColumn {
+    /// Keep it with its last values, and make it nullable.
+    #[default]
+    Keep,
+    /// Drop it.
+    Drop,
+}
+
+fn default_lock_timeout_ms() -> u32 {
+    5_000
+}
+
+pub(crate) fn default_connection() -> String {
     "main".into()
 }
 
-fn default_schema() -> String {
+pub(crate) fn default_schema() -> String {
     "public".into()
 }
 
-fn default_checkpoint_table() -> String {
+pub(crate) fn default_checkpoint_table() -> String {
     "mz_wasm_sink".into()
 }

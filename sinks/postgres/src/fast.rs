@@ -2,16 +2,18 @@
 //!
 //! A small batch takes three: BEGIN, everything else in one, and COMMIT.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_guest::postgres::{Statement, Transaction};
-use mz_sink_guest::{Batch, Chunk, Info};
+use mz_sink_guest::postgres::Transaction;
+use mz_sink_guest::{Batch, Chunk, Error, Info};
 
-use crate::changes::Changes;
-use crate::config::Config;
+use crate::config::Settings;
+use crate::deletes::{Blocked, Deletes};
+use crate::key_set::KeySet;
 use crate::rejected::reject;
 use crate::staging::{self, PIECE, Staging};
 use crate::table::Table;
+use crate::validate;
 use crate::work::{Stop, Work};
 
 /// Writes all rows, and commits.
@@ -19,30 +21,93 @@ pub(crate) fn write<T: Transaction, B: Batch>(
     mut work: Work<T>,
     tables: &[Table],
     batch: &mut B,
-    config: &Config,
-) -> Result<(), Stop> {
+    config: &Settings,
+) -> Result<Blocked, Stop> {
+    let mut deletes = Deletes::new(tables);
     let info = batch.info();
     let mut replaced: BTreeSet<usize> =
         info.snapshot_of.iter().map(|view| *view as usize).collect();
+    // Tables are altered last, so that no lock blocks readers while rows arrive.
+    let mut altered = BTreeMap::new();
+    for (view, table) in tables.iter().enumerate() {
+        match &table.ddl {
+            Some(ddl) if ddl.lock.is_some() => {
+                let staged = Staging::create(&mut work, table, view)?;
+                altered.insert(view, (ddl, staged, KeySet::new(table, view)));
+                replaced.remove(&view);
+            }
+            Some(ddl) => work.alter(ddl)?,
+            None => {}
+        }
+    }
     let mut next = pull(batch)?;
     while let Some((chunk, from)) = next {
         let view = chunk.view();
         let table = &tables[view];
-        if replaced.remove(&view) {
-            next = replace(&mut work, batch, (view, table), Some(chunk), &info, config)?;
+        if let Some((_, staged, stale)) = altered.get_mut(&view) {
+            if from > 0 {
+                let message = "the snapshot of a changed view has several timestamps";
+                return Err(Error::permanent("malformed-batch", message).into());
+            }
+            next = staging::copy(
+                &mut work,
+                batch,
+                table,
+                &staged.name,
+                chunk,
+                stale,
+                config.on_violation,
+            )?;
+            staged.analyze(&mut work)?;
             continue;
         }
-        let changes = Changes::new(table, &chunk, from..chunk.len());
+        if replaced.remove(&view) {
+            next = replace(
+                &mut work,
+                &mut deletes,
+                batch,
+                (view, table),
+                Some(chunk),
+                &info,
+                config,
+            )?;
+            continue;
+        }
+        let changes = validate::changes(&mut work, table, &chunk, from..chunk.len())?;
+        if !changes.refused.is_empty() {
+            // A dead letter cannot be taken back if the table turns out to be altered.
+            work.send()?;
+        }
         reject(batch, table, &chunk, &changes.refused, config.on_violation)?;
-        for statement in table.apply(&chunk, &changes) {
-            work.push(statement)?;
+        // Deletes come first where they can, so that their unique values are free.
+        deletes.remove(&mut work, &chunk, &changes.gone)?;
+        if !changes.puts.is_empty() {
+            work.push(table.put(&chunk, &changes.puts))?;
         }
         next = pull(batch)?;
     }
     for view in replaced {
-        replace(&mut work, batch, (view, &tables[view]), None, &info, config)?;
+        replace(
+            &mut work,
+            &mut deletes,
+            batch,
+            (view, &tables[view]),
+            None,
+            &info,
+            config,
+        )?;
     }
-    work.commit()
+    for (ddl, ..) in altered.values() {
+        work.alter(ddl)?;
+    }
+    for (view, (_, staged, stale)) in altered {
+        deletes.retain(&mut work, view, stale, Some(staged.name.clone()))?;
+        staged.write_different(&mut work)?;
+    }
+    let blocked = deletes.run(&mut work)?;
+    blocked.reject(batch, config.on_violation)?;
+    work.commit()?;
+    Ok(blocked)
 }
 
 fn pull<B: Batch>(batch: &mut B) -> Result<Option<(Chunk, usize)>, Stop> {
@@ -50,34 +115,40 @@ fn pull<B: Batch>(batch: &mut B) -> Result<Option<(Chunk, usize)>, Stop> {
 }
 
 /// Replaces all rows of a table by the snapshot that begins with `first`.
-fn replace<T: Transaction, B: Batch>(
+fn replace<'t, T: Transaction, B: Batch>(
     work: &mut Work<T>,
+    deletes: &mut Deletes<'t>,
     batch: &mut B,
-    (view, table): (usize, &Table),
+    (view, table): (usize, &'t Table),
     first: Option<Chunk>,
     info: &Info,
-    config: &Config,
+    config: &Settings,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
     let is_first = info.committed.is_none();
     let is_empty = staging::is_empty(work, table, is_first, config.on_existing)?;
+    if !is_empty && (first.is_none() || table.is_counted) {
+        deletes.retain(work, view, KeySet::new(table, view), None)?;
+    }
     let Some(first) = first else {
-        if !is_empty {
-            work.push(Statement::new(format!("DELETE FROM {}", table.sql)))?;
-        }
         return Ok(None);
     };
-    let all: Vec<usize> = (0..table.columns.len()).collect();
+    let (mut stale, on_violation) = (KeySet::new(table, view), config.on_violation);
     if is_empty || table.is_counted {
-        if !is_empty {
-            work.push(Statement::new(format!("DELETE FROM {}", table.sql)))?;
-        }
-        let into = format!("{} ({})", table.sql, table.names(all.iter().copied()));
-        let columns = (table, all.as_slice());
-        return staging::copy(work, batch, columns, &into, first, config.on_violation);
+        let into = format!("{} ({})", table.sql, table.names(0..table.columns.len()));
+        return staging::copy(work, batch, table, &into, first, &mut stale, on_violation);
     }
-    let staged = Staging::create(work, table, view, all)?;
-    let next = staged.copy(work, batch, first, config.on_violation)?;
-    staged.delete_others(work)?;
+    let staged = Staging::create(work, table, view)?;
+    let next = staging::copy(
+        work,
+        batch,
+        table,
+        &staged.name,
+        first,
+        &mut stale,
+        on_violation,
+    )?;
+    staged.analyze(work)?;
+    deletes.retain(work, view, stale, Some(staged.name.clone()))?;
     staged.write_different(work)?;
     Ok(next)
 }

@@ -3,6 +3,8 @@
 use mz_sink_guest::{ColumnType, Error};
 
 use crate::catalog::{self, Relation};
+use crate::conversion::Conversion;
+use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::table::{Column, Room, Source, Table};
 
@@ -19,16 +21,20 @@ pub(crate) enum Fit {
 pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     let remedy = format!("set another `name` in [sink.tables.{:?}]", table.view);
     check_relation(&table.sql, found, &remedy)?;
+    if found.is_inherited {
+        table.own_rows = format!("ONLY {}", table.sql);
+    }
     let mut missing = Vec::new();
-    for column in &mut table.columns {
+    for (at, column) in table.columns.iter_mut().enumerate() {
         match found.columns.iter().find(|there| there.name == column.name) {
-            Some(there) => check_column(&table.sql, column, there)?,
+            Some(there) => check_column(&table.sql, column, there, table.key.contains(&at))?,
             None => missing.push(format!("{} {}", column.sql, column.sql_type)),
         }
     }
     if !missing.is_empty() {
         let message = format!(
-            "the table {} lacks columns of the view {:?}: run ALTER TABLE {} ADD COLUMN {}",
+            "the table {} lacks columns of the view {:?}: run ALTER TABLE {} ADD COLUMN {}. If the \
+             sink has already written rows, then use `mz-wasm-sink resnapshot` to fill these columns",
             table.sql,
             table.view,
             table.sql,
@@ -37,8 +43,11 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         return Ok(Fit::MissingColumns(misfit(message)));
     }
     check_key(table, found)?;
-    let is_own = |name: &str| table.columns.iter().any(|column| column.name == name);
-    for extra in found.columns.iter().filter(|there| !is_own(&there.name)) {
+    for extra in found
+        .columns
+        .iter()
+        .filter(|there| !table.writes(&there.name))
+    {
         if extra.is_not_null && !extra.has_default {
             return Err(misfit(format!(
                 "the table {} has a column {:?} that is not in the view {:?}, may not be NULL and \
@@ -47,37 +56,17 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
             )));
         }
     }
+    table.keeps_stale_rows = !table.is_counted
+        && (!found.references.is_empty()
+            || found
+                .columns
+                .iter()
+                .any(|there| !table.writes(&there.name) && !there.is_generated));
     table.room = room(table, found);
-    Ok(Fit::Good)
-}
-
-/// Foreign keys between tables of the sink must wait for the end of the transaction, because the
-/// views are written one after another.
-pub(crate) fn check_references(
-    tables: &[Table],
-    table: &Table,
-    found: &Relation,
-) -> Result<(), Error> {
-    let is_ours = |schema: &str, name: &str| {
-        tables
-            .iter()
-            .any(|other| other.schema == schema && other.name == name)
-    };
-    let between =
-        |key: &&catalog::Reference| !key.is_deferrable && is_ours(&key.schema, &key.table);
-    match found.references.iter().find(between) {
-        Some(key) => {
-            let from = crate::names::qualified(&key.schema, &key.table);
-            Err(misfit(format!(
-                "the foreign key {:?} of {from} refers to {}, and this sink writes both tables: run \
-                 ALTER TABLE {from} ALTER CONSTRAINT {} DEFERRABLE",
-                key.name,
-                table.sql,
-                crate::names::quoted(&key.name)
-            )))
-        }
-        None => Ok(()),
+    if table.keeps_stale_rows {
+        table.deferred = Deferred::all(found);
     }
+    Ok(Fit::Good)
 }
 
 /// Checks that the sink can write to a relation at all. `remedy` says how to choose another one.
@@ -115,7 +104,12 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Resu
     Err(misfit(problem))
 }
 
-fn check_column(table: &str, column: &mut Column, there: &catalog::Column) -> Result<(), Error> {
+fn check_column(
+    table: &str,
+    column: &mut Column,
+    there: &catalog::Column,
+    is_key: bool,
+) -> Result<(), Error> {
     let name = &column.name;
     if there.is_computed {
         return Err(misfit(format!(
@@ -123,18 +117,32 @@ fn check_column(table: &str, column: &mut Column, there: &catalog::Column) -> Re
              another column, with `rename`, or make it an ordinary one"
         )));
     }
-    let natural = column.form.sql_type();
-    let is_type = there.ty == natural || column.form.wider_types().contains(&there.ty.as_str());
-    if !is_type || !keeps_digits(&column.form, there) {
+    let (natural, ty) = (column.form.sql_type(), &there.ty);
+    column.sql_type = format!("{}{}", ty.unmodified, ty.brackets());
+    column.declared_type.clone_from(&there.full_type);
+    column.is_domain = ty.is_domain;
+    let is_wide = column.sql_type == natural
+        || column
+            .form
+            .wider_types()
+            .contains(&column.sql_type.as_str());
+    if !is_wide || !keeps_digits(&column.form, ty) {
+        let (conversion, form) = Conversion::new(&column.form, ty, is_key);
+        let problem = if !matches!(column.source, Source::View(_)) {
+            "but the sink counts rows with it"
+        } else if is_key && conversion.merges_values() {
+            "in which different keys of the view can be equal"
+        } else {
+            (column.conversion, column.form) = (Some(conversion), form);
+            return Ok(());
+        };
         return Err(misfit(format!(
-            "the column {name:?} of the table {table} has the type {}, which cannot hold every \
-             value: it must be {natural}",
+            "the column {name:?} of the table {table} has the type {}, {problem}: it must be {natural}",
             there.full_type
         )));
     }
-    column.sql_type.clone_from(&there.ty);
-    column.most_characters = there
-        .full_type
+    column.most_characters = ty
+        .modified
         .strip_prefix("character varying(")
         .and_then(|rest| rest.strip_suffix(')')?.parse().ok());
     Ok(())
@@ -142,11 +150,12 @@ fn check_column(table: &str, column: &mut Column, there: &catalog::Column) -> Re
 
 /// Whether the precision of a column changes no value. What is too long or too large is refused, but
 /// digits after the point would be rounded without an error.
-fn keeps_digits(form: &Form, there: &catalog::Column) -> bool {
-    if there.full_type == there.ty || there.ty == "character varying" {
+fn keeps_digits(form: &Form, ty: &catalog::Type) -> bool {
+    let has_microseconds = ty.modified.replace("(6)", "") == ty.unmodified;
+    if has_microseconds || ty.name == "varchar" {
         return true;
     }
-    let scale = there.full_type.strip_prefix("numeric(");
+    let scale = ty.modified.strip_prefix("numeric(");
     let scale = scale.and_then(|rest| {
         rest.strip_suffix(')')?
             .split_once(',')?
@@ -155,14 +164,14 @@ fn keeps_digits(form: &Form, there: &catalog::Column) -> bool {
             .ok()
     });
     match (form, scale) {
-        (Form::Scalar(ColumnType::Numeric(None)), _) | (_, None) => false,
+        (Form::Scalar(ColumnType::Numeric(None)) | Form::Array(_), _) | (_, None) => false,
         (Form::Scalar(ColumnType::Numeric(Some(needed))), Some(scale)) => scale >= (*needed).into(),
         (_, Some(scale)) => scale >= 0,
     }
 }
 
 fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
-    let is_interval = |at: &&usize| table.columns[**at].form == Form::Scalar(ColumnType::Interval);
+    let is_interval = |at: &&usize| table.columns[**at].sql_type == "interval";
     if let Some(at) = table.key.iter().find(is_interval) {
         return Err(misfit(format!(
             "the column {:?} cannot be in the key: two intervals such as 1 month and 30 days are \
@@ -187,7 +196,7 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
     if found
         .indexes
         .iter()
-        .any(|index| is_key(table, index) && !index.is_deferrable)
+        .any(|index| is_key(table, index) && !index.is_deferrable && !index.is_on_partition)
     {
         return Ok(());
     }
@@ -204,7 +213,7 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
 }
 
 /// Whether an index is on exactly the key columns.
-fn is_key(table: &Table, index: &catalog::Index) -> bool {
+pub(crate) fn is_key(table: &Table, index: &catalog::Index) -> bool {
     let key = || table.key.iter().map(|at| &table.columns[*at].name);
     index.is_plain
         && index.columns.len() == table.key.len()
@@ -214,14 +223,21 @@ fn is_key(table: &Table, index: &catalog::Index) -> bool {
 fn room(table: &Table, found: &Relation) -> Room {
     let others = found.indexes.iter();
     let others = others.filter(|index| !index.is_deferrable && !is_key(table, index));
-    // A foreign key to a column could take NULL over into the other table.
+    // A foreign key to a column, or to one that may be generated from it, could take NULL over into
+    // the other table.
+    let is_generated = |name: &String| {
+        found
+            .columns
+            .iter()
+            .any(|c| c.name == *name && c.is_generated)
+    };
     let can_be_null = |name: &String| {
         let there = found.columns.iter().find(|there| there.name == *name);
-        there.is_some_and(|there| !there.is_not_null && !there.is_checked)
+        there.is_some_and(|there| !there.is_checked && !there.ty.is_domain)
             && !found
                 .references
                 .iter()
-                .any(|key| key.columns.contains(name))
+                .any(|key| key.columns.contains(name) || key.columns.iter().any(is_generated))
     };
     // A column of each index that may be NULL: then the whole entry is in nobody's way.
     let columns: Option<Vec<usize>> = others
@@ -243,13 +259,12 @@ fn room(table: &Table, found: &Relation) -> Room {
             columns.dedup();
             Room::SetNull(columns)
         }
-        None if found.references.is_empty() && found.columns.len() == table.columns.len() => {
-            Room::Delete
-        }
+        None if !table.keeps_stale_rows => Room::Delete,
         None => Room::None,
     }
 }
 
-fn misfit(message: String) -> Error {
+/// The error for a table that the sink refuses.
+pub(crate) fn misfit(message: String) -> Error {
     Error::permanent("table-does-not-fit", message)
 }

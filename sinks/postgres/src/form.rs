@@ -24,6 +24,8 @@ pub(crate) enum Form {
     Map,
     /// A range. Both servers have the same text for it.
     Range(String),
+    /// An array or a list that is stored as a vector of pgvector: `[1,2]`.
+    Vector,
     /// Any other type, as text.
     Other,
 }
@@ -61,6 +63,7 @@ impl Form {
             Form::Array(element) => format!("{}[]", scalar(element)).into(),
             Form::List | Form::Map => "jsonb".into(),
             Form::Range(name) => name.clone().into(),
+            Form::Vector => "vector".into(),
             Form::Other => "text".into(),
         }
     }
@@ -86,6 +89,7 @@ impl Form {
                 | Form::List
                 | Form::Map
                 | Form::Range(_)
+                | Form::Vector
                 | Form::Other
         )
     }
@@ -100,6 +104,13 @@ impl Form {
                     // The server refuses what is malformed.
                     None => return value.as_bytes(),
                 }
+            }
+            (ValueRef::Text(value), Form::Vector) => {
+                space.extend(value.bytes().map(|byte| match byte {
+                    b'{' => b'[',
+                    b'}' => b']',
+                    byte => byte,
+                }));
             }
             (ValueRef::Text(value), _) => return value.as_bytes(),
             (ValueRef::Bool(value), _) => space.push(if value { b't' } else { b'f' }),
@@ -183,6 +194,10 @@ impl Form {
                 nested::write(&Node::from(&value), false, &mut out);
                 Some(out.into())
             }
+            Form::Vector => {
+                let elements = text.strip_prefix('[')?.strip_suffix(']')?;
+                Form::Array(ColumnType::Float32).read(&format!("{{{elements}}}"))
+            }
             Form::Range(_) | Form::Other => Some(text.into()),
         }
     }
@@ -255,7 +270,9 @@ fn of_materialize<'a>(ty: &ColumnType, text: &'a str) -> Option<Cow<'a, str>> {
         {
             return Some(text.trim_end_matches('0').trim_end_matches('.').into());
         }
-        ColumnType::Interval => return Some(text.replace("mon", "month").into()),
+        ColumnType::Interval if !text.contains("month") => {
+            return Some(text.replace("mon", "month").into());
+        }
         ColumnType::Json => {
             let mut out = String::with_capacity(text.len());
             json::write(serde_json::from_str(text).ok()?, &mut out).ok()?;

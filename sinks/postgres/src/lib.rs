@@ -1,9 +1,9 @@
 //! The PostgreSQL sink: each view is a table, and data and checkpoint commit in one transaction.
 //!
 //! ```text
-//!   open ──► catalog: what is there ──► fit: does it fit? ──► Table: names, types, key
+//!   open ──► catalog: what is there ──► fit, foreign_keys: is it safe? ──► Table: names, types, key
 //!
-//!   write ─► fast ───── replace the checkpoint, deletes, upserts, commit
+//!   write ─► fast ───── replace the checkpoint, deletes, upserts, deletes of parents, commit
 //!              │        (snapshot: COPY)
 //!              │ refused because of a row
 //!              ▼
@@ -15,17 +15,28 @@
 //! code is a component and a native library.
 
 mod binary;
+mod bisect;
 mod careful;
 mod catalog;
 mod cell;
 mod changes;
 mod checkpoint;
+mod compat;
 mod config;
+mod conversion;
+mod ddl;
+mod deferred;
+mod deletes;
+mod drift;
 mod fast;
 mod fit;
+mod foreign_keys;
 mod form;
 mod json;
+mod key_set;
+mod migration;
 mod names;
+mod prepare;
 mod read_back;
 mod refusal;
 mod rejected;
@@ -35,9 +46,11 @@ mod sink;
 mod staging;
 mod statements;
 mod table;
+mod validate;
 mod work;
 
-pub use config::{Config, OnExisting, OnNul, OnViolation, TableConfig};
-pub use sink::PostgresSink;
+pub use compat::{Config, PostgresSink, TableConfig};
+pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
+pub use sink::TableSink;
 
-mz_sink_guest::export!(PostgresSink<mz_sink_guest::Imports>, ReadBack, Retire);
+mz_sink_guest::export!(TableSink<mz_sink_guest::Imports>, ReadBack, Retire);

@@ -5,16 +5,20 @@ use mz_sink_guest::{Error, Log, Page, ReadBack};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-use crate::sink::PostgresSink;
-use crate::table::{Source, Table};
+use crate::conversion::Conversion;
+use crate::sink::TableSink;
+use crate::table::{Column, Source, Table};
 
 /// Most rows of a page.
 const MOST_ROWS: u32 = 10_000;
 
 /// The text forms that the conversions expect.
-const FORMATS: &str = "SELECT set_config(name, value, true) FROM (VALUES ('datestyle', 'ISO'), \
+pub(crate) const FORMATS: &str = "SELECT set_config(name, value, true) FROM (VALUES ('datestyle', 'ISO'), \
      ('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('bytea_output', 'hex'), \
      ('extra_float_digits', '1')) AS settings (name, value)";
+
+/// The member of a page's first row that tells `verify` how values were changed; see `wit/README.md`.
+const NORMALIZE: &str = "mz:normalize";
 
 /// Where a page begins.
 #[derive(Serialize, Deserialize)]
@@ -27,7 +31,7 @@ struct Position {
 
 /// Returns the rows in the order of their keys. A row that is there several times is returned several
 /// times.
-impl<H: Postgres + Log> ReadBack for PostgresSink<H> {
+impl<H: Postgres + Log> ReadBack for TableSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
         let no_view = || Error::permanent("no-view", format!("there is no view {view}"));
         let table = self.tables.get(view).ok_or_else(no_view)?;
@@ -47,24 +51,23 @@ impl<H: Postgres + Log> ReadBack for PostgresSink<H> {
     }
 }
 
-impl<H: Postgres + Log> PostgresSink<H> {
+impl<H: Postgres + Log> TableSink<H> {
     fn select(
         &self,
         table: &Table,
         after: Option<&Position>,
         limit: u32,
     ) -> Result<Outcome, PostgresError> {
-        let columns = table.columns.iter();
-        let columns: Vec<_> = columns
-            .map(|column| format!("t.{}::text", column.sql))
-            .collect();
         // Without `t.`, the rows would be in the order of the texts.
-        let key = table
-            .key
+        let key = table.key.iter().map(|at| table.columns[*at].operand());
+        let values = table
+            .columns
             .iter()
-            .map(|at| format!("t.{}", table.columns[*at].sql));
+            .map(|column| expression(column).unwrap_or_else(|| "NULL::text".into()));
+        let position = key.clone().map(|column| format!("{column}::text"));
+        let columns: Vec<_> = values.chain(position).collect();
         let key = key.collect::<Vec<_>>().join(", ");
-        let (select, from) = (columns.join(", "), &table.sql);
+        let (select, from) = (columns.join(", "), &table.own_rows);
         let mut select = Statement::new(format!("SELECT {select} FROM {from} AS t"));
         if let Some(after) = after {
             let operator = if after.returned > 0 { ">=" } else { ">" };
@@ -91,61 +94,114 @@ impl<H: Postgres + Log> PostgresSink<H> {
         limit: u32,
     ) -> Result<Page, Error> {
         let table = &self.tables[view];
-        let mut rows = Vec::new();
-        let mut next = None;
+        let members = self.members(view)?;
+        let counter = table
+            .columns
+            .iter()
+            .position(|column| column.source == Source::Count);
+        let key = |row: &[Value]| -> Vec<String> {
+            row.iter()
+                .skip(table.columns.len())
+                .map(|value| text(value).unwrap_or_default().to_owned())
+                .collect()
+        };
+        let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
+        let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
         for row in &found.rows {
-            let (json, count) = self.row(view, row)?;
-            let text = |at: &usize| match &row[*at] {
-                Value::Text(text) => text.clone(),
-                _ => String::new(),
-            };
-            let key: Vec<String> = table.key.iter().map(text).collect();
-            let known = after.filter(|after| after.key == key);
+            let count: u64 = counter
+                .and_then(|at| text(row.get(at)?)?.parse().ok())
+                .unwrap_or(1);
+            let known = after.filter(|after| after.returned > 0 && after.key == key(row));
             let known = known.map_or(0, |after| after.returned.min(count));
-            let room = u64::from(limit) - rows.len() as u64;
             let taken = (count - known).min(room);
-            rows.extend((0..taken).map(|_| json.clone()));
-            let returned = match known + taken {
-                all if all == count => 0,
-                some => some,
-            };
-            next = Some(Position { key, returned });
-            if taken == room {
+            for _ in 0..taken {
+                json.push(b'{');
+                if let Some(all) = normalizations.take() {
+                    json.extend(
+                        format!("\"{NORMALIZE}\":{},", serde_json::Value::Object(all)).bytes(),
+                    );
+                }
+                for (at, name) in &members {
+                    json.extend_from_slice(name.as_bytes());
+                    push_value(&table.columns[*at], row.get(*at).and_then(text), &mut json)?;
+                    json.push(b',');
+                }
+                json.pop_if(|last| *last == b',');
+                json.extend_from_slice(b"},");
+            }
+            room -= taken;
+            if room == 0 {
+                let returned = (known + taken) % count;
+                next = Some(serde_json::to_vec(&Position {
+                    key: key(row),
+                    returned,
+                })?);
                 break;
             }
         }
-        // Fewer rows than asked for: these were the last ones.
-        let next = next.filter(|_| rows.len() as u64 >= u64::from(limit));
-        Ok(Page {
-            rows: serde_json::to_string(&rows)?,
-            next: next.map(|next| serde_json::to_vec(&next)).transpose()?,
-        })
+        json.pop_if(|last| *last == b',');
+        json.push(b']');
+        let rows = String::from_utf8(json)
+            .map_err(|_| Error::permanent("unreadable-value", "a value is not UTF-8"))?;
+        Ok(Page { rows, next })
     }
 
-    /// The row of the view, and how often it is there.
-    fn row(&self, view: usize, row: &[Value]) -> Result<(serde_json::Value, u64), Error> {
-        let (mut json, mut count) = (Map::new(), 1);
-        for (column, value) in self.tables[view].columns.iter().zip(row) {
-            let text = match value {
-                Value::Text(text) => Some(text),
-                _ => None,
-            };
-            match column.source {
-                Source::Count => count = text.and_then(|text| text.parse().ok()).unwrap_or(1),
-                Source::RowId => {}
-                Source::View(at) => {
-                    let unreadable = || {
-                        let name = &column.name;
-                        let text =
-                            format!("the column {name:?} has a value that is not of its type");
-                        Error::permanent("unreadable-value", text)
-                    };
-                    let read = |text: &String| column.form.read(text).ok_or_else(unreadable);
-                    let value = text.map(read).transpose()?.unwrap_or_default();
-                    json.insert(self.views[view].columns[at].name.clone(), value);
-                }
+    /// How the stored values may differ from those of the view, by column.
+    fn normalizations(&self, view: usize) -> Map<String, serde_json::Value> {
+        let (table, mut all) = (&self.tables[view], Map::new());
+        for (column, of_view) in table.columns.iter().zip(&self.views[view].columns) {
+            let nul = (table.replaces_nul && !column.form.is_plain()).then_some("replace-nul");
+            let of_type = column
+                .conversion
+                .as_ref()
+                .and_then(Conversion::normalization);
+            let names: Vec<_> = nul.into_iter().chain(of_type).collect();
+            if !names.is_empty() {
+                all.insert(of_view.name.clone(), names.into());
             }
         }
-        Ok((json.into(), count))
+        all
+    }
+
+    /// The columns that are compared with the view, each with its JSON member name and colon.
+    fn members(&self, view: usize) -> Result<Vec<(usize, String)>, Error> {
+        let mut members = Vec::new();
+        for (at, column) in self.tables[view].columns.iter().enumerate() {
+            if let (Source::View(source), Some(_)) = (column.source, expression(column)) {
+                members.push((
+                    at,
+                    serde_json::to_string(&self.views[view].columns[source].name)? + ":",
+                ));
+            }
+        }
+        Ok(members)
+    }
+}
+
+fn text(value: &Value) -> Option<&str> {
+    match value {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn push_value(column: &Column, text: Option<&str>, json: &mut Vec<u8>) -> Result<(), Error> {
+    let read = |text| {
+        column.form.read(text).ok_or_else(|| {
+            let message = format!(
+                "the column {:?} has a value that is not of its type",
+                column.name
+            );
+            Error::permanent("unreadable-value", message)
+        })
+    };
+    Ok(serde_json::to_writer(json, &text.map(read).transpose()?)?)
+}
+
+/// The SQL that reads a column of a row `t` as text. `None` if it cannot be compared with the view.
+fn expression(column: &Column) -> Option<String> {
+    match &column.conversion {
+        Some(conversion) => conversion.read(&column.operand()),
+        None => Some(format!("t.{}::text", column.sql)),
     }
 }

@@ -24,6 +24,17 @@ pub(crate) fn is_about_rows(refusal: &Refusal) -> bool {
     classes.any(|class| refusal.code.starts_with(class)) || is_raised(&refusal.code)
 }
 
+/// Whether a cast has failed because of its value. Some types report that as a syntax error
+/// (`tsvector`, `ltree`), an unsupported feature or an internal error (`hstore`).
+pub(crate) fn is_invalid_input(refusal: &Refusal) -> bool {
+    is_about_rows(refusal) || ["42601", "0A000", "XX000"].contains(&refusal.code.as_str())
+}
+
+/// The same for a type such as `regclass`, whose value can name an unknown or ambiguous object.
+pub(crate) fn is_invalid_name(refusal: &Refusal) -> bool {
+    is_invalid_input(refusal) || refusal.code.starts_with("42") || refusal.code == "3F000"
+}
+
 fn is_raised(code: &str) -> bool {
     !OF_SERVER.iter().any(|class| code.starts_with(class))
 }
@@ -56,9 +67,24 @@ pub(crate) fn error(refusal: Refusal) -> Error {
         return permanent(
             "row-refused",
             format!(
-                "a row is refused by {}, because another row has the same values. If such values \
-                 move from one row to another, the constraint must be DEFERRABLE. Otherwise correct \
-                 the rows, or set `on_violation = \"reject\"` in [sink] to write all others",
+                "a row is refused by {}, because another row has the same values. If rows exchange \
+                 such values, make it a DEFERRABLE constraint: for an index with an expression or a \
+                 condition, EXCLUDE ((expression) WITH =) WHERE (condition) DEFERRABLE. A foreign key \
+                 to these columns must first be dropped, or refer to the primary key. Otherwise \
+                 correct the rows and use `mz-wasm-sink resnapshot`, or, if the view has a key, set \
+                 `on_violation = \"reject\"` in [sink] to write all others",
+                reason(&refusal)
+            ),
+        );
+    }
+    if refusal.code == "23503" {
+        return permanent(
+            "row-refused",
+            format!(
+                "a row is refused by {}: its parent is missing, or it is still referenced. Correct \
+                 the rows and use `mz-wasm-sink resnapshot` to skip this state, or drop the foreign \
+                 key. `on_violation = \"reject\"` in [sink] skips a row without a parent only if the \
+                 foreign key is not DEFERRABLE",
                 reason(&refusal)
             ),
         );
@@ -67,8 +93,8 @@ pub(crate) fn error(refusal: Refusal) -> Error {
         return permanent(
             "row-refused",
             format!(
-                "a row is refused by {}. Correct the row or the rule, or set `on_violation = \
-                 \"reject\"` in [sink] to write all other rows",
+                "a row is refused by {}. Change the rule, or correct the row and use `mz-wasm-sink \
+                 resnapshot`, or set `on_violation = \"reject\"` in [sink] to write all other rows",
                 reason(&refusal)
             ),
         );

@@ -7,6 +7,15 @@ use crate::config::OnViolation;
 use crate::table::Table;
 use crate::work::Stop;
 
+/// Adds to the message of a dead letter that the old row stays, if it does.
+pub(crate) fn with_stale_note(table: &Table, mut message: String) -> String {
+    if table.keeps_stale_rows {
+        message += ". If the table has a row for this key, it is now stale: it is kept because \
+                    other data may depend on it";
+    }
+    message
+}
+
 /// Rejects rows that the table can never have, or stops, as it is configured.
 pub(crate) fn reject<B: Batch>(
     batch: &mut B,
@@ -16,19 +25,27 @@ pub(crate) fn reject<B: Batch>(
     on_violation: OnViolation,
 ) -> Result<(), Stop> {
     for Refused { row, column, why } in refused {
+        let (is_key, ty) = (table.is_key(*column), &table.columns[*column].declared_type);
         let column = &table.columns[*column].name;
         let (code, message) = match why {
             Why::NullInKey => (
                 "null-in-key",
                 format!(
-                    "the key column {column:?} is NULL, which a primary key cannot have. Leave the \
-                     key away and set `source.envelope = \"diff\"`, or replace NULL in Materialize"
+                    "the key column {column:?} is NULL, which a primary key cannot have. Remove \
+                     `source.key` and set `source.envelope = \"diff\"`, or replace NULL in Materialize"
                 ),
             ),
             Why::Nul => (
                 "nul-character",
                 format!(
                     "the column {column:?} has the character U+0000, which PostgreSQL cannot store"
+                ),
+            ),
+            Why::DoesNotFit => (
+                "does-not-fit",
+                format!(
+                    "the column {column:?} has the type {ty}, which cannot hold the value without \
+                     changing it: change the type, or round or cast the value in the view"
                 ),
             ),
             Why::Spaces(most) => (
@@ -47,6 +64,11 @@ pub(crate) fn reject<B: Batch>(
             );
             return Err(Error::permanent(code, message).into());
         }
+        let message = if is_key {
+            message
+        } else {
+            with_stale_note(table, message)
+        };
         batch.reject(chunk.position(*row), code, &message)?;
     }
     Ok(())

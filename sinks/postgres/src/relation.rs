@@ -5,7 +5,6 @@ use mz_sink_guest::postgres::Value;
 
 use crate::cell::Cells;
 use crate::changes::Change;
-use crate::form::Form;
 use crate::table::Table;
 
 /// What stands behind FROM: a relation `n` with columns `c0`, `c1` and so on. The numbers are those
@@ -25,16 +24,15 @@ impl Relation {
     ) -> Self {
         let (mut select, mut arrays, mut names) = (Vec::new(), Vec::new(), Vec::new());
         let mut params = Vec::new();
-        let mut cells = Cells::new(table);
         for at in columns {
             let column = &table.columns[at];
-            params.push(Value::Text(array(&mut cells, at, chunk, rows)));
+            params.push(Value::Text(array(table, at, chunk, rows)));
             let (number, ty) = (params.len(), &column.sql_type);
-            // An array of arrays would lose its inner limits.
-            let is_nested = matches!(column.form, Form::Array(_));
-            let (sent, cast) = match is_nested {
-                true => ("text", format!("::{ty}")),
-                false => (ty.as_str(), String::new()),
+            // An array of arrays would lose its inner limits, and other types have other delimiters.
+            let (sent, cast) = if ty.ends_with("[]") || column.conversion.is_some() {
+                ("text", format!("::{ty}"))
+            } else {
+                (ty.as_str(), String::new())
             };
             select.push(format!("a{at}{cast} AS c{at}"));
             arrays.push(format!("${number}::{sent}[]"));
@@ -51,22 +49,37 @@ impl Relation {
 }
 
 /// The values of a column as the text of an array.
-fn array(cells: &mut Cells<'_>, column: usize, chunk: &Chunk, rows: &[Change]) -> String {
+pub(crate) fn array(table: &Table, column: usize, chunk: &Chunk, rows: &[Change]) -> String {
+    let mut elements = Vec::with_capacity(rows.len() * 8);
+    append(table, column, chunk, rows, &mut elements);
+    literal(&elements)
+}
+
+/// Appends the values of a column to the elements of an array.
+pub(crate) fn append(
+    table: &Table,
+    column: usize,
+    chunk: &Chunk,
+    rows: &[Change],
+    out: &mut Vec<u8>,
+) {
+    let mut cells = Cells::new(table);
     let is_plain = cells.is_plain(column);
-    let mut out = Vec::with_capacity(rows.len() * 8 + 2);
-    out.push(b'{');
-    for (at, change) in rows.iter().enumerate() {
-        if at > 0 {
+    for change in rows {
+        if !out.is_empty() {
             out.push(b',');
         }
         match cells.text(column, chunk, change) {
             None => out.extend_from_slice(b"NULL"),
             Some(text) if is_plain => out.extend_from_slice(text),
-            Some(text) => write_quoted(text, &mut out),
+            Some(text) => write_quoted(text, out),
         }
     }
-    out.push(b'}');
-    String::from_utf8(out).unwrap_or_else(|error| {
+}
+
+/// The text of an array with these elements.
+pub(crate) fn literal(elements: &[u8]) -> String {
+    String::from_utf8([b"{", elements, b"}"].concat()).unwrap_or_else(|error| {
         // Texts are valid, and everything else is ASCII.
         String::from_utf8_lossy(error.as_bytes()).into_owned()
     })

@@ -1,43 +1,52 @@
 //! The sink itself. It calls the other modules in the right order.
 
-use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
+use std::collections::BTreeSet;
+
+use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement};
 use mz_sink_guest::{
-    Batch, Context, Description, Error, Guarantee, Level, Log, Result, Sink, View,
+    Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
 };
 
+use crate::catalog::{Fingerprint, Relation};
 use crate::checkpoint::Checkpoint;
-use crate::config::{Config, OnExisting, OnViolation};
-use crate::fit::{self, Fit};
+use crate::config::{OnViolation, Settings};
+use crate::conversion::Conversion;
 use crate::names::{self, qualified};
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{careful, catalog, fast, refusal, staging};
+use crate::{careful, ddl, fast, prepare, refusal};
 
-/// Two workers that start at the same time may both create a table. Then the server refuses one of
-/// them with one of these codes.
-const CREATED_MEANWHILE: [&str; 3] = ["23505", "42P07", "42710"];
+/// How often one write starts again because a table was altered.
+const MAX_RELOADS: usize = 3;
 
 /// The PostgreSQL sink. `H` provides the connections and a log.
-pub struct PostgresSink<H> {
+pub struct TableSink<H> {
     pub(crate) host: H,
-    pub(crate) config: Config,
+    pub(crate) config: Settings,
     pub(crate) views: Vec<View>,
     pub(crate) tables: Vec<Table>,
+    /// What the catalog had for each table when it was checked.
+    pub(crate) relations: Vec<Relation>,
+    /// The views whose tables have lost their data and need a snapshot.
+    pub(crate) recreated: BTreeSet<usize>,
     pub(crate) checkpoint: Checkpoint,
-    /// Why no rows can be written, when the host may still leave some columns out.
+    /// Why no rows can be written, unless a snapshot changes the tables or the host leaves columns out.
     pub(crate) missing: Option<Error>,
+    /// A table is gone, and no snapshot is due. `checkpoint` reports this instead of `open`, so that
+    /// `resnapshot` still works.
+    gone: Option<Error>,
 }
 
-impl<H: Postgres + Log> Sink for PostgresSink<H> {
+impl<H: Postgres + Log> Sink for TableSink<H> {
     type Host = H;
-    type Config = Config;
+    type Config = Settings;
 
     fn describe() -> Description {
         let version = env!("CARGO_PKG_VERSION");
         Description::keyed("postgres", version, Guarantee::Transactional)
     }
 
-    fn open(host: H, context: Context<Config>) -> Result<(Self, Option<String>)> {
+    fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
         let Context {
             sink_id,
             config,
@@ -46,10 +55,8 @@ impl<H: Postgres + Log> Sink for PostgresSink<H> {
         names::check("the schema", &config.schema, "correct `schema` in [sink]")?;
         let remedy = "correct `checkpoint_table` in [sink]";
         names::check("the checkpoint table", &config.checkpoint_table, remedy)?;
-        let tables = views.iter().map(|view| Table::new(&config, view));
-        let tables = tables.collect::<Result<Vec<_>, _>>()?;
-        check_names(&config, &tables)?;
-        let mut sink = PostgresSink {
+        let tables = new_tables(&config, &views)?;
+        let mut sink = TableSink {
             host,
             checkpoint: Checkpoint {
                 table: qualified(&config.schema, &config.checkpoint_table),
@@ -57,194 +64,159 @@ impl<H: Postgres + Log> Sink for PostgresSink<H> {
             },
             config,
             views,
-            tables,
+            tables: Vec::new(),
+            relations: Vec::new(),
+            recreated: BTreeSet::new(),
             missing: None,
+            gone: None,
         };
-        let stored = sink.prepare()?;
-        Ok((sink, stored))
+        let stored = sink.prepare(tables)?;
+        let is_gone = |at: &usize| {
+            let view = &sink.views[*at];
+            !sink.relations[*at].exists()
+                && StoredView::find(stored.as_deref(), &view.name)
+                    .is_some_and(|former| former.is_current(view))
+        };
+        sink.gone = (0..sink.views.len())
+            .find(is_gone)
+            .map(|at| prepare::gone(&sink.tables[at]));
+        if stored.is_none() {
+            return Ok((sink, None));
+        }
+        // The checks are slow, and a command has to write between two commits of a busy worker.
+        let latest = sink.run(sink.checkpoint.read())?;
+        Ok((sink, latest.text().map(str::to_owned)))
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
+        self.gone.clone().map_or(Ok(()), Err)?;
         let outcome = self.run(self.checkpoint.read())?;
         Ok(outcome.text().map(str::to_owned))
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        if let Some(missing) = &self.missing {
-            return Err(missing.clone());
-        }
-        let replace = self.checkpoint.replace(expected, next, &batch.info());
-        let mut outcome = self
-            .begin(replace.clone())
-            .and_then(|work| fast::write(work, &self.tables, batch, &self.config));
-        if let Err(Stop::Refused(refusal)) = &outcome
-            && self.can_be_careful(refusal)
-        {
-            let reason = refusal::reason(refusal);
-            let text = "writing the batch again with more care, because a row was refused";
-            self.host.log(Level::Warn, text, &[("by", &reason)]);
+        let info = batch.info();
+        self.gone = None;
+        let has_data = info.rows > 0 || info.upper > info.lower || !info.snapshot_of.is_empty();
+        for _ in 0..MAX_RELOADS {
+            if self.is_migrating() || self.missing.is_some() {
+                let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
+                if stored.as_deref() != expected {
+                    return Err(Error::Conflict(stored));
+                }
+            }
+            self.plan_migration(&info, expected)?;
+            if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {
+                return Err(missing.clone());
+            }
+            self.require_snapshots(&info, expected)?;
+            match self.write_once(batch, expected, next) {
+                Ok(()) => {
+                    self.recreated
+                        .retain(|view| !info.snapshot_of.contains(&(*view as u32)));
+                    return Ok(());
+                }
+                Err(Stop::Error(error)) => return Err(error),
+                Err(Stop::Conflict) => return Err(Error::Conflict(self.checkpoint()?)),
+                Err(Stop::Refused(refused)) => {
+                    // The rows of a worker that was overtaken may be refused before its checkpoint is.
+                    let found = self.checkpoint()?;
+                    if found.as_deref() != expected {
+                        return Err(Error::Conflict(found));
+                    }
+                    if !self.has_drifted()? {
+                        return Err(refusal::error(refused));
+                    }
+                }
+                Err(Stop::Drifted) => {}
+            }
+            if !self.is_migrating() && self.missing.is_none() {
+                self.reload(expected)?;
+            }
             batch.rewind();
-            outcome = self
-                .begin(replace)
-                .and_then(|work| careful::write(work, &self.tables, batch, &self.config));
         }
-        match outcome {
-            Ok(()) => Ok(()),
-            Err(Stop::Error(error)) => Err(error),
-            Err(Stop::Conflict) => Err(Error::Conflict(self.checkpoint()?)),
-            // The rows of a worker that was overtaken may be refused before its checkpoint is.
-            Err(Stop::Refused(refused)) => match self.checkpoint()? {
-                found if found.as_deref() != expected => Err(Error::Conflict(found)),
-                _ => Err(refusal::error(refused)),
-            },
-        }
+        Err(Error::retryable(
+            "changing",
+            "the tables were altered during each attempt to write",
+        ))
     }
 }
 
-impl<H: Postgres + Log> PostgresSink<H> {
-    /// Creates or checks all tables. Returns the stored checkpoint.
-    fn prepare(&mut self) -> Result<Option<String>> {
-        self.check_server()?;
-        match self.look(&self.config.checkpoint_table)? {
-            None => self.create(self.checkpoint.create())?,
-            Some(found) => {
-                let remedy = "set another `checkpoint_table` in [sink]";
-                fit::check_relation(&self.checkpoint.table, &found, remedy)?;
+impl<H: Postgres + Log> TableSink<H> {
+    /// Writes a batch into the tables as they were last checked.
+    fn write_once<B: Batch>(
+        &self,
+        batch: &mut B,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<(), Stop> {
+        let info = batch.info();
+        let begin = || self.begin(&info, expected, next);
+        let blocked = match fast::write(begin()?, &self.tables, batch, &self.config) {
+            Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal) => {
+                let reason = refusal::reason(&refusal);
+                let text = "writing the batch again with more care, because a row was refused";
+                self.host.log(Level::Warn, text, &[("by", &reason)]);
+                careful::write(begin, &self.tables, batch, &self.config)?
             }
-        }
-        let stored = self.checkpoint()?;
-        for at in 0..self.tables.len() {
-            self.prepare_table(at, stored.is_some())?;
-        }
-        Ok(stored)
-    }
-
-    /// Says clearly what would otherwise be an error of a later statement.
-    fn check_server(&self) -> Result {
-        let asked = "SELECT current_setting('transaction_read_only') = 'on', \
-                     to_regnamespace($1) IS NOT NULL, current_setting('server_encoding')";
-        let schema = names::quoted(&self.config.schema);
-        let outcome = self.run(Statement::new(asked).param(schema.as_str()))?;
-        let Some([read_only, has_schema, encoding]) = outcome.rows.first().map(Vec::as_slice)
-        else {
-            return Err(Error::retryable("no-answer", "the server gave no answer"));
+            outcome => outcome?,
         };
-        if *read_only == Value::Bool(true) {
-            let message = "the server only reads: it is a standby, or `default_transaction_read_only` \
-                           is on. Connect to the primary, such as with \
-                           `target_session_attrs=read-write`";
-            return Err(Error::retryable("read-only", message));
-        }
-        if *has_schema != Value::Bool(true) {
-            let message = format!(
-                "there is no schema {schema}, or the role may not use it: run CREATE SCHEMA {schema}, \
-                 and GRANT USAGE, CREATE ON SCHEMA {schema} to the role"
-            );
-            return Err(Error::permanent("no-schema", message));
-        }
-        if *encoding != Value::Text("UTF8".into()) {
-            let message =
-                "the database does not have the encoding UTF8, so it cannot store every text";
-            self.host.log(Level::Warn, message, &[]);
+        if blocked.rows > 0 {
+            let text = "stale rows are kept: they have left their views, but other rows of the sink \
+                        still refer to them";
+            let (rows, by) = (blocked.rows.to_string(), blocked.constraints.join(", "));
+            self.host
+                .log(Level::Warn, text, &[("rows", &rows), ("by", &by)]);
         }
         Ok(())
     }
 
-    fn prepare_table(&mut self, at: usize, has_checkpoint: bool) -> Result {
-        let table = &self.tables[at];
-        let mut found = self.look(&table.name)?;
-        if found.is_none() && has_checkpoint {
-            return Err(Error::permanent(
-                "table-gone",
-                format!(
-                    "the table {} is gone, but the checkpoint of this sink is still there. To start \
-                     again with a snapshot, run DELETE FROM {} WHERE sink_id = '{}'",
-                    table.sql,
-                    self.checkpoint.table,
-                    self.checkpoint.sink_id.replace('\'', "''")
-                ),
-            ));
-        }
-        if found.is_none() {
-            self.create(table.create())?;
-            found = self.look(&table.name)?;
-        }
-        let Some(found) = found else {
-            return Err(Error::retryable(
-                "changing",
-                format!("the table {} was dropped while the sink started", table.sql),
-            ));
-        };
-        if let Fit::MissingColumns(error) = fit::check(&mut self.tables[at], &found)? {
-            if !has_checkpoint {
-                return Err(error);
-            }
-            self.missing = Some(error);
-        }
-        let table = &self.tables[at];
-        fit::check_references(&self.tables, table, &found)?;
-        if !has_checkpoint && self.config.on_existing == OnExisting::Refuse {
-            // They may be the first rows of another worker, which has committed since then.
-            let asked = format!(
-                "{} AND NOT EXISTS ({})",
-                staging::has_rows(table),
-                self.checkpoint.read().sql
-            );
-            let asked = Statement::new(asked).param(self.checkpoint.sink_id.as_str());
-            let outcome = self.run(asked)?;
-            if outcome
-                .rows
-                .first()
-                .is_some_and(|row| row[..] == [Value::Bool(true)])
-            {
-                return Err(staging::not_empty(table));
-            }
-        }
-        Ok(())
-    }
-
-    fn look(&self, name: &str) -> Result<Option<catalog::Relation>> {
-        catalog::found(&self.run(catalog::look(&self.config.schema, name))?)
-    }
-
-    fn create(&self, sql: String) -> Result {
-        let schema = names::quoted(&self.config.schema);
-        match self.host.run(&self.config.connection, Statement::new(sql)) {
-            Err(PostgresError::Refused(refusal))
-                if CREATED_MEANWHILE.contains(&refusal.code.as_str()) =>
-            {
-                Ok(())
-            }
-            Err(PostgresError::Refused(refusal)) if refusal.code == "42501" => {
-                let message = format!(
-                    "the sink cannot create its tables: {}. Run GRANT USAGE, CREATE ON SCHEMA {schema} \
-                     to the role",
-                    refusal.message
-                );
-                Err(Error::permanent("missing-privilege", message))
-            }
-            outcome => outcome.map(drop).map_err(of_repeatable),
-        }
-    }
-
-    fn run(&self, statement: Statement) -> Result<Outcome> {
+    pub(crate) fn run(&self, statement: Statement) -> Result<Outcome> {
         let outcome = self.host.run(&self.config.connection, statement);
         outcome.map_err(of_repeatable)
     }
 
-    fn begin(&self, replace: Statement) -> Result<Work<H::Transaction>, Stop> {
+    fn begin(
+        &self,
+        info: &Info,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<Work<H::Transaction>, Stop> {
         let transaction = self.host.begin(&self.config.connection)?;
-        Ok(Work::new(transaction, replace))
+        let replace = self.checkpoint.replace(expected, next, info);
+        let mut work = Work::new(
+            transaction,
+            replace,
+            Fingerprint::new(&self.tables, &self.relations),
+        );
+        for view in info.snapshot_of.iter().map(|view| *view as usize) {
+            if self.recreated.contains(&view) || self.tables[view].ddl.is_some() {
+                work.push(self.checkpoint.unmark(&self.tables[view].name))?;
+            }
+        }
+        if let Some(ddl) = self.plan_removals(info, expected, next) {
+            work.alter(&ddl)?;
+        }
+        // Only where it is needed, because the application's defaults and triggers see it too.
+        let columns = self.tables.iter().flat_map(|table| &table.columns);
+        if columns
+            .filter_map(|column| column.conversion.as_ref())
+            .any(Conversion::uses_time_zone)
+        {
+            work.push(Statement::new("SET LOCAL timezone = 'UTC'"))?;
+        }
+        Ok(work)
     }
 
     fn can_be_careful(&self, refusal: &Refusal) -> bool {
         refusal::is_collision(refusal)
+            || refusal.code == ddl::IN_USE
             || refusal::is_about_rows(refusal) && self.config.on_violation == OnViolation::Reject
     }
 }
 
 /// The error of a statement that does no harm when it runs again.
-fn of_repeatable(error: PostgresError) -> Error {
+pub(crate) fn of_repeatable(error: PostgresError) -> Error {
     match error {
         PostgresError::Refused(refused) => refusal::error(refused),
         PostgresError::OutcomeUnknown(text) => Error::retryable("no-answer", text),
@@ -252,16 +224,16 @@ fn of_repeatable(error: PostgresError) -> Error {
     }
 }
 
+/// The table of each view, before it is checked against the catalog.
+pub(crate) fn new_tables(config: &Settings, views: &[View]) -> Result<Vec<Table>> {
+    let tables = views.iter().map(|view| Table::new(config, view));
+    let tables = tables.collect::<Result<Vec<_>>>()?;
+    check_names(config, &tables)?;
+    Ok(tables)
+}
+
 /// Each view needs a table of its own.
-fn check_names(config: &Config, tables: &[Table]) -> Result {
-    if let Some(name) = config
-        .tables
-        .keys()
-        .find(|name| !tables.iter().any(|t| t.view == **name))
-    {
-        let message = format!("[sink.tables.{name:?}] is for a view that the sink does not read");
-        return Err(Error::permanent("no-view", message));
-    }
+fn check_names(config: &Settings, tables: &[Table]) -> Result {
     for (at, table) in tables.iter().enumerate() {
         let is_taken = tables[..at].iter().any(|other| other.name == table.name)
             || table.name == config.checkpoint_table;

@@ -7,14 +7,17 @@ use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::binary;
 use crate::cell::Cells;
-use crate::changes::{Change, Changes};
+use crate::changes::Change;
 use crate::config::{OnExisting, OnViolation};
+use crate::key_set::KeySet;
 use crate::rejected::reject;
-use crate::table::{Room, Table};
+use crate::table::Table;
+use crate::validate;
 use crate::work::{Stop, Work};
 
-/// Most bytes of rows pulled at once.
-pub(crate) const PIECE: u32 = 4 << 20;
+/// Most bytes of rows pulled at once. The server unnests each piece in `work_mem`, and waits while the next
+/// one is pulled.
+pub(crate) const PIECE: u32 = 512 << 10;
 
 /// A COPY is sent in pieces of about this size.
 const COPIED_AT_ONCE: usize = 256 << 10;
@@ -37,39 +40,48 @@ pub(crate) fn is_empty<T: Transaction>(
 
 /// Asks whether a table has rows.
 pub(crate) fn has_rows(table: &Table) -> String {
-    format!("SELECT EXISTS (SELECT FROM {})", table.sql)
+    format!("SELECT EXISTS (SELECT FROM {})", table.own_rows)
 }
 
 /// The error for a table that has rows before the sink has written any.
 pub(crate) fn not_empty(table: &Table) -> Error {
     let message = format!(
-        "the table {} has rows, and this sink has no checkpoint yet: set `on_existing = \"replace\"` \
+        "the table {} has rows, and this sink has no checkpoint for it yet: set `on_existing = \"replace\"` \
          in [sink] to replace them by those of the view {:?}, or choose another table",
         table.sql, table.view
     );
     Error::permanent("table-not-empty", message)
 }
 
-/// Copies the snapshot of a view into a table with the given columns, from the pulled chunk on.
+/// Copies the snapshot of a view into a table, from the pulled chunk on, and adds to the `stale` keys.
 /// Returns the first chunk with rows that do not belong to it, and the first of these rows.
 pub(crate) fn copy<T: Transaction, B: Batch>(
     work: &mut Work<T>,
     batch: &mut B,
-    (table, columns): (&Table, &[usize]),
+    table: &Table,
     into: &str,
     first: Chunk,
+    stale: &mut KeySet<'_>,
     on_violation: OnViolation,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
+    let columns: &Vec<usize> = &(0..table.columns.len()).collect();
     let binary = binary::Rows::new(table, columns);
     let mut buffer = Vec::with_capacity(COPIED_AT_ONCE * 2);
     let format = match binary {
         Some(_) => " (FORMAT binary)",
         None => "",
     };
-    let stream = work.copy_in(&format!("COPY {into} FROM STDIN{format}"))?;
-    if binary.is_some() {
-        buffer.extend_from_slice(binary::HEADER);
-    }
+    let sql = format!("COPY {into} FROM STDIN{format}");
+    let finish = |stream: T::CopyIn, buffer: &mut Vec<u8>| {
+        if binary.is_some() {
+            buffer.extend_from_slice(&binary::END);
+        }
+        stream.write(buffer)?;
+        buffer.clear();
+        stream.finish()
+    };
+    let has_checks = table.checks().next().is_some();
+    let mut running = None;
     let mut cells = Cells::new(table);
     let (view, time) = (first.view(), first.timestamps().first().copied());
     let mut next = Some((first, 0));
@@ -82,8 +94,18 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
         if chunk.view() != view || end == 0 {
             break;
         }
-        let changes = Changes::new(table, chunk, 0..end);
+        let changes = validate::changes(work, table, chunk, 0..end)?;
         reject(batch, table, chunk, &changes.refused, on_violation)?;
+        stale.extend(chunk, &changes.stale);
+        let stream = match running.take() {
+            Some(stream) => stream,
+            None => {
+                if binary.is_some() {
+                    buffer.extend_from_slice(binary::HEADER);
+                }
+                work.copy_in(&sql)?
+            }
+        };
         for change in &changes.puts {
             match &binary {
                 Some(rows) => rows.write(&mut cells, chunk, change, &mut buffer),
@@ -94,17 +116,21 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
                 buffer.clear();
             }
         }
+        // The checks of the next chunk cannot run during a COPY.
+        if has_checks {
+            finish(stream, &mut buffer)?;
+        } else {
+            running = Some(stream);
+        }
         if end < chunk.len() {
             next = next.map(|(chunk, _)| (chunk, end));
             break;
         }
         next = batch.next(PIECE)?.map(|chunk| (chunk, 0));
     }
-    if binary.is_some() {
-        buffer.extend_from_slice(&binary::END);
+    if let Some(stream) = running {
+        finish(stream, &mut buffer)?;
     }
-    stream.write(&buffer)?;
-    stream.finish()?;
     Ok(next)
 }
 
@@ -113,27 +139,34 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
 pub(crate) struct Staging<'t> {
     table: &'t Table,
     columns: Vec<usize>,
-    name: String,
+    pub name: String,
 }
 
 impl<'t> Staging<'t> {
-    /// Creates it for some columns of the table. `view` is the number of the view.
+    /// Creates it with the columns that the sink writes. `view` is the number of the view.
     pub fn create<T: Transaction>(
         work: &mut Work<T>,
         table: &'t Table,
         view: usize,
-        columns: Vec<usize>,
     ) -> Result<Self, Stop> {
+        let columns: Vec<usize> = (0..table.columns.len()).collect();
         let name = format!("pg_temp.mz_wasm_sink_{view}");
-        let select = columns
-            .iter()
-            .map(|at| format!("{} AS c{at}", table.columns[*at].sql));
-        let select: Vec<_> = select.collect();
+        let definition = if table.ddl.is_some() {
+            let typed = |at: &usize| format!("c{at} {}", table.columns[*at].declared_type);
+            format!(
+                "({}) ON COMMIT DROP",
+                columns.iter().map(typed).collect::<Vec<_>>().join(", ")
+            )
+        } else {
+            let select = |at: &usize| format!("{} AS c{at}", table.columns[*at].sql);
+            let select = columns.iter().map(select).collect::<Vec<_>>().join(", ");
+            format!(
+                "ON COMMIT DROP AS SELECT {select} FROM {} WITH NO DATA",
+                table.sql
+            )
+        };
         work.push(Statement::new(format!(
-            "CREATE TEMPORARY TABLE mz_wasm_sink_{view} ON COMMIT DROP AS SELECT {} FROM {} \
-             WITH NO DATA",
-            select.join(", "),
-            table.sql
+            "CREATE TEMPORARY TABLE mz_wasm_sink_{view} {definition}"
         )))?;
         Ok(Staging {
             table,
@@ -142,27 +175,9 @@ impl<'t> Staging<'t> {
         })
     }
 
-    /// Copies a snapshot into it; see [`copy`].
-    pub fn copy<T: Transaction, B: Batch>(
-        &self,
-        work: &mut Work<T>,
-        batch: &mut B,
-        first: Chunk,
-        on_violation: OnViolation,
-    ) -> Result<Option<(Chunk, usize)>, Stop> {
-        let columns = (self.table, self.columns.as_slice());
-        copy(work, batch, columns, &self.name, first, on_violation)
-    }
-
-    /// Deletes the rows of the table whose key is not here.
-    pub fn delete_others<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
-        let (sql, matches) = (&self.table.sql, self.table.matches());
-        // Nobody else analyzes a temporary table, and without it the plans would be bad.
-        work.push(Statement::new(format!("ANALYZE {}", self.name)))?;
-        work.push(Statement::new(format!(
-            "DELETE FROM {sql} AS t WHERE NOT EXISTS (SELECT FROM {} AS n WHERE {matches})",
-            self.name
-        )))
+    /// Nobody else analyzes a temporary table, and without it the plans would be bad.
+    pub fn analyze<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
+        work.push(Statement::new(format!("ANALYZE {}", self.name)))
     }
 
     /// Updates the rows that differ, and inserts those that are new. Rows that are the same are not
@@ -181,8 +196,8 @@ impl<'t> Staging<'t> {
             // `*<>` compares the stored bytes of records: 0 and -0 differ, and so do 1 month and 30 days.
             work.push(Statement::new(format!(
                 "UPDATE {} AS t SET {} FROM {name} AS n WHERE {matches} AND ROW({})::record *<> ROW({})::record",
-                table.sql,
-                set.join(", "),
+                table.own_rows,
+ set.join(", "),
                 old.join(", "),
                 new.join(", ")
             )))?;
@@ -194,21 +209,8 @@ impl<'t> Staging<'t> {
             table.sql,
             table.names(self.columns.iter().copied()),
             values.join(", "),
-            table.sql
+            table.own_rows
         )))
-    }
-
-    /// Makes room for the unique values of all rows.
-    pub fn make_room<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
-        let sql = &self.table.sql;
-        match &self.table.room {
-            Room::NotNeeded | Room::None => Ok(()),
-            Room::Delete => work.push(Statement::new(format!("DELETE FROM {sql}"))),
-            Room::SetNull(columns) => {
-                let set = self.table.set_null(columns);
-                work.push(Statement::new(format!("UPDATE {sql} SET {set}")))
-            }
-        }
     }
 }
 

@@ -13,24 +13,11 @@
 use mz_sink_guest::Chunk;
 use mz_sink_guest::postgres::Statement;
 
-use crate::changes::{Change, Changes};
-use crate::form::Form;
+use crate::changes::Change;
 use crate::relation::Relation;
-use crate::table::{Column, Room, Source, Table};
+use crate::table::{Room, Source, Table};
 
 impl Table {
-    /// All changes of a chunk. Deletes come first, so that their unique values are free.
-    pub fn apply(&self, chunk: &Chunk, changes: &Changes) -> Vec<Statement> {
-        let mut statements = Vec::new();
-        if !changes.gone.is_empty() {
-            statements.extend(self.remove(chunk, &changes.gone));
-        }
-        if !changes.puts.is_empty() {
-            statements.push(self.put(chunk, &changes.puts));
-        }
-        statements
-    }
-
     /// Inserts rows, and updates those that are there.
     pub fn put(&self, chunk: &Chunk, rows: &[Change]) -> Statement {
         let all = || 0..self.columns.len();
@@ -74,7 +61,7 @@ impl Table {
             Statement {
                 sql: format!(
                     "UPDATE {} AS t SET {count} = t.{count} + n.c{counter} FROM {} WHERE {matches}",
-                    self.sql, less.sql
+                    self.own_rows, less.sql
                 ),
                 params: less.params,
             },
@@ -103,10 +90,10 @@ impl Table {
 
     /// The condition that a row `t` of the table has the key of a row `n`.
     pub fn matches(&self) -> String {
-        let equal = self
-            .key
-            .iter()
-            .map(|at| format!("t.{} = n.c{at}", self.columns[*at].sql));
+        let equal = self.key.iter().map(|at| {
+            let column = &self.columns[*at];
+            format!("{} = n.c{at}::{}", column.operand(), column.sql_type)
+        });
         equal.collect::<Vec<_>>().join(" AND ")
     }
 
@@ -121,14 +108,18 @@ impl Table {
         let found = match self.key[..] {
             // For a join with more than a few rows, the server would read the whole table. In this
             // way, it always uses the index.
-            [at] if !matches!(self.columns[at].form, Form::Array(_)) => {
-                let Column { sql, sql_type, .. } = &self.columns[at];
-                format!("WHERE t.{sql} = ANY ($1::{sql_type}[])")
+            [at] if !self.columns[at].sql_type.ends_with("[]") => {
+                let column = &self.columns[at];
+                format!(
+                    "WHERE {} = ANY ($1::{}[])",
+                    column.operand(),
+                    column.sql_type
+                )
             }
             _ => format!("{join} {} WHERE {}", keys.sql, self.matches()),
         };
         Statement {
-            sql: format!("{verb} {} AS t {set} {found}{condition}", self.sql),
+            sql: format!("{verb} {} AS t {set} {found}{condition}", self.own_rows),
             params: keys.params,
         }
     }

@@ -1,26 +1,33 @@
 //! The table of a view, as the sink writes it.
 
+use std::collections::BTreeMap;
+
 use mz_sink_guest::{Column as ViewColumn, ColumnType, Error, View};
 
-use crate::config::{Config, OnNul, TableConfig};
+use crate::catalog::Reference;
+use crate::config::{OnNul, Settings, TableSettings};
+use crate::conversion::Conversion;
+use crate::ddl::Ddl;
+use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::names::{self, qualified, quoted};
 
 /// In the table of a view without a key: how often the row is there.
-const COUNT: &str = "mz_count";
+pub(crate) const COUNT: &str = "mz_count";
 
 /// In the same table: a digest of the row, which finds it again.
-const ROW_ID: &str = "mz_row_id";
+pub(crate) const ROW_ID: &str = "mz_row_id";
 
 /// The table of a view.
 #[derive(Debug)]
 pub(crate) struct Table {
     /// The name of the view.
     pub view: String,
-    pub schema: String,
     pub name: String,
     /// The full name in SQL.
     pub sql: String,
+    /// The same for reads, updates and deletes, which must not reach tables that inherit from it.
+    pub own_rows: String,
     /// The columns that the sink writes.
     pub columns: Vec<Column>,
     /// Indexes of the columns that identify a row.
@@ -31,6 +38,15 @@ pub(crate) struct Table {
     pub replaces_nul: bool,
     /// How unique values can change places between rows.
     pub room: Room,
+    /// Whether the old row stays when its update is rejected, because deleting it could destroy the
+    /// application's data: rows that refer to it, or its further columns.
+    pub keeps_stale_rows: bool,
+    /// The foreign keys from tables of the sink that deletes from this table must wait for.
+    pub children: Vec<Reference>,
+    /// The deferrable constraints under which a row can collide with a stale one.
+    pub deferred: Vec<Deferred>,
+    /// What gives the table this shape, in the transaction of its snapshot.
+    pub ddl: Option<Ddl>,
 }
 
 /// A column that the sink writes.
@@ -43,6 +59,12 @@ pub(crate) struct Column {
     pub form: Form,
     /// The type in the table, without length or precision.
     pub sql_type: String,
+    /// The type that the column has, or is to be created with.
+    pub declared_type: String,
+    /// Whether that is a domain over `sql_type`.
+    pub is_domain: bool,
+    /// `None` if the type holds every value as it is.
+    pub conversion: Option<Conversion>,
     /// The length `n` of a `varchar(n)`.
     pub most_characters: Option<usize>,
 }
@@ -74,13 +96,12 @@ pub(crate) enum Room {
 
 impl Table {
     /// Names the table and the columns of a view.
-    pub fn new(config: &Config, view: &View) -> Result<Self, Error> {
+    pub fn new(config: &Settings, view: &View) -> Result<Self, Error> {
         let own = config.tables.get(&view.name).cloned().unwrap_or_default();
         let name = own.name.as_ref().unwrap_or(&view.name).clone();
         let what = format!("the table of the view {:?}", view.name);
         let remedy = format!("set `name` in [sink.tables.{:?}]", view.name);
         names::check(&what, &name, &remedy)?;
-        check_renamed(&own, view)?;
         let is_counted = view.key.is_empty();
         let columns = view.columns.iter().enumerate();
         let mut columns = columns
@@ -107,19 +128,34 @@ impl Table {
         Ok(Table {
             view: view.name.clone(),
             sql: qualified(&config.schema, &name),
-            schema: config.schema.clone(),
+            own_rows: qualified(&config.schema, &name),
             name,
             columns,
             key,
             is_counted,
             replaces_nul: config.on_nul == OnNul::Replace,
             room: Room::NotNeeded,
+            keeps_stale_rows: false,
+            children: Vec::new(),
+            deferred: Vec::new(),
+            ddl: None,
         })
     }
 
     /// Whether a column belongs to the key.
     pub fn is_key(&self, column: usize) -> bool {
         self.key.contains(&column)
+    }
+
+    /// Whether the sink writes the column with this name.
+    pub fn writes(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name == name)
+    }
+
+    /// The columns whose values the server has to check before they are written, with the conditions.
+    pub fn checks(&self) -> impl Iterator<Item = (usize, String)> {
+        let columns = self.columns.iter().enumerate();
+        columns.filter_map(|(at, column)| Some((at, column.conversion.as_ref()?.check()?)))
     }
 
     /// The names of some columns in SQL, with commas.
@@ -130,11 +166,17 @@ impl Table {
 
     /// The statement that creates the table.
     pub fn create(&self) -> String {
+        format!(
+            "CREATE TABLE IF NOT EXISTS {} {}",
+            self.sql,
+            self.definition()
+        )
+    }
+
+    /// The columns and the primary key, in parentheses.
+    pub fn definition(&self) -> String {
         let columns = self.columns.iter().map(|column| {
-            let ty = match &column.form {
-                Form::Scalar(ColumnType::Uint64 | ColumnType::MzTimestamp) => "numeric(20)",
-                _ => &column.sql_type,
-            };
+            let ty = &column.declared_type;
             let rule = match column.source {
                 Source::Count => " NOT NULL",
                 _ => "",
@@ -143,8 +185,7 @@ impl Table {
         });
         let columns: Vec<_> = columns.collect();
         format!(
-            "CREATE TABLE IF NOT EXISTS {} ({}, PRIMARY KEY ({}))",
-            self.sql,
+            "({}, PRIMARY KEY ({}))",
             columns.join(", "),
             self.names(self.key.iter().copied())
         )
@@ -152,8 +193,17 @@ impl Table {
 }
 
 impl Column {
+    /// The column of a row `t`, for a comparison. A domain over an enum has no operators of its own.
+    pub fn operand(&self) -> String {
+        if self.is_domain {
+            format!("t.{}::{}", self.sql, self.sql_type)
+        } else {
+            format!("t.{}", self.sql)
+        }
+    }
+
     fn new(
-        config: &TableConfig,
+        config: &TableSettings,
         view: &View,
         at: usize,
         column: &ViewColumn,
@@ -162,7 +212,11 @@ impl Column {
         let what = format!("a column of the view {:?}", view.name);
         let remedy = format!("set `rename` in [sink.tables.{:?}]", view.name);
         names::check(&what, name, &remedy)?;
-        Ok(Column::own(name, Source::View(at), column.ty.clone()))
+        let mut new = Column::own(name, Source::View(at), column.ty.clone());
+        if let Some(ty) = config.types.get(&column.name) {
+            new.declared_type.clone_from(ty);
+        }
+        Ok(new)
     }
 
     fn own(name: &str, source: Source, ty: ColumnType) -> Self {
@@ -172,19 +226,43 @@ impl Column {
             sql: quoted(name),
             source,
             sql_type: form.sql_type().into_owned(),
+            declared_type: match ty {
+                ColumnType::Uint64 | ColumnType::MzTimestamp => "numeric(20)".into(),
+                _ => form.sql_type().into_owned(),
+            },
+            is_domain: false,
+            conversion: None,
             most_characters: None,
             form,
         }
     }
 }
 
-fn check_renamed(config: &TableConfig, view: &View) -> Result<(), Error> {
+/// Refuses settings for unknown views and columns. A deployed sink only warns, because they come and go.
+pub(crate) fn check_settings(config: &Settings, views: &[View]) -> Result<(), Error> {
+    for (name, own) in &config.tables {
+        let Some(view) = views.iter().find(|view| view.name == *name) else {
+            let message =
+                format!("[sink.tables.{name:?}] is for a view that the sink does not read");
+            return Err(Error::permanent("no-view", message));
+        };
+        check_columns("rename", &own.rename, view)?;
+        check_columns("types", &own.types, view)?;
+    }
+    Ok(())
+}
+
+fn check_columns(
+    setting: &str,
+    columns: &BTreeMap<String, String>,
+    view: &View,
+) -> Result<(), Error> {
     let is_there = |name: &String| view.columns.iter().any(|column| column.name == *name);
-    match config.rename.keys().find(|name| !is_there(name)) {
+    match columns.keys().find(|name| !is_there(name)) {
         Some(name) => Err(Error::permanent(
             "no-column",
             format!(
-                "`rename` in [sink.tables.{:?}] has the column {name:?}, and the view has none of \
+                "`{setting}` in [sink.tables.{:?}] has the column {name:?}, and the view has none of \
                  this name: correct or remove it",
                 view.name
             ),

@@ -4,6 +4,9 @@
 use mz_sink_guest::postgres::{Outcome, PostgresError, Refusal, Statement, Transaction, Value};
 use mz_sink_guest::{Error, PullError};
 
+use crate::catalog::Fingerprint;
+use crate::ddl::Ddl;
+use crate::read_back::FORMATS;
 use crate::refusal;
 
 /// Statements wait until they have this many bytes, and are then sent together.
@@ -11,14 +14,20 @@ const MOST_BYTES: usize = 4 << 20;
 
 /// Settings that a role or a database may have otherwise, with which the server would change what is
 /// written without an error: it would skip rows that are hidden from the role, and read NULL as a text.
+/// JIT compilation takes longer than the recursive queries whose estimates set it off.
 const SETTINGS: &str = "SELECT set_config('row_security', 'off', true), \
-     set_config('array_nulls', 'on', true)";
+     set_config('array_nulls', 'on', true), set_config('jit', 'off', true)";
+
+/// Undoes an attempt. A savepoint that is not released keeps an entry in the server's lock table.
+const UNDO: [&str; 2] = ["ROLLBACK TO SAVEPOINT rows", "RELEASE SAVEPOINT rows"];
 
 /// Why the transaction must be rolled back.
 #[derive(Debug)]
 pub(crate) enum Stop {
     /// The stored checkpoint is not the expected one.
     Conflict,
+    /// A table is not as it was when the sink checked it.
+    Drifted,
     /// The database refused a statement.
     Refused(Refusal),
     Error(Error),
@@ -52,12 +61,16 @@ pub(crate) struct Work<T> {
     bytes: usize,
     /// Whether the checkpoint is known to be replaced.
     has_checkpoint: bool,
+    fingerprint: Fingerprint,
+    /// Whether the fingerprint was compared after the last write. A write locks its table against
+    /// ALTER and DROP, so from then on the result holds until the commit.
+    is_compared: bool,
 }
 
 impl<T: Transaction> Work<T> {
     /// `replace` is the statement that replaces the checkpoint. It changes no row if another worker
     /// was faster.
-    pub fn new(transaction: T, replace: Statement) -> Self {
+    pub fn new(transaction: T, replace: Statement, fingerprint: Fingerprint) -> Self {
         // Values that have to be unique can change places, and tables that refer to each other can
         // change in any order, where the constraints allow it.
         let deferred = Statement::new("SET CONSTRAINTS ALL DEFERRED");
@@ -66,6 +79,8 @@ impl<T: Transaction> Work<T> {
             waiting: vec![replace, deferred, Statement::new(SETTINGS)],
             bytes: 0,
             has_checkpoint: false,
+            fingerprint,
+            is_compared: false,
         }
     }
 
@@ -91,23 +106,59 @@ impl<T: Transaction> Work<T> {
 
     /// Sends all statements that wait.
     pub fn send(&mut self) -> Result<Vec<Outcome>, Stop> {
-        self.bytes = 0;
         if self.waiting.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = self
+        self.send_and_compare()
+    }
+
+    fn send_and_compare(&mut self) -> Result<Vec<Outcome>, Stop> {
+        self.bytes = 0;
+        self.waiting.push(self.fingerprint.query());
+        let mut outcomes = self
             .transaction
             .run_all(std::mem::take(&mut self.waiting))?;
         if !self.has_checkpoint && outcomes.first().is_none_or(|first| first.affected == 0) {
             return Err(Stop::Conflict);
         }
         self.has_checkpoint = true;
+        if !self
+            .fingerprint
+            .matches(&outcomes.pop().unwrap_or_default())
+        {
+            return Err(Stop::Drifted);
+        }
+        self.is_compared = true;
         Ok(outcomes)
+    }
+
+    /// Changes a table. Its readers wait from here until the commit.
+    pub fn alter(&mut self, ddl: &Ddl) -> Result<(), Stop> {
+        // A fenced worker stops here, before it asks for the lock.
+        self.run(Statement::new(format!(
+            "SET LOCAL lock_timeout = {}",
+            ddl.lock_timeout_ms
+        )))?;
+        if let Some(table) = &ddl.lock {
+            self.run(Statement::new(format!("LOCK TABLE {table}")))?;
+        }
+        let statements = ddl
+            .statements
+            .iter()
+            .map(Statement::new)
+            .chain([self.fingerprint.query()]);
+        let mut outcomes = self
+            .transaction
+            .run_all(statements.collect())
+            .map_err(|error| ddl.failed(error))?;
+        self.fingerprint.reset(outcomes.pop().unwrap_or_default());
+        Ok(())
     }
 
     /// Starts a COPY.
     pub fn copy_in(&mut self, sql: &str) -> Result<T::CopyIn, Stop> {
         self.send()?;
+        self.is_compared = false;
         Ok(self.transaction.copy_in(sql)?)
     }
 
@@ -115,6 +166,7 @@ impl<T: Transaction> Work<T> {
     /// goes on as if the statement had not been there.
     pub fn attempt(&mut self, statement: Statement) -> Result<Option<Refusal>, Stop> {
         self.send()?;
+        self.is_compared = false;
         let statements = vec![
             Statement::new("SAVEPOINT rows"),
             statement,
@@ -123,17 +175,45 @@ impl<T: Transaction> Work<T> {
         match self.transaction.run_all(statements) {
             Ok(_) => Ok(None),
             Err(PostgresError::Refused(refusal)) if refusal::is_about_rows(&refusal) => {
-                let back = Statement::new("ROLLBACK TO SAVEPOINT rows");
-                self.transaction.run(back)?;
+                self.transaction.run_all(UNDO.map(Statement::new).into())?;
                 Ok(Some(refusal))
             }
             Err(error) => Err(error.into()),
         }
     }
 
+    /// Runs a query that casts row values, with the settings in which they are read back. Returns the
+    /// refusal if a value is invalid. The transaction continues with its own settings.
+    pub fn probe(
+        &mut self,
+        query: Statement,
+        is_invalid: fn(&Refusal) -> bool,
+    ) -> Result<Result<Outcome, Refusal>, Stop> {
+        self.send()?;
+        let statements = vec![
+            Statement::new("SAVEPOINT rows"),
+            Statement::new(FORMATS),
+            query,
+        ];
+        let result = match self.transaction.run_all(statements) {
+            Ok(mut outcomes) => Ok(outcomes.pop().unwrap_or_default()),
+            Err(PostgresError::Refused(refusal)) if is_invalid(&refusal) => Err(refusal),
+            Err(error) => return Err(error.into()),
+        };
+        self.transaction.run_all(UNDO.map(Statement::new).into())?;
+        Ok(result)
+    }
+
     /// Sends what waits, and commits.
     pub fn commit(mut self) -> Result<(), Stop> {
-        self.send()?;
+        if !self.waiting.is_empty() || !self.is_compared {
+            self.send_and_compare()?;
+        }
         Ok(self.transaction.commit()?)
+    }
+
+    /// Rolls back, and waits until the locks are free.
+    pub fn rollback(self) -> Result<(), Stop> {
+        Ok(self.transaction.rollback()?)
     }
 }

@@ -19,7 +19,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble};
-use crate::{ids, incarnation};
+use crate::ids;
+use crate::pointers::{Patch, Pointers};
 
 /// The largest frontier that readers see, for a view that has ended: JavaScript rounds larger
 /// numbers.
@@ -29,8 +30,7 @@ const MAX_FRONTIER: u64 = (1 << 53) - 1;
 pub(crate) struct ControlDocument {
     namespace: String,
     id: String,
-    /// The name of the attribute that holds each view's active namespace.
-    attributes: Vec<String>,
+    pub(crate) pointers: Pointers,
 }
 
 #[derive(Deserialize)]
@@ -53,11 +53,11 @@ struct Document {
 }
 
 impl ControlDocument {
-    pub(crate) fn new(namespace: String, sink_id: &str, attributes: Vec<String>) -> Self {
+    pub(crate) fn new(namespace: String, sink_id: &str, pointers: Pointers) -> Self {
         ControlDocument {
             namespace,
             id: TextKey::bounded(sink_id, ids::MAX_LEN),
-            attributes,
+            pointers,
         }
     }
 
@@ -123,6 +123,7 @@ impl ControlDocument {
             Err(Trouble::BadRequest(failure)) => return Err(self.unfit(&failure)),
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
+        self.pointers.set_stored(Patch::new());
         let document = page.rows.into_iter().next();
         document
             .map(|document| self.understand(document))
@@ -145,23 +146,18 @@ impl ControlDocument {
         if document.digest != Some(digest(&text)) {
             return Err(self.damaged("was not written by this sink"));
         }
-        let active = |attribute: &String| match document.others.get(attribute) {
-            None | Some(Value::Null) => Ok(None),
-            Some(Value::String(name)) if incarnation::is_name(name) => Ok(Some(name.clone())),
-            Some(_) => {
-                Err(self.damaged(&format!("has an invalid namespace name in `{attribute}`")))
-            }
-        };
+        let active = self
+            .pointers
+            .read(&text, document.others)
+            .map_err(|attribute| {
+                self.damaged(&format!("has an invalid namespace name in `{attribute}`"))
+            })?;
         let times = document.retired_at.into_iter().chain(std::iter::repeat(0));
         let retired = document.retired.into_iter().zip(times);
         Ok(Stored {
             text,
             incarnations: Incarnations {
-                active: self
-                    .attributes
-                    .iter()
-                    .map(active)
-                    .collect::<Result<_, _>>()?,
+                active,
                 retired: retired
                     .map(|(name, at_ms)| Retired { name, at_ms })
                     .collect(),
@@ -178,16 +174,32 @@ impl ControlDocument {
         next: &Stored,
         commit: Commit,
     ) -> Result<bool, Error> {
-        let request = match before {
-            None => self.creation(next, commit),
+        let active = before.map_or(&[][..], |before| &before.incarnations.active);
+        let pointers = self.pointers.patch(active, &next.incarnations.active);
+        let mut request = match before {
+            None => json!({
+                "create_namespace": true,
+                "upsert_rows": [self.row(next, Some(&pointers), commit)],
+                "upsert_condition": ["id", "Eq", null],
+            }),
             Some(before) => {
-                let switches = before.incarnations != next.incarnations;
-                self.patch(&before.text, next, switches, commit)
+                let switches =
+                    before.incarnations != next.incarnations || self.pointers.differs(&pointers);
+                json!({
+                    "create_namespace": false,
+                    "patch_rows": [self.row(next, switches.then_some(&pointers), commit)],
+                    "patch_condition": ["digest", "Eq", digest(&before.text)],
+                })
             }
         };
+        request["schema"] = Self::schema(&pointers);
         let written = client.write(&self.namespace, request.to_string().into_bytes());
         match written {
-            Ok(written) => Ok(written.rows_upserted() + written.rows_patched() == 1),
+            Ok(written) if written.rows_upserted() + written.rows_patched() == 1 => {
+                self.pointers.set_stored(pointers);
+                Ok(true)
+            }
+            Ok(_) => Ok(false),
             Err(Trouble::NoNamespace(failure)) if before.is_none() => {
                 Err(Error::Permanent(failure))
             }
@@ -219,26 +231,7 @@ impl ControlDocument {
         }
     }
 
-    /// Creates the document only if there is none. Also creates the namespace if necessary.
-    fn creation(&self, next: &Stored, commit: Commit) -> Value {
-        json!({
-            "create_namespace": true,
-            "upsert_rows": [self.row(next, true, commit)],
-            "upsert_condition": ["id", "Eq", null],
-            "schema": self.schema(),
-        })
-    }
-
-    fn patch(&self, expected: &str, next: &Stored, switches: bool, commit: Commit) -> Value {
-        json!({
-            "create_namespace": false,
-            "patch_rows": [self.row(next, switches, commit)],
-            "patch_condition": ["digest", "Eq", digest(expected)],
-            "schema": self.schema(),
-        })
-    }
-
-    fn row(&self, next: &Stored, with_incarnations: bool, commit: Commit) -> Value {
+    fn row(&self, next: &Stored, pointers: Option<&Patch>, commit: Commit) -> Value {
         let mut row = json!({
             "id": self.id,
             "checkpoint": next.text,
@@ -246,8 +239,8 @@ impl ControlDocument {
             "frontier": commit.frontier.map(|frontier| frontier.min(MAX_FRONTIER)),
             "written_at": commit.at_ms,
         });
-        if with_incarnations {
-            for (attribute, namespace) in self.attributes.iter().zip(&next.incarnations.active) {
+        if let Some(pointers) = pointers {
+            for (attribute, namespace) in pointers {
                 row[attribute] = json!(namespace);
             }
             let retired = next.incarnations.retired.iter();
@@ -257,7 +250,7 @@ impl ControlDocument {
         row
     }
 
-    fn schema(&self) -> Value {
+    fn schema(pointers: &Patch) -> Value {
         let mut schema = json!({
             "id": "string",
             "checkpoint": { "type": "string", "filterable": false },
@@ -267,7 +260,7 @@ impl ControlDocument {
             "retired_at": { "type": "[]uint", "filterable": false },
             "written_at": "uint",
         });
-        for attribute in &self.attributes {
+        for attribute in pointers.keys() {
             schema[attribute] = json!("string");
         }
         schema

@@ -1,7 +1,8 @@
 //! Requests to turbopuffer, and what the responses mean. Only this module looks at statuses and at
 //! the texts of responses.
 
-use mz_sink_guest::{Error, Exchange, Failure, Http, HttpError, Request, Response};
+use mz_sink_guest::convergent::Backoff;
+use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -187,6 +188,15 @@ impl<H: Http> Client<H> {
         }
     }
 
+    /// Reads the metadata of a namespace.
+    pub(crate) fn metadata(&self, namespace: &str) -> Result<Value, Trouble> {
+        let request = Request {
+            method: "GET".into(),
+            ..self.post(&format!("/v2/namespaces/{namespace}/metadata"), Vec::new())
+        };
+        answered(namespace, self.host.send(request), Quotable::Yes)
+    }
+
     /// Deletes a namespace. Returns false when there is none.
     pub(crate) fn delete(&self, namespace: &str) -> Result<bool, Trouble> {
         let request = Request {
@@ -233,6 +243,24 @@ impl<H: Http> Client<H> {
             ],
             body,
             timeout_ms: Some(self.timeout_ms),
+        }
+    }
+}
+
+impl<H: Clock + Log> Client<H> {
+    /// Repeats an idempotent request, with backoff, while it fails temporarily.
+    pub(crate) fn retrying<T>(
+        &self,
+        mut request: impl FnMut() -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        let mut backoff = Backoff::default();
+        loop {
+            match request() {
+                // Waiting does not help against a size limit of the host.
+                Err(Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure))
+                    if failure.code != "http-limit" && backoff.wait(&self.host, &failure) => {}
+                result => return result,
+            }
         }
     }
 }

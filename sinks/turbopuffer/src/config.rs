@@ -9,12 +9,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::AttributeType;
 
+/// The `endpoint` of a transform that turbopuffer computes itself.
+pub(crate) const NATIVE_ENDPOINT: &str = "turbopuffer";
+
+/// The settings that only a snapshot applies to all documents.
+const STORED_SETTINGS: &[&str] = &[
+    "id_type",
+    "distance_metric",
+    "types/{column}",
+    "rename/{column}",
+    "vectors/{column}",
+    "full_text_search/{column}",
+    "transforms/*/attribute",
+    "transforms/*/sources",
+    "transforms/*/model",
+    "transforms/*/dimensions",
+    "transforms/*/element",
+];
+
 /// Configuration of the turbopuffer sink.
 ///
 /// `filterable`, `types`, `rename`, `full_text_search`, `vectors` and the sources of transforms name
 /// columns: `"column"` in every view that has it, or `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Gives the base URL unless that is set.
     pub region: Option<String>,
@@ -162,10 +181,11 @@ pub struct Transform {
     /// The columns whose text is embedded. Each value that is not null is on its own line.
     pub sources: Vec<String>,
     /// The service, such as `https://api.openai.com/v1/embeddings`. It must be granted.
+    /// `turbopuffer` selects its native embeddings.
     pub endpoint: String,
     /// The model, such as `text-embedding-3-small`.
     pub model: String,
-    /// The number of dimensions of the model's vectors.
+    /// The number of dimensions: the model's own, or fewer if it supports that.
     #[schemars(range(min = 1, max = 10752))]
     pub dimensions: u32,
     /// The precision of the stored numbers.
@@ -184,7 +204,7 @@ fn default_batch_texts() -> u32 {
 }
 
 /// What a signed integer key becomes. Ids are unsigned in turbopuffer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum IdType {
     /// Its decimal text: exact for every value.
@@ -296,9 +316,12 @@ impl Transform {
             check_secret("transforms.api_key_secret", secret)?;
         }
         let endpoint = &self.endpoint;
-        if !endpoint.starts_with("https://") && !endpoint.starts_with("http://") {
+        if endpoint != NATIVE_ENDPOINT
+            && !endpoint.starts_with("https://")
+            && !endpoint.starts_with("http://")
+        {
             return Err(invalid(
-                "`transforms.endpoint` must start with https:// or http://",
+                "`transforms.endpoint` must be `turbopuffer`, or start with https:// or http://",
             ));
         }
         if self.sources.is_empty() {

@@ -2,12 +2,16 @@
 
 use std::collections::VecDeque;
 
-use mz_sink_guest::{Error, Exchange, Failure, Http, HttpError, Request, Response};
+use mz_sink_guest::convergent::Backoff;
+use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::transform::Transform;
 use crate::vector;
+
+/// Vectors of the wrong size are billed too, so one text goes ahead of more than this many.
+const PROBE_ABOVE: usize = 4;
 
 /// The result for one text.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,6 +34,12 @@ pub(crate) struct Embeddings<'a, H> {
     pub(crate) in_flight: usize,
 }
 
+struct InFlight<'t, E> {
+    texts: &'t [String],
+    with_dimensions: bool,
+    exchange: Result<E, HttpError>,
+}
+
 #[derive(Deserialize)]
 struct Answer {
     data: Vec<Item>,
@@ -41,50 +51,102 @@ struct Item {
     embedding: Vec<f32>,
 }
 
-impl<H: Http> Embeddings<'_, H> {
+impl<H: Http + Clock + Log> Embeddings<'_, H> {
     /// Returns a vector for each text, in the same order.
-    pub(crate) fn embed(&self, texts: &[String]) -> Result<Vec<Embedded>, Error> {
+    pub(crate) fn embed(&self, mut texts: &[String]) -> Result<Vec<Embedded>, Error> {
         let mut embedded = Vec::with_capacity(texts.len());
-        let mut waiting: VecDeque<(&[String], H::Exchange)> = VecDeque::new();
+        if texts.len() > PROBE_ABOVE && !self.transform.is_size_confirmed.get() {
+            self.settle(
+                self.start(&texts[..1], self.transform.sends_dimensions.get()),
+                &mut embedded,
+            )?;
+            texts = &texts[1..];
+        }
+        let mut waiting = VecDeque::new();
         let mut parts = texts.chunks(self.transform.batch_texts.max(1));
         loop {
             while waiting.len() < self.in_flight.max(1)
                 && let Some(part) = parts.next()
             {
-                let exchange = self.host.start(self.request(part));
-                waiting.push_back((part, exchange.map_err(|error| self.unanswered(&error))?));
+                waiting.push_back(self.start(part, self.transform.sends_dimensions.get()));
             }
-            let Some((part, exchange)) = waiting.pop_front() else {
+            let Some(oldest) = waiting.pop_front() else {
                 return Ok(embedded);
             };
-            self.settle(part, exchange.wait(), &mut embedded)?;
+            self.settle(oldest, &mut embedded)?;
         }
     }
 
-    /// Appends the results of one response. If the service rejects several texts, each half is sent
+    fn start<'t>(&self, texts: &'t [String], with_dimensions: bool) -> InFlight<'t, H::Exchange> {
+        InFlight {
+            texts,
+            with_dimensions,
+            exchange: self.host.start(self.request(texts, with_dimensions)),
+        }
+    }
+
+    /// Appends the results of one request. If the service rejects several texts, each half is sent
     /// again, so that one bad text does not cost the others their vectors.
     fn settle(
         &self,
-        texts: &[String],
-        response: Result<Response, HttpError>,
+        request: InFlight<'_, H::Exchange>,
         embedded: &mut Vec<Embedded>,
     ) -> Result<(), Error> {
-        let response = response.map_err(|error| self.unanswered(&error))?;
+        let (texts, with_dimensions) = (request.texts, request.with_dimensions);
+        let response = self.wait(request)?;
         match response.status {
-            200 => embedded.extend(self.vectors(texts.len(), &response.body)?),
-            status @ (400 | 413 | 422) if texts.len() == 1 => {
-                embedded.push(Embedded::Refused { status });
+            200 => embedded.extend(match self.vectors(texts.len(), &response.body) {
+                Err(Error::Permanent(wrong_size)) if !with_dimensions => {
+                    let response = self.wait(self.start(texts, true))?;
+                    if response.status != 200 {
+                        return Err(Error::Permanent(wrong_size));
+                    }
+                    self.transform.sends_dimensions.set(true);
+                    self.vectors(texts.len(), &response.body)?
+                }
+                vectors => vectors?,
+            }),
+            status if texts.len() == 1 && !with_dimensions => {
+                embedded.push(Embedded::Refused { status })
             }
-            400 | 413 | 422 => {
-                let (first, second) = texts.split_at(texts.len() / 2);
-                for half in [first, second] {
-                    let response = self.host.send(self.request(half));
-                    self.settle(half, response, embedded)?;
+            // The parameter may be at fault, and must not turn every row into a dead letter.
+            _ if texts.len() == 1 => {
+                let was_sent = self.transform.sends_dimensions.replace(false);
+                self.settle(self.start(texts, false), embedded)?;
+                if let Some(Embedded::Refused { .. }) = embedded.last() {
+                    self.transform.sends_dimensions.set(was_sent);
                 }
             }
-            status => return Err(self.failed(status, &response)),
+            _ => {
+                let (first, second) = texts.split_at(texts.len() / 2);
+                for half in [first, second] {
+                    self.settle(
+                        self.start(half, self.transform.sends_dimensions.get()),
+                        embedded,
+                    )?;
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Retries a request until the service accepts or rejects its content.
+    fn wait(&self, mut request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            let error = match request.exchange.and_then(Exchange::wait) {
+                Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
+                    return Ok(response);
+                }
+                Ok(response) => self.failed(response.status, &response),
+                Err(error @ HttpError::Limit(_)) => return Err(self.unanswered(&error)),
+                Err(error) => self.unanswered(&error),
+            };
+            if !matches!(&error, Error::Retryable(failure) if backoff.wait(self.host, failure)) {
+                return Err(error);
+            }
+            request = self.start(request.texts, request.with_dimensions);
+        }
     }
 
     fn vectors(&self, texts: usize, body: &[u8]) -> Result<Vec<Embedded>, Error> {
@@ -118,18 +180,22 @@ impl<H: Http> Embeddings<'_, H> {
                 _ => return Err(malformed("with an embedding that was not asked for")),
             }
         }
+        self.transform.is_size_confirmed.set(true);
         let all: Option<Vec<_>> = vectors.into_iter().collect();
         all.ok_or_else(|| malformed("with fewer embeddings than texts"))
     }
 
-    fn request(&self, texts: &[String]) -> Request {
+    fn request(&self, texts: &[String], with_dimensions: bool) -> Request {
         let mut headers = vec![("content-type".to_owned(), "application/json".to_owned())];
         if let Some(authorization) = &self.transform.authorization {
             headers.push(("authorization".into(), authorization.clone()));
         }
-        let body = json!({
+        let mut body = json!({
             "model": self.transform.model, "input": texts, "encoding_format": "float",
         });
+        if with_dimensions {
+            body["dimensions"] = json!(self.transform.vector.dimensions);
+        }
         Request {
             method: "POST".into(),
             url: self.transform.endpoint.clone(),

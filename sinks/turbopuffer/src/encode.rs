@@ -7,10 +7,10 @@ use mz_sink_guest::{Chunk, ColumnData, Error, Op, ValueRef, Values};
 use sha2::{Digest, Sha256};
 
 use crate::ids;
-use crate::schema::{Attribute, Table};
+use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::transform::SOURCE_HASH;
 use crate::types::Encoding;
-use crate::vector;
+use crate::vector::ColumnVectors;
 
 /// Values that are the same for all rows of a batch.
 #[derive(Debug, Clone, Copy)]
@@ -19,16 +19,8 @@ pub(crate) struct Stamp {
     pub(crate) written_at_ms: u64,
 }
 
-/// Whether a write compares its rows with the stored documents.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// A row replaces only older documents.
-    NewerWins,
-    /// Loads rows without a comparison into a namespace that this attempt created.
-    Load,
-}
-
-/// A write that is late or was sent twice finds a document that is not older, and skips it.
+/// A write that is late or was sent twice finds a document that is not older, and skips it. Snapshots need
+/// this too: a request that timed out and was retried can still arrive after readers have switched.
 ///
 /// A rejected row leaves a tombstone with its own timestamp. When its cause is fixed, the row can be
 /// sent again with this timestamp, so a row also replaces a tombstone of the same time. No other
@@ -41,16 +33,17 @@ const NEWER_WINS: &str = concat!(
     r#"["mz_timestamp","Eq",null]]]"#
 );
 
-/// A document whose vectors are still valid keeps them. All other rows are upserted afterwards.
+/// A document whose vectors are still valid keeps them, also when its batch is retried.
+/// All other rows are upserted afterwards.
 const SAME_VECTORS: &str = concat!(
-    r#","patch_condition":["And",[["mz_timestamp","Lt",{"$ref_new":"mz_timestamp"}],"#,
+    r#","patch_condition":["And",[["mz_timestamp","Lte",{"$ref_new":"mz_timestamp"}],"#,
     r#"["source_hash","Eq",{"$ref_new":"source_hash"}],["deleted","Eq",false]]]"#,
     r#","return_affected_ids":true"#
 );
 
 /// The vectors that were computed for rows of a chunk, by row. There is one for each transform, as
-/// it is written into a request.
-pub(crate) type Made = HashMap<u32, Vec<String>>;
+/// it is written into a request, or `None` if turbopuffer computes it.
+pub(crate) type Made = HashMap<u32, Vec<Option<String>>>;
 
 /// The body of a write with these rows of a chunk. Rows without vectors in `made` get
 /// placeholders.
@@ -59,27 +52,40 @@ pub(crate) fn body(
     chunk: &Chunk,
     rows: &[u32],
     stamp: Stamp,
-    mode: Mode,
+    vectors: &ColumnVectors,
     made: &Made,
     capacity: usize,
 ) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(capacity);
     open(Kind::Upsert, table, chunk, rows, stamp, &mut out)?;
     for attribute in &table.attributes {
-        push_attribute(table, attribute, chunk, rows, &mut out)?;
+        if matches!(attribute.encoding, Encoding::Vector { .. }) {
+            open_column(&attribute.name, &mut out);
+            let placeholder = table.placeholder(&attribute.name);
+            separated(rows, &mut out, |row, out| {
+                let vector = vectors.get(&(attribute.column, row));
+                push_quoted(vector.map_or(placeholder, String::as_str), out);
+            });
+        } else {
+            push_attribute(table, attribute, chunk, rows, &mut out)?;
+        }
     }
     for (index, transform) in table.transforms.iter().enumerate() {
         open_column(&transform.attribute, &mut out);
         let placeholder = table.placeholder(&transform.attribute);
         separated(rows, &mut out, |row, out| {
             let vector = made.get(&(row as u32)).and_then(|made| made.get(index));
-            push_quoted(vector.map_or(placeholder, String::as_str), out);
+            match vector {
+                Some(Some(vector)) => push_quoted(vector, out),
+                Some(None) => out.extend_from_slice(b"null"),
+                None => push_quoted(placeholder, out),
+            }
         });
     }
     if !table.transforms.is_empty() {
         push_source_hash(table, chunk, rows, &mut out);
     }
-    close(table, mode, &mut out);
+    close(table, &mut out);
     Ok(out)
 }
 
@@ -127,21 +133,11 @@ fn push_attribute(
 ) -> Result<(), Error> {
     open_column(&attribute.name, out);
     let column = &chunk.columns()[attribute.column];
-    let pushed = match (attribute.encoding, column.values()) {
-        (Encoding::Vector { .. }, Values::Texts(texts)) => {
-            let placeholder = table.placeholder(&attribute.name);
-            separated(rows, out, |row, out| {
-                let numbers = (!column.is_null(row)).then(|| vector::parsed(texts.get(row)));
-                match numbers.flatten() {
-                    Some(numbers) => push_quoted(&vector::encoded(&numbers), out),
-                    None => push_quoted(placeholder, out),
-                }
-            });
-            true
-        }
-        _ => push_column(attribute, column, rows, out),
-    };
-    if pushed { Ok(()) } else { Err(mismatch(table)) }
+    if push_column(attribute, column, rows, out) {
+        Ok(())
+    } else {
+        Err(mismatch(table))
+    }
 }
 
 fn push_source_hash(table: &Table, chunk: &Chunk, rows: &[u32], out: &mut Vec<u8>) {
@@ -154,7 +150,7 @@ fn push_source_hash(table: &Table, chunk: &Chunk, rows: &[u32], out: &mut Vec<u8
 
 /// A hash that changes whenever any vector of a row changes. This includes vector columns, because
 /// a patch cannot change a vector. `None` for a deleted row.
-fn source_hash(table: &Table, chunk: &Chunk, row: usize) -> Option<String> {
+pub(crate) fn source_hash(table: &Table, chunk: &Chunk, row: usize) -> Option<String> {
     if chunk.op(row) == Op::Delete {
         return None;
     }
@@ -212,9 +208,7 @@ pub(crate) fn tombstones(
         open_column(attribute, &mut out);
         separated(rows, &mut out, |_, out| push_quoted(placeholder, out));
     }
-    out.extend_from_slice(b"]}");
-    out.extend_from_slice(NEWER_WINS.as_bytes());
-    close_schema(table, &mut out);
+    close(table, &mut out);
     Ok(out)
 }
 
@@ -237,6 +231,12 @@ fn open(
     separated(rows, out, |row, out| {
         sound &= ids::push_id(&table.id, chunk, row, &mut scratch, out);
     });
+    if let Some(key) = &table.exact_key {
+        open_column(EXACT_KEY, out);
+        separated(rows, out, |row, out| {
+            sound &= key.push(chunk, row, &mut scratch, out);
+        });
+    }
     if !sound {
         return Err(mismatch(table));
     }
@@ -263,11 +263,9 @@ fn open(
     Ok(())
 }
 
-fn close(table: &Table, mode: Mode, out: &mut Vec<u8>) {
+fn close(table: &Table, out: &mut Vec<u8>) {
     out.extend_from_slice(b"]}");
-    if mode == Mode::NewerWins {
-        out.extend_from_slice(NEWER_WINS.as_bytes());
-    }
+    out.extend_from_slice(NEWER_WINS.as_bytes());
     close_schema(table, out);
 }
 
@@ -334,9 +332,11 @@ fn push_column(
         (Encoding::Text, Values::Texts(texts)) => push_values(column, rows, out, |row, out| {
             push_text(texts.get(row).as_bytes(), out);
         }),
-        (Encoding::Datetime, Values::Ints(values)) => push_values(column, rows, out, |row, out| {
-            push_datetime(values[row], out);
-        }),
+        (Encoding::Datetime { .. }, Values::Ints(values)) => {
+            push_values(column, rows, out, |row, out| {
+                push_datetime(values[row], out);
+            })
+        }
         (Encoding::Plain(plain), _) => {
             let mut sound = true;
             push_values(column, rows, out, |row, out| {

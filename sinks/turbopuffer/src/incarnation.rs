@@ -21,31 +21,21 @@ fn allowed(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)
 }
 
-/// The names of one view.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Naming {
-    /// The prefix of its namespaces' names.
-    pub(crate) base: String,
-    /// The attribute of the control document that holds the name of its active namespace.
-    pub(crate) attribute: String,
+/// The name of a view as a part of other names.
+pub(crate) fn sanitize(view: &str) -> String {
+    view.replace(|c| !u8::try_from(c).is_ok_and(allowed), "-")
 }
 
-/// The names of each view. With several views, the view's name is part of both.
-pub(crate) fn namings(config: &Config, views: &[View]) -> Result<Vec<Naming>, Error> {
+/// The prefix of each view's namespaces. With several views, the view's name is part of it.
+pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Error> {
     check_base("namespace", &config.namespace)?;
     check_base("control_namespace", &config.control_namespace())?;
     if views.len() == 1 {
-        return Ok(vec![Naming {
-            base: config.namespace.clone(),
-            attribute: "active".into(),
-        }]);
+        return Ok(vec![config.namespace.clone()]);
     }
-    let mut namings: Vec<Naming> = Vec::with_capacity(views.len());
+    let mut bases = Vec::with_capacity(views.len());
     for view in views {
-        let name = view
-            .name
-            .replace(|c| !u8::try_from(c).is_ok_and(allowed), "-");
-        let base = format!("{}-{name}", config.namespace);
+        let base = format!("{}-{}", config.namespace, sanitize(&view.name));
         if base.len() > MAX_BASE_LEN {
             return Err(invalid(format!(
                 "`namespace` with the name of view `{}` has more than {MAX_BASE_LEN} bytes: \
@@ -53,18 +43,15 @@ pub(crate) fn namings(config: &Config, views: &[View]) -> Result<Vec<Naming>, Er
                 view.name
             )));
         }
-        if namings.iter().any(|other| other.base == base) {
+        if bases.contains(&base) {
             return Err(invalid(format!(
                 "two views would share the namespace `{base}`: rename view `{}`",
                 view.name
             )));
         }
-        namings.push(Naming {
-            base,
-            attribute: format!("active-{name}"),
-        });
+        bases.push(base);
     }
-    Ok(namings)
+    Ok(bases)
 }
 
 /// Checks the part of a name that the configuration gives.

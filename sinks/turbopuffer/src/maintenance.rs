@@ -43,7 +43,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let grace = retired_grace(&self.config.retired_grace)?;
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let mut left = MAX_DELETED;
-        for names in &self.names {
+        for names in &self.all_names() {
             for name in self.own_namespaces(names)? {
                 let unread = names.unread(&name, incarnations, self.epoch, now_ms, grace_ms);
                 let Some(unread) = unread else {

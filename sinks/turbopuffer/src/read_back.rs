@@ -1,7 +1,7 @@
 //! Reads the documents of a view back as rows, so that they can be compared with the view.
 //!
 //! Columns that `types` makes lossy are left out, with vectors, because their values are not those of
-//! the view.
+//! the view. A lossy key column is restored from `mz_key` or the id.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;
 use crate::ids::IdRule;
-use crate::schema::{Attribute, Table};
+use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::sink::Turbopuffer;
 use crate::types::Encoding;
 
@@ -48,7 +48,16 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 .map_err(|_| Error::permanent("no-page", "the start of the page is invalid"))?;
             filters.push(json!(["id", "Gt", id]));
         }
-        let names: Vec<&str> = table.attributes.iter().map(|a| a.name.as_str()).collect();
+        let names: Value = if table.exact_key.is_some() {
+            // Naming `mz_key` would fail in a namespace that predates it.
+            json!(true)
+        } else {
+            let compared = table
+                .attributes
+                .iter()
+                .filter(|a| !matches!(a.encoding, Encoding::Vector { .. }));
+            compared.map(|a| a.name.as_str()).collect()
+        };
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", filters],
@@ -92,14 +101,56 @@ fn row(table: &Table, document: &Map<String, Value>) -> Value {
             row.insert(name.clone(), value);
         }
     }
+    for attribute in table.attributes.iter().filter(|a| a.is_lossy) {
+        if let Some(position) = table.key.iter().position(|key| *key == attribute.column) {
+            row.entry(&table.columns[attribute.column])
+                .or_insert_with(|| {
+                    let string = |name| document.get(name).and_then(Value::as_str);
+                    let id = table
+                        .exact_key
+                        .as_ref()
+                        .and(string(EXACT_KEY))
+                        .or(string("id"));
+                    match id.and_then(|id| key_part(id, position, table.key.len())) {
+                        Some(text) => json!(text),
+                        // The attribute is right unless this value was rounded.
+                        None => of_column(
+                            attribute,
+                            document.get(&attribute.name).cloned().unwrap_or_default(),
+                        ),
+                    }
+                });
+        }
+    }
     Value::Object(row)
+}
+
+/// One of the `count` values in an id such as `3:abc2:42`. `None` if the id is a hash.
+fn key_part(mut id: &str, position: usize, count: usize) -> Option<&str> {
+    if count == 1 {
+        return Some(id).filter(|id| !id.starts_with("sha256:"));
+    }
+    let mut part = "";
+    for _ in 0..=position {
+        let (length, rest) = id.split_once(':')?;
+        (part, id) = rest.split_at_checked(length.parse().ok()?)?;
+    }
+    Some(part)
 }
 
 /// The value in the form of the contract's JSON rows.
 fn of_column(attribute: &Attribute, stored: Value) -> Value {
     let (Encoding::Plain(plain), Value::String(text)) = (attribute.encoding, &stored) else {
-        return match attribute.encoding {
-            Encoding::Integer | Encoding::Unsigned => exact(stored),
+        return match (attribute.encoding, &stored) {
+            // A float attribute returns 5 as 5.0.
+            (Encoding::Integer | Encoding::NumericAsFloat, number) if number.is_f64() => {
+                json!(number.as_f64().map(|number| number.to_string()))
+            }
+            (Encoding::Integer | Encoding::Unsigned, _) => exact(stored),
+            (Encoding::Datetime { has_zone }, Value::String(iso)) => {
+                let millis = iso.trim_end_matches('Z').replace('T', " ");
+                json!(format!("{millis:.23}{}", if has_zone { "+00" } else { "" }))
+            }
             _ => stored,
         };
     };

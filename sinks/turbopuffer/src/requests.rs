@@ -4,11 +4,12 @@
 //! The batch is netted: it has each key only once. So the order in which requests arrive does not
 //! matter.
 
+mod reuse;
 mod transformed;
 mod writes;
 
 use mz_sink_guest::convergent::Unsent;
-use mz_sink_guest::{Batch, Error, Http};
+use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 
 use crate::encode::Made;
 use crate::screen;
@@ -19,17 +20,20 @@ pub(crate) use writes::Writes;
 /// in memory.
 const MAX_TRANSFORMED_ROWS: usize = 1024;
 
-/// Sends all rows and returns when every request has succeeded.
-pub(crate) fn send_all<H: Http, B: Batch>(
+/// Sends all rows and returns when every request has succeeded. `vector_sources` has the namespaces whose
+/// embeddings a snapshot of each view can reuse. Returns whether this was a snapshot of several requests.
+pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
     mut writes: Writes<'_, H>,
     batch: &mut B,
-) -> Result<(), Unsent> {
+    vector_sources: &[Vec<String>],
+) -> Result<bool, Unsent> {
     let tables = writes.tables;
     while let Some(chunk) = batch.next(writes.limits.pull_bytes)? {
         let table = tables.get(chunk.view()).ok_or_else(|| {
             Error::permanent("malformed-chunk", "a chunk belongs to an unknown view")
         })?;
         let screened = screen::screened(table, &chunk, batch)?;
+        writes.vectors = screened.vectors;
         // Deletes are small in a chunk but not in a request, where each document must have a
         // vector.
         let fitting = writes.limits.bytes / table.least_bytes();
@@ -43,12 +47,16 @@ pub(crate) fn send_all<H: Http, B: Batch>(
             if table.transforms.is_empty() {
                 writes.send(table, &chunk, part, &Made::new(), batch)?;
             } else {
-                transformed::send(&mut writes, table, &chunk, part, batch)?;
+                let sources = &vector_sources[chunk.view()];
+                transformed::send(&mut writes, table, &chunk, part, sources, batch)?;
+                // An interrupted batch should leave few embeddings unsaved.
+                writes.finish()?;
             }
         }
         for part in screened.keyed.chunks(most) {
             writes.hide(table, &chunk, part)?;
         }
     }
-    writes.finish()
+    writes.finish()?;
+    Ok(writes.is_long_snapshot())
 }

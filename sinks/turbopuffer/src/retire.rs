@@ -9,7 +9,7 @@ use crate::sink::Turbopuffer;
 impl<H: Http + Clock + Log> Retire for Turbopuffer<H> {
     fn belongings(&mut self) -> Result<Vec<String>, Error> {
         let mut belongings = Vec::new();
-        for names in &self.names {
+        for names in &self.all_names() {
             let own = self.own_namespaces(names)?.into_iter();
             belongings.extend(own.map(|name| format!("namespace {name}")));
         }
@@ -18,7 +18,7 @@ impl<H: Http + Clock + Log> Retire for Turbopuffer<H> {
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error> {
         if !keep_data {
-            for names in &self.names {
+            for names in &self.all_names() {
                 for name in self.own_namespaces(names)? {
                     self.client.delete(&name).map_err(Trouble::of_idempotent)?;
                 }
@@ -29,6 +29,15 @@ impl<H: Http + Clock + Log> Retire for Turbopuffer<H> {
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// The names of current and former views.
+    pub(crate) fn all_names(&self) -> Vec<Names> {
+        let mut known = self.control.incarnations();
+        known
+            .active
+            .extend(self.document.pointers.stored().into_values().map(Some));
+        Names::with_former(&self.names, &known)
+    }
+
     /// The namespaces of a view, of every epoch, with the retired ones.
     pub(crate) fn own_namespaces(&self, names: &Names) -> Result<Vec<String>, Error> {
         let mut own = Vec::new();

@@ -1,6 +1,7 @@
 //! The documents of each view: their id, their attributes, and the schema that is sent with every
 //! write.
 
+use mz_sink_guest::convergent::TextKey;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
@@ -8,7 +9,7 @@ use crate::config::{Config, DistanceMetric, FullText, invalid};
 use crate::ids::{self, IdRule};
 use crate::setting::Setting;
 use crate::transform::{self, SOURCE_HASH, Transform};
-use crate::types::{AttributeType, Encoding, encoding, is_lossy, type_name, usual};
+use crate::types::{AttributeType, Encoding, encoding, is_lossy, is_number, type_name, usual};
 use crate::vector::MAX_VECTORS;
 
 /// Attributes that every document has in addition to the view's columns.
@@ -19,6 +20,9 @@ const VECTOR: &str = "vector";
 
 /// The attribute for a column called `id`, because the document's `id` is computed from the key.
 const ID_COLUMN_ATTRIBUTE: &str = "source_id";
+
+/// The attribute for [`Table::exact_key`].
+pub(crate) const EXACT_KEY: &str = "mz_key";
 
 /// turbopuffer's limits in bytes: attribute name, filterable value, any value.
 const MAX_NAME_LEN: usize = 128;
@@ -36,6 +40,8 @@ pub(crate) struct Attribute {
     pub(crate) encoding: Encoding,
     /// Whether the operator has chosen a type that cannot keep every value.
     pub(crate) is_lossy: bool,
+    /// Whether it is a filterable number that is stored, and so compared, as a string.
+    pub(crate) sorts_as_string: bool,
     /// The maximum length of a text or byte string, in bytes; a row with a longer one is rejected.
     pub(crate) max_len: usize,
 }
@@ -48,6 +54,8 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<String>,
     pub(crate) key: Vec<usize>,
     pub(crate) id: IdRule,
+    /// Set if `types` rounds a key column, because a hashed id cannot restore it for `verify`.
+    pub(crate) exact_key: Option<TextKey>,
     pub(crate) attributes: Vec<Attribute>,
     /// The schema as a JSON object, as it is written into requests.
     pub(crate) schema: String,
@@ -89,27 +97,40 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
     if views.is_empty() {
         return Err(invalid("the sink has no view"));
     }
+    check_names(
+        "transforms.sources",
+        config.transforms.iter().flat_map(|t| &t.sources),
+        views,
+    )?;
+    views.iter().map(|view| table(config, view)).collect()
+}
+
+/// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
+pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
     let named = [
         ("filterable", config.filterable.iter().collect::<Vec<_>>()),
         ("types", config.types.keys().collect()),
         ("full_text_search", config.full_text_search.keys().collect()),
         ("vectors", config.vectors.keys().collect()),
-        (
-            "transforms.sources",
-            config.transforms.iter().flat_map(|t| &t.sources).collect(),
-        ),
         ("rename", config.rename.keys().collect()),
     ];
-    for (field, names) in named {
-        let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
-        if let Some(name) = names.into_iter().find(|name| !is_known(name)) {
-            return Err(invalid(format!(
-                "`{field}` names `{name}`, which no view has: use a column's name, or \
-                 `view.column`"
-            )));
-        }
+    named
+        .into_iter()
+        .try_for_each(|(field, names)| check_names(field, names, views))
+}
+
+fn check_names<'a>(
+    field: &str,
+    names: impl IntoIterator<Item = &'a String>,
+    views: &[View],
+) -> Result<(), Error> {
+    let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
+    match names.into_iter().find(|name| !is_known(name)) {
+        Some(name) => Err(invalid(format!(
+            "`{field}` names `{name}`, which no view has: use a column's name, or `view.column`"
+        ))),
+        None => Ok(()),
     }
-    views.iter().map(|view| table(config, view)).collect()
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {
@@ -168,6 +189,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                     dimensions: vector.dimensions,
                 },
                 is_lossy: true,
+                sorts_as_string: false,
                 max_len: MAX_VALUE_LEN,
             });
             continue;
@@ -205,6 +227,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             name,
             encoding,
             is_lossy: is_lossy(&column.ty, ty),
+            sorts_as_string: filterable && ty == AttributeType::String && is_number(&column.ty),
             max_len: if filterable {
                 MAX_FILTERABLE_LEN
             } else {
@@ -234,6 +257,31 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             }
         }
     }
+    for transform in transforms.iter().filter(|t| t.is_native()) {
+        let source = attributes
+            .iter()
+            .find(|a| transform.has_only_source(a.column));
+        let entry = source.and_then(|source| schema.get_mut(&source.name));
+        let entry = entry.filter(|entry| entry["type"] == "string" && entry.get("embed").is_none());
+        let entry = entry.ok_or_else(|| invalid(format!("turbopuffer embeds one string attribute into one vector: give `{}` a single text column \
+                 of its own in `sources`", transform.attribute)))?;
+        entry["embed"] = json!({
+            "model": transform.model,
+            "attribute": transform.attribute,
+            "dims": transform.vector.dimensions,
+        });
+    }
+    let rounds_key = attributes
+        .iter()
+        .any(|a| a.is_lossy && view.key.contains(&a.column));
+    let exact_key = TextKey::new(view, &view.key, MAX_VALUE_LEN)
+        .filter(|_| rounds_key && id_type == "string" && !schema.contains_key(EXACT_KEY));
+    if exact_key.is_some() {
+        schema.insert(
+            EXACT_KEY.into(),
+            json!({ "type": "string", "filterable": false }),
+        );
+    }
     if placeholders.len() > MAX_VECTORS || schema.len() > MAX_ATTRIBUTES {
         return Err(invalid(format!(
             "view `{}` becomes {} attributes with {} vectors among them, and turbopuffer has at \
@@ -251,6 +299,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),
         key: view.key.clone(),
         id,
+        exact_key,
         attributes,
         schema: Value::Object(schema).to_string(),
     })

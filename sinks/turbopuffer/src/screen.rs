@@ -7,7 +7,7 @@ use mz_sink_guest::{Batch, Chunk, Error, Op, Values};
 use crate::ids::IdRule;
 use crate::schema::{Attribute, Table};
 use crate::types::Encoding;
-use crate::vector;
+use crate::vector::{self, ColumnVectors};
 
 /// Years 1 to 9999, in microseconds since 1970-01-01. ISO 8601 writes these with four digits.
 const DATETIME_MICROS: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
@@ -25,6 +25,8 @@ pub(crate) struct Screened {
     pub(crate) accepted: Vec<u32>,
     /// Rejected, but with a valid key: an older document of that key must be hidden.
     pub(crate) keyed: Vec<u32>,
+    /// Kept so that each vector is parsed only once.
+    pub(crate) vectors: ColumnVectors,
 }
 
 /// Rejects the rows that cannot be written, and returns the others.
@@ -47,13 +49,15 @@ pub(crate) fn screened<B: Batch>(
     let mut refusals = Vec::new();
     screen_key(table, chunk, &mut refusals);
     let without_id: Vec<usize> = refusals.iter().map(|refusal| refusal.row).collect();
+    let mut vectors = ColumnVectors::new();
     for attribute in &table.attributes {
-        screen_attribute(attribute, chunk, &mut refusals);
+        screen_attribute(attribute, chunk, &mut refusals, &mut vectors);
     }
     if refusals.is_empty() {
         return Ok(Screened {
             accepted: (0..chunk.len() as u32).collect(),
             keyed: Vec::new(),
+            vectors,
         });
     }
     refusals.sort_by_key(|refusal| refusal.row);
@@ -75,6 +79,7 @@ pub(crate) fn screened<B: Batch>(
     Ok(Screened {
         accepted: (0..chunk.len() as u32).filter(kept).collect(),
         keyed,
+        vectors,
     })
 }
 
@@ -105,7 +110,12 @@ fn screen_key(table: &Table, chunk: &Chunk, refusals: &mut Vec<Refusal>) {
     }
 }
 
-fn screen_attribute(attribute: &Attribute, chunk: &Chunk, refusals: &mut Vec<Refusal>) {
+fn screen_attribute(
+    attribute: &Attribute,
+    chunk: &Chunk,
+    refusals: &mut Vec<Refusal>,
+    vectors: &mut ColumnVectors,
+) {
     let column = &chunk.columns()[attribute.column];
     let mut refuse = |rows: &mut dyn Iterator<Item = usize>, category, why: &str| {
         refusals.extend(rows.filter(|&row| !column.is_null(row)).map(|row| Refusal {
@@ -133,7 +143,7 @@ fn screen_attribute(attribute: &Attribute, chunk: &Chunk, refusals: &mut Vec<Ref
             "not-finite",
             "does not fit a float: declare it as string in `types` to keep it",
         ),
-        (Encoding::Datetime, Values::Ints(values)) => refuse(
+        (Encoding::Datetime { .. }, Values::Ints(values)) => refuse(
             &mut matching(values, |value| !DATETIME_MICROS.contains(value)),
             "year-out-of-range",
             "is outside the years 1 to 9999: declare it as string in `types` to keep it",
@@ -150,7 +160,10 @@ fn screen_attribute(attribute: &Attribute, chunk: &Chunk, refusals: &mut Vec<Ref
                 let why = match numbers {
                     None if is_deleted => continue,
                     None => "is null, and every document must have a vector",
-                    Some(Some(numbers)) if numbers.len() == dimensions as usize => continue,
+                    Some(Some(numbers)) if numbers.len() == dimensions as usize => {
+                        vectors.insert((attribute.column, row), vector::encoded(&numbers));
+                        continue;
+                    }
                     Some(Some(_)) => "has another number of dimensions than `vectors` says",
                     Some(None) => "is not a list of finite numbers",
                 };

@@ -1,8 +1,10 @@
 //! The sink itself. It calls the other modules in the right order.
 
-use mz_sink_guest::convergent::{self, Commit, Control, Names, Place, Stored, Target, Unsent};
+use mz_sink_guest::convergent::{
+    self, Backoff, Commit, Control, Names, Place, Stored, Target, Unsent,
+};
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
 
 use crate::checkpoint::ControlDocument;
@@ -10,6 +12,7 @@ use crate::client::{Client, Trouble};
 use crate::config::Config;
 use crate::encode::Stamp;
 use crate::incarnation;
+use crate::pointers::Pointers;
 use crate::requests::{self, Writes};
 use crate::schema::{self, Table};
 
@@ -24,6 +27,10 @@ pub struct Turbopuffer<H> {
     pub(crate) document: ControlDocument,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
+    /// Whether the current batch is a snapshot that a failed commit should not restart.
+    pub(crate) is_long_snapshot: bool,
+    /// For each view, the namespaces whose embeddings its snapshot can reuse.
+    vector_sources: Vec<Vec<String>>,
 }
 
 impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
@@ -42,21 +49,39 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             views,
         } = context;
         config.check()?;
-        let namings = incarnation::namings(&config, &views)?;
-        let attributes = namings.iter().map(|naming| naming.attribute.clone());
+        let bases = incarnation::bases(&config, &views)?;
         let control = config.control_namespace();
-        let names = namings.iter();
-        let names = names.map(|naming| Names::new(&naming.base, &control, &sink_id));
+        let names = bases
+            .iter()
+            .map(|base| Names::new(base, &control, &sink_id));
         let mut sink = Turbopuffer {
             client: Client::new(host, &config)?,
             tables: schema::tables(&config, &views)?,
             names: names.collect(),
             control: Control::new(views.len()),
-            document: ControlDocument::new(control, &sink_id, attributes.collect()),
+            document: ControlDocument::new(control, &sink_id, Pointers::new(&views)),
             epoch: 0,
+            is_long_snapshot: false,
+            vector_sources: vec![Vec::new(); views.len()],
             config,
         };
+        for table in &sink.tables {
+            for attribute in table.attributes.iter().filter(|a| a.sorts_as_string) {
+                sink.client.host().log(
+                    Level::Warn,
+                    "a filterable number is stored as a string, so 100 sorts before 25: to compare it \
+                     as a number, set the column to \"float\" in `types` and take a new snapshot",
+                    &[("view", &table.view), ("column", &table.columns[attribute.column])],
+                );
+            }
+        }
         let stored = convergent::open(&mut sink)?;
+        if let Err(error) = schema::check_column_settings(&sink.config, &views) {
+            if StoredView::all(stored.as_deref()).is_empty() {
+                return Err(error);
+            }
+            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
+        }
         Ok((sink, stored))
     }
 
@@ -71,6 +96,20 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         next: &str,
     ) -> Result<(), Error> {
         self.epoch = batch.info().epoch;
+        let (host, known) = (self.client.host(), self.control.incarnations());
+        for (attribute, namespace) in self.document.pointers.stored() {
+            if !known.is_active(&namespace) {
+                let message = "a view was removed: the control document no longer names its namespace, \
+                               which is deleted after `retired_grace`";
+                host.log(
+                    Level::Warn,
+                    message,
+                    &[("attribute", &attribute), ("namespace", &namespace)],
+                );
+                self.control.retire([namespace], host.now_ms());
+            }
+        }
+        self.is_long_snapshot = false;
         convergent::write(self, batch, expected, next)
     }
 }
@@ -94,7 +133,20 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
         next: &Stored,
         commit: Commit,
     ) -> Result<bool, Error> {
-        self.document.replace(&self.client, before, next, commit)
+        let mut backoff = Backoff::default();
+        let mut is_unknown = false;
+        loop {
+            let result = self.document.replace(&self.client, before, next, commit);
+            is_unknown |= matches!(result, Err(Error::Unknown(_)));
+            match result {
+                Err(Error::Retryable(failure) | Error::Unknown(failure))
+                    if self.is_long_snapshot && backoff.wait(self.client.host(), &failure) => {}
+                Err(Error::Retryable(failure)) if is_unknown => {
+                    return Err(Error::Unknown(failure));
+                }
+                result => return result,
+            }
+        }
     }
 
     fn exists(&mut self, _: usize, namespace: &str) -> Result<bool, Error> {
@@ -103,6 +155,7 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
     }
 
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
+        self.vector_sources[view] = self.prepare_snapshot(view)?;
         let (table, name) = (&self.tables[view], self.names[view].name(info, next));
         let written = self.client.declare(&name, true, table);
         written.map_err(Trouble::of_idempotent)?;
@@ -121,7 +174,18 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
         };
         let (client, tables) = (&self.client, &self.tables);
         let writes = Writes::new(client, &self.document, tables, places, stamp, &self.config);
-        requests::send_all(writes, batch)
+        self.is_long_snapshot = requests::send_all(writes, batch, &self.vector_sources)?;
+        for (view, place) in places.iter().enumerate() {
+            if let Some(Place { name, is_new: true }) = place {
+                self.await_index(name).map_err(|_| Unsent::Missing(view))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A late write cannot create the namespace again: rows are sent with `create_namespace = false`.
+    fn discard(&mut self, name: &str) {
+        self.discard_snapshot(name);
     }
 
     fn gone(&mut self, view: usize, namespace: &str) -> Error {

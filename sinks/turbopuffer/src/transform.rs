@@ -1,5 +1,7 @@
 //! Vectors that are computed from columns: which ones there are, and the text for each.
 
+use std::cell::Cell;
+
 use mz_sink_guest::json::{PlainText, push_plain};
 use mz_sink_guest::{Chunk, Column, Error, View};
 
@@ -19,6 +21,10 @@ pub(crate) struct Transform {
     /// The header with a placeholder for the API key, which the host inserts.
     pub(crate) authorization: Option<String>,
     pub(crate) batch_texts: usize,
+    /// Whether requests have the `dimensions` parameter, which many models reject.
+    pub(crate) sends_dimensions: Cell<bool>,
+    /// Whether the service has returned vectors of the configured size.
+    pub(crate) is_size_confirmed: Cell<bool>,
     sources: Vec<(usize, Option<PlainText>)>,
 }
 
@@ -65,8 +71,19 @@ impl Transform {
             model: transform.model.clone(),
             authorization: secret.map(|name| format!("Bearer {{{{secret:{name}}}}}")),
             batch_texts: transform.batch_texts as usize,
+            sends_dimensions: Cell::new(transform.model.starts_with("text-embedding-3-")),
+            is_size_confirmed: Cell::new(false),
             sources: sources.into_iter().map(text).collect(),
         }
+    }
+
+    /// Whether turbopuffer computes the vectors.
+    pub(crate) fn is_native(&self) -> bool {
+        self.endpoint == config::NATIVE_ENDPOINT
+    }
+
+    pub(crate) fn has_only_source(&self, column: usize) -> bool {
+        matches!(self.sources[..], [(only, _)] if only == column)
     }
 
     /// The text that is embedded for a row. Each source that is not null is on its own line. Empty

@@ -43,7 +43,9 @@ pub(crate) enum Encoding {
     /// The type's text form, which never needs to be escaped.
     Plain(PlainText),
     /// ISO 8601.
-    Datetime,
+    Datetime {
+        has_zone: bool,
+    },
     /// An array or list with this many numbers.
     Vector {
         dimensions: u32,
@@ -86,7 +88,9 @@ pub(crate) fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Enco
         (ColumnType::Float32, To::Float) => Encoding::Float32,
         (ColumnType::Numeric(_), To::Float) => Encoding::NumericAsFloat,
         (ColumnType::Uuid, To::Uuid) => Encoding::Text,
-        (ColumnType::Timestamp | ColumnType::TimestampTz, To::Datetime) => Encoding::Datetime,
+        (ColumnType::Timestamp | ColumnType::TimestampTz, To::Datetime) => Encoding::Datetime {
+            has_zone: *ty == ColumnType::TimestampTz,
+        },
         _ => return None,
     })
 }
@@ -102,6 +106,10 @@ pub(crate) fn is_lossy(ty: &ColumnType, attribute: AttributeType) -> bool {
         ),
         _ => false,
     }
+}
+
+pub(crate) fn is_number(ty: &ColumnType) -> bool {
+    encoding(ty, AttributeType::Float).is_some()
 }
 
 pub(crate) fn type_name(ty: AttributeType) -> &'static str {

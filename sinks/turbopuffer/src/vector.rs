@@ -1,5 +1,7 @@
 //! Vectors: how they are declared, written, and read from a column's text.
 
+use std::collections::HashMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_guest::Error;
@@ -10,6 +12,9 @@ use crate::config::{Element, Vector, invalid};
 /// turbopuffer's limits: numbers in a vector, vectors in a document.
 const MAX_DIMENSIONS: u32 = 10_752;
 pub(crate) const MAX_VECTORS: usize = 8;
+
+/// The encoded vectors of a chunk, by column and row.
+pub(crate) type ColumnVectors = HashMap<(usize, usize), String>;
 
 impl Vector {
     /// The attribute's entry in a schema; an error when the dimensions are out of range.
@@ -47,12 +52,35 @@ pub(crate) fn encoded(numbers: &[f32]) -> String {
 /// The numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
 /// all of them are finite.
 pub(crate) fn parsed(text: &str) -> Option<Vec<f32>> {
-    let inner = text.strip_prefix('{')?.strip_suffix('}')?;
-    if inner.is_empty() {
-        return Some(Vec::new());
+    let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.as_bytes();
+    let mut numbers = Vec::with_capacity(rest.len() / 8);
+    while !rest.is_empty() {
+        let (number, len) = parse_f32(rest)?;
+        numbers.push(number);
+        rest = match &rest[len..] {
+            [] => break,
+            [b',', rest @ ..] if !rest.is_empty() => rest,
+            _ => return None,
+        };
     }
-    let number = |part: &str| part.parse().ok().filter(|n: &f32| n.is_finite());
-    inner.split(',').map(number).collect()
+    Some(numbers)
+}
+
+/// The finite number at the start of `text`, and its length.
+///
+/// Parsing an `f32` usually takes a 128-bit multiplication, which is slow in WebAssembly, while an `f64`
+/// with as many digits takes one division. Rounding twice can only differ at a tie.
+#[inline]
+fn parse_f32(text: &[u8]) -> Option<(f32, usize)> {
+    const DROPPED_BITS: u32 = f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS;
+    let (wide, len) = fast_float2::parse_partial::<f64, _>(text).ok()?;
+    let is_tie = wide.to_bits().trailing_zeros() == DROPPED_BITS - 1;
+    let number = if is_tie || wide.abs() < f64::from(f32::MIN_POSITIVE) {
+        fast_float2::parse(&text[..len]).ok()?
+    } else {
+        wide as f32
+    };
+    number.is_finite().then_some((number, len))
 }
 
 #[cfg(test)]
@@ -75,6 +103,25 @@ mod tests {
             "{1e99}",
         ] {
             assert_eq!(parsed(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn numbers_round_as_in_the_standard_library() {
+        let spread = (0..f32::MAX.to_bits())
+            .step_by(500_009)
+            .map(|bits| f32::from_bits(bits).to_string());
+        // The first is just above a tie, and an `f64` rounds it to the tie.
+        let edges = [
+            "1.00000005960464477539062501",
+            "16777217",
+            "7.038531e-26",
+            "-0",
+            "1e-46",
+        ];
+        for text in spread.chain(edges.map(String::from)) {
+            let found = parse_f32(text.as_bytes()).map(|(number, _)| number.to_bits());
+            assert_eq!(found, text.parse().ok().map(f32::to_bits), "{text}");
         }
     }
 

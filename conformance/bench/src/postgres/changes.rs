@@ -22,7 +22,7 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
         Contender::new("mz-wasm-sink run", None),
         Contender::new("psycopg, executemany from objects", Some(5.0)),
         Contender::new("psycopg, and reading from Materialize", None),
-        Contender::new("limit: SQL from tables of the server", None),
+        Contender::new("limit: SQL from tables of the server", Some(0.8)),
         Contender::new("mz-wasm-sink run, larger commits", None),
     ];
     target.note_frontiers().await?;
@@ -117,7 +117,7 @@ async fn sink(
     settings: &str,
 ) -> anyhow::Result<Changed> {
     target.empty(TABLE).await?;
-    let mut sink = arguments.sink(url, &target.url(), settings)?;
+    let mut sink = arguments.built.sink(url, &target.url(), settings)?;
     target.committed(&mut sink.process, 1).await?;
     let before = target.copy_out(&format!("COPY {TABLE} TO STDOUT")).await?;
     target.settle().await?;

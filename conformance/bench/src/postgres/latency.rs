@@ -32,7 +32,9 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
     let proxy = Proxy::start(target.address()).await?;
     target.empty(TABLE).await?;
     let url = target.url_at(proxy.address());
-    let mut sink = arguments.sink(&materialize.url(), &url, ONLY_CHANGES)?;
+    let mut sink = arguments
+        .built
+        .sink(&materialize.url(), &url, ONLY_CHANGES)?;
     target.committed(&mut sink.process, 1).await?;
     target.settle().await?;
 

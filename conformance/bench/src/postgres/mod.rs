@@ -3,7 +3,7 @@
 //!
 //! | what | beside | aim |
 //! | --- | --- | --- |
-//! | a snapshot into an empty table | `\copy` in psql, from a file | 0.7 of it |
+//! | a snapshot into an empty table | `\copy` in psql, from a file | as fast |
 //! | | COPY in psycopg 3, from objects | 2 times it |
 //! | commits of updates, inserts and deletes | `executemany` in psycopg 3, from objects | 5 times it |
 //! | from a commit in Materialize to the commit in PostgreSQL | | |
@@ -13,6 +13,7 @@
 
 mod changes;
 mod latency;
+pub mod scale;
 mod snapshot;
 mod source;
 mod target;
@@ -62,7 +63,7 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     latency::measure(arguments, &target).await
 }
 
-impl Arguments {
+impl Built {
     /// Starts the sink for the table. `settings` are lines for its configuration.
     fn sink(&self, materialize: &str, postgres: &str, settings: &str) -> anyhow::Result<Sink> {
         let folder = tempfile::tempdir()?;
@@ -75,11 +76,13 @@ impl Arguments {
         );
         std::fs::write(&config, text)?;
         Ok(Sink {
-            process: start::program(&self.built.binaries, &self.built.component, &config)?,
+            process: start::program(&self.binaries, &self.component, &config)?,
             _folder: folder,
         })
     }
+}
 
+impl Arguments {
     /// Runs `python/postgres.py`, which writes what a SUBSCRIBE returns. Changes are committed up to
     /// each of the frontiers. The first measurement is
     /// about writing alone, and the second one also about reading.

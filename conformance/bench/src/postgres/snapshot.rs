@@ -20,7 +20,7 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
 
     let mut contenders = [
         Contender::new("mz-wasm-sink run", None),
-        Contender::new("psql, \\copy from a file", Some(0.7)),
+        Contender::new("psql, \\copy from a file", Some(1.0)),
         Contender::new("psycopg, COPY from objects", Some(2.0)),
         Contender::new("psycopg, and reading from Materialize", None),
         Contender::new("limit: COPY of ready bytes, text", None),
@@ -74,7 +74,7 @@ async fn prepare(target: &Target) -> anyhow::Result<()> {
 /// Measures from the start of the program to its commit.
 async fn sink(arguments: &Arguments, target: &Target, url: &str) -> anyhow::Result<Run> {
     let watch = Watch::start(target)?;
-    let mut sink = arguments.sink(url, &target.url(), "")?;
+    let mut sink = arguments.built.sink(url, &target.url(), "")?;
     target.committed(&mut sink.process, 1).await?;
     watch.stop(sink.process.usage()?.cpu_seconds)
 }

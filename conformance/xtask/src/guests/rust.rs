@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 12] = [
+const GUESTS: [Guest; 14] = [
     Guest {
         package: "kv-sink",
         component: "kv-rust",
@@ -37,6 +37,14 @@ const GUESTS: [Guest; 12] = [
     Guest {
         package: "turbopuffer-sink",
         component: "turbopuffer",
+    },
+    Guest {
+        package: "webhook-sink",
+        component: "webhook",
+    },
+    Guest {
+        package: "meilisearch-sink",
+        component: "meilisearch",
     },
     Guest {
         package: "probe-sink",

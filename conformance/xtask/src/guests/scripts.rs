@@ -31,72 +31,72 @@ enum Sdk {
 const SCRIPTS: [Script; 14] = [
     Script {
         component: "kv-javascript",
-        folder: "sinks/kv/javascript",
+        folder: "sinks/examples/kv/javascript",
         sdk: Sdk::JavaScript,
     },
     Script {
         component: "kv-typescript",
-        folder: "sinks/kv/typescript",
+        folder: "sinks/examples/kv/typescript",
         sdk: Sdk::JavaScript,
     },
     Script {
         component: "kv-python",
-        folder: "sinks/kv/python",
+        folder: "sinks/examples/kv/python",
         sdk: Sdk::Python,
     },
     Script {
         component: "postgres-typescript",
-        folder: "sinks/postgres-typescript",
+        folder: "sinks/examples/postgres-typescript",
         sdk: Sdk::JavaScript,
     },
     Script {
-        component: "webhook",
-        folder: "sinks/webhook",
+        component: "events-typescript",
+        folder: "sinks/examples/events-typescript",
         sdk: Sdk::JavaScript,
     },
     Script {
         component: "matrix",
-        folder: "sinks/matrix",
+        folder: "sinks/examples/matrix",
         sdk: Sdk::Python,
     },
     Script {
         component: "trouble-javascript",
-        folder: "conformance/guests/trouble-javascript",
+        folder: "conformance/fixtures/guests/trouble-javascript",
         sdk: Sdk::JavaScript,
     },
     Script {
         component: "trouble-python",
-        folder: "conformance/guests/trouble-python",
+        folder: "conformance/fixtures/guests/trouble-python",
         sdk: Sdk::Python,
     },
     Script {
         component: "kv-c",
-        folder: "sinks/kv/c",
+        folder: "sinks/examples/kv/c",
         sdk: Sdk::C,
     },
     Script {
         component: "kv-cpp",
-        folder: "sinks/kv/cpp",
+        folder: "sinks/examples/kv/cpp",
         sdk: Sdk::C,
     },
     Script {
         component: "kv-zig",
-        folder: "sinks/kv/zig",
+        folder: "sinks/examples/kv/zig",
         sdk: Sdk::C,
     },
     Script {
         component: "kv-go",
-        folder: "sinks/kv/go",
+        folder: "sinks/examples/kv/go",
         sdk: Sdk::Go,
     },
     Script {
         component: "trouble-c",
-        folder: "conformance/guests/trouble-c",
+        folder: "conformance/fixtures/guests/trouble-c",
         sdk: Sdk::C,
     },
     Script {
         component: "trouble-go",
-        folder: "conformance/guests/trouble-go",
+        folder: "conformance/fixtures/guests/trouble-go",
         sdk: Sdk::Go,
     },
 ];

@@ -26,6 +26,11 @@ def _temporal(parse: Callable[[str], Any]) -> Callable[[str], Any]:
     return read
 
 
+def _time(text: str) -> time | str:
+    """The leap second 23:59:60 arrives as 24:00:00, which Python lacks. It stays text."""
+    return text if text == "24:00:00" else time.fromisoformat(text)
+
+
 READERS: dict[str, Callable[[Any], Any]] = {
     "int64": int,
     "uint64": int,
@@ -35,7 +40,7 @@ READERS: dict[str, Callable[[Any], Any]] = {
     "numeric": Decimal,
     "bytes": lambda text: bytes.fromhex(text[2:]),
     "date": _temporal(date.fromisoformat),
-    "time": time.fromisoformat,
+    "time": _time,
     "timestamp": _temporal(datetime.fromisoformat),
     "timestamp-tz": _temporal(datetime.fromisoformat),
 }

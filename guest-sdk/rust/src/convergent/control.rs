@@ -1,6 +1,6 @@
 //! What a worker knows of the control document.
 
-use super::incarnations::Incarnations;
+use super::incarnations::{Incarnations, Retired};
 
 /// The content of the control document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +41,21 @@ impl Control {
     /// Remembers what was read.
     pub fn set(&mut self, stored: Option<Stored>) {
         self.stored = stored;
+    }
+
+    /// Retires those of these incarnations that are neither active nor retired. The next write stores
+    /// this.
+    pub fn retire(&mut self, names: impl IntoIterator<Item = String>, at_ms: u64) {
+        let Some(Stored { incarnations, .. }) = &mut self.stored else {
+            return;
+        };
+        for name in names {
+            if !incarnations.is_active(&name)
+                && incarnations.retired.iter().all(|known| known.name != name)
+            {
+                incarnations.retired.push(Retired { name, at_ms });
+            }
+        }
     }
 
     /// The document; `None` when there is none.

@@ -36,11 +36,13 @@ pub fn tombstone_grace(text: Option<&str>) -> Result<Option<Duration>, Error> {
 }
 
 fn duration(field: &str, text: &str) -> Result<Duration, Error> {
-    humantime::parse_duration(text).map_err(|_| {
-        invalid(format!(
-            "`{field}` must be a time such as `30min`, `48h` or `7days`"
-        ))
-    })
+    humantime::parse_duration(text)
+        .or_else(|_| humantime::parse_duration(&text.to_lowercase()))
+        .map_err(|_| {
+            invalid(format!(
+                "`{field}` must be a time such as `30min`, `48h` or `7days`"
+            ))
+        })
 }
 
 fn invalid(message: String) -> Error {

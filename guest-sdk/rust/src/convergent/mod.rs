@@ -18,6 +18,7 @@
 //! - **The control document** has the checkpoint and the names of the active incarnations. One
 //!   compare-and-set changes both.
 
+mod backoff;
 mod control;
 mod graces;
 mod incarnations;
@@ -28,6 +29,7 @@ mod text_key;
 mod version;
 mod window;
 
+pub use backoff::Backoff;
 pub use control::{Commit, Control, Stored};
 pub use graces::{retired_grace, tombstone_grace};
 pub use incarnations::{Incarnations, Retired};

@@ -52,6 +52,31 @@ impl Names {
         }
     }
 
+    /// `current`, and the names under which the same owner created any `known` incarnation. Bases change
+    /// when views are added or removed.
+    #[must_use]
+    pub fn with_former(current: &[Names], known: &Incarnations) -> Vec<Names> {
+        let mut all = current.to_vec();
+        let retired = known.retired.iter().map(|retired| &retired.name);
+        for name in known.active.iter().flatten().chain(retired) {
+            let Some((head, _)) = name.rsplit_once("-g") else {
+                continue;
+            };
+            let former = Names {
+                prefix: format!("{head}-g"),
+            };
+            if current.iter().any(|names| names.owner() == former.owner()) && !all.contains(&former)
+            {
+                all.push(former);
+            }
+        }
+        all
+    }
+
+    fn owner(&self) -> Option<&str> {
+        self.prefix.rsplit('-').nth(1)
+    }
+
     /// What all names begin with.
     #[must_use]
     pub fn prefix(&self) -> &str {
@@ -82,6 +107,13 @@ impl Names {
             && attempt.len() == ATTEMPT_DIGITS
             && attempt.bytes().all(|byte| byte.is_ascii_hexdigit());
         epoch.parse().ok().filter(|_| is_ours)
+    }
+
+    /// Whether a worker before `epoch` left this incarnation incomplete. Unlike [`Names::unread`], this is
+    /// safe between two attempts, while a checkpoint of this epoch may still be in flight.
+    #[must_use]
+    pub fn is_abandoned_before(&self, name: &str, known: &Incarnations, epoch: u64) -> bool {
+        epoch > 0 && self.unread(name, known, epoch - 1, 0, 0) == Some(Unread::Abandoned)
     }
 
     /// Whether an incarnation can be deleted by the worker with this epoch, and why. A replaced one

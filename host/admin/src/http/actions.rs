@@ -96,7 +96,7 @@ impl Action {
             admin.audit.answer(&who, key.as_deref(), &done);
             let (name, sink_id) = (&sink.name, &sink.sink_id);
             match &done {
-                Ok(_) => tracing::info!(%sink_id, action, by = who, "done as asked for {name}"),
+                Ok(_) => tracing::info!(%sink_id, action, by = who, "action completed for {name}"),
                 Err(problem) => tracing::warn!(
                     %sink_id,
                     action,
@@ -122,7 +122,7 @@ impl Action {
             let text = match (is_paused, operations.pause(&sink, is_paused)?) {
                 (true, true) => "it stops after the write in flight",
                 (true, false) => "it was paused before",
-                (false, true) => "it goes on from its last commit",
+                (false, true) => "it resumes from its last commit",
                 (false, false) => "it was not paused",
             };
             Ok(text.to_owned())
@@ -162,7 +162,7 @@ pub(super) async fn restart(action: Action) -> Answer {
         match sink.restart() {
             true => Ok("it starts again, from its last commit".to_owned()),
             false => {
-                let text = "one of its files has a mistake, which its last error tells; it starts \
+                let text = "one of its files is invalid (see the last error); it starts \
                             when that is corrected";
                 Err(Problem::conflict("unusable", text))
             }

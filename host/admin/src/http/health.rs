@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::HeaderMap;
+use mz_sink_core::plural::counted;
 
 use super::Admin;
 use super::caller::Sink;
@@ -45,7 +46,7 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
         ),
         stuck => (
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("{stuck} sinks are stuck\n{names}"),
+            format!("{} stuck\n{names}", counted(stuck, "sink is", "sinks are")),
         ),
     }
 }

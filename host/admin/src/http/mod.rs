@@ -6,6 +6,7 @@ mod events;
 mod guard;
 mod health;
 mod listen;
+mod overview;
 mod page;
 mod sinks;
 
@@ -23,6 +24,7 @@ pub use listen::{Listening, serve_socket, serve_tcp};
 use crate::access::Access;
 use crate::audit::Audit;
 use crate::fleet::Fleet;
+use crate::lag_history::LagHistory;
 use crate::logs::RecentLog;
 use crate::operations::Operations;
 
@@ -34,6 +36,7 @@ pub struct Admin {
     log: RecentLog,
     operations: Arc<dyn Operations>,
     audit: Arc<Audit>,
+    lag_history: Arc<LagHistory>,
     /// Names of this machine that requests may use, besides addresses and `localhost`.
     hosts: Arc<[String]>,
 }
@@ -48,6 +51,7 @@ impl Admin {
         operations: Arc<dyn Operations>,
     ) -> Self {
         Self {
+            lag_history: LagHistory::start(fleet.clone()),
             fleet,
             access,
             log,
@@ -62,11 +66,11 @@ impl Admin {
 #[openapi(
     info(
         title = "mz-wasm-sink",
-        description = "Look at the sinks of a process, and steer them. Requests over TCP need the header `authorization: Bearer TOKEN`. Actions can have the header `idempotency-key`: an action that is repeated with the same key is not done twice.",
+        description = "Inspect and control the sinks of a process. Requests over TCP need the header `authorization: Bearer TOKEN`. Actions can have the header `idempotency-key`: an action that is repeated with the same key is not done twice.",
     ),
     tags(
         (name = "sinks", description = "What the sinks do"),
-        (name = "actions", description = "Steer a sink"),
+        (name = "actions", description = "Control a sink"),
         (name = "process", description = "Health, metrics and log")
     )
 )]
@@ -82,6 +86,8 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(sinks::one))
         .routes(routes!(sinks::settings))
         .routes(routes!(sinks::dead_letters))
+        .routes(routes!(overview::lag))
+        .routes(routes!(overview::with_dead_letters))
         .routes(routes!(events::sinks))
         .routes(routes!(events::log))
         .routes(routes!(actions::pause))

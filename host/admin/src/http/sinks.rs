@@ -9,9 +9,10 @@ use super::Admin;
 use super::caller::{Operator, Sink};
 use crate::access::Caller;
 use crate::metrics;
-use crate::operations::{DeadLetter, Setting};
+use crate::operations::DeadLetter;
 use crate::problem::Problem;
-use crate::status::Status;
+use crate::record::Setting;
+use crate::status::StatusResponse;
 
 /// The metrics of all sinks, in the OpenMetrics format.
 #[utoipa::path(get, path = "/metrics", tag = "process", responses(
@@ -28,27 +29,27 @@ pub(super) async fn metrics(State(admin): State<Admin>, caller: Caller) -> Respo
 
 /// All sinks.
 #[utoipa::path(get, path = "/api/v1/sinks", tag = "sinks", responses(
-    (status = 200, body = Vec<Status>),
+    (status = 200, body = Vec<StatusResponse>),
     (status = 401, body = Problem, content_type = "application/problem+json"),
 ))]
-pub(super) async fn all(State(admin): State<Admin>, caller: Caller) -> Json<Vec<Status>> {
+pub(super) async fn all(State(admin): State<Admin>, caller: Caller) -> Json<Vec<StatusResponse>> {
     Json(statuses(&admin, &caller))
 }
 
-pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<Status> {
+pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<StatusResponse> {
     let sinks = admin.fleet.seen_by(&caller.scope);
-    sinks.iter().map(|sink| Status::of(sink)).collect()
+    sinks.iter().map(|sink| StatusResponse::of(sink)).collect()
 }
 
 /// One sink.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}", tag = "sinks",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
-        (status = 200, body = Status),
+        (status = 200, body = StatusResponse),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
-pub(super) async fn one(Sink(sink): Sink) -> Json<Status> {
-    Json(Status::of(&sink))
+pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
+    Json(StatusResponse::of(&sink))
 }
 
 /// The settings with which a sink runs, or ran last, and who has set them. Secrets are not shown. Only

@@ -13,7 +13,7 @@ use crate::access::{Scope, Token};
 use crate::operations::{DeadLetter, Work};
 use crate::problem::Problem;
 use crate::record::{Name, Record};
-use mz_sink_core::health::Activity;
+use mz_sink_health::Activity;
 
 const OPS: &str = "ops-token-0123456789";
 const ACME: &str = "acme-token-0123456789";

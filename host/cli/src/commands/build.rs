@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use mz_sink_runtime::{Failure, load};
 
-use crate::commands::{inspect, load};
+use crate::commands::inspect;
 use crate::config::Config;
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// Arguments of `build`.

@@ -1,76 +1,106 @@
-//! Which sink a command is about: a component with its configuration, or a sink of `serve`.
+//! The arguments that name a sink.
 
 use std::path::PathBuf;
 
-use crate::commands::{fetch, load, plan};
-use crate::config::tenants::TenantSink;
-use crate::config::{ComponentPlace, Config};
-use crate::exit::Failure;
+use mz_sink_runtime::Failure;
+use mz_sink_supervisor::locate::{self, LocatedSink};
 
-/// A deployed sink.
+use crate::commands::endpoints::Endpoints;
+use crate::commands::{component, remote};
+use crate::config::{ComponentPlace, Config};
+
+/// A sink that is named, or derived from `--from` and `--to`.
 #[derive(clap::Args)]
 pub struct ChosenSink {
-    /// The sink component: a .wasm file, or oci://REGISTRY/NAME@sha256:DIGEST; not with `--sink`.
-    #[arg(required_unless_present = "sink", conflicts_with = "sink", value_parser = fetch::argument())]
-    component: Option<ComponentPlace>,
-    /// The configuration of the sink; by default `mz-wasm-sink.toml` beside the component.
-    #[arg(long, short, value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
-    served: Served,
+    named: NamedSink,
+    #[command(flatten)]
+    endpoints: Endpoints,
 }
 
 impl ChosenSink {
-    /// The name, if a sink of a running process is meant, such as `acme/orders`.
+    /// The name, if the request should go to a running process.
     pub fn running(&self) -> Option<&str> {
-        let Some(ComponentPlace::File(path)) = &self.component else {
-            return None;
-        };
-        let is_name = !path.exists() && path.extension().is_none() && self.config.is_none();
-        path.to_str().filter(|_| is_name)
+        let name = locate::as_name(self.named.component.as_ref()?)?;
+        let is_bare = self.named.scope.is_empty() && !self.endpoints.is_given();
+        (is_bare && remote::is_running(name)).then_some(name)
     }
 
     /// The component and its configuration.
     ///
     /// # Errors
-    /// When the configuration cannot be used.
+    /// Returns an error if the sink is not found, or its configuration cannot be used.
     pub fn find(&self) -> Result<(ComponentPlace, Config), Failure> {
-        if let Some(sink) = self.served.find()? {
-            return Ok((sink.component, sink.config));
+        let NamedSink { component, scope } = &self.named;
+        if self.endpoints.is_given() && !scope.is_empty() {
+            let text = "--from describes a sink of its own; remove --config-dir and --sink";
+            return Err(Failure::usage("arguments", text));
         }
-        let component = self.component.clone();
-        let component = component.unwrap_or(ComponentPlace::File(PathBuf::new()));
-        let config = load::config(&component, self.config.as_deref())?;
-        Ok((component, config))
+        let sink = match self.endpoints.derive(component.as_ref())? {
+            Some((sink, _)) => sink,
+            None => scope.find(component.as_ref())?,
+        };
+        Ok((sink.component()?, sink.config))
     }
 }
 
-/// A sink of `serve`, in place of a configuration.
-#[derive(clap::Args)]
-pub struct Served {
-    /// The directory of `serve`.
-    #[arg(
-        long,
-        value_name = "DIRECTORY",
-        requires = "sink",
-        conflicts_with = "config"
-    )]
+impl From<NamedSink> for ChosenSink {
+    fn from(named: NamedSink) -> Self {
+        Self {
+            named,
+            endpoints: Endpoints::default(),
+        }
+    }
+}
+
+/// A sink that is configured or running.
+#[derive(Clone, clap::Args)]
+pub struct NamedSink {
+    #[arg(value_name = "SINK", help = component::HELP, conflicts_with = "sink", value_parser = component::argument())]
+    component: Option<ComponentPlace>,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+/// Where to look for a sink.
+#[derive(Clone, clap::Args)]
+pub struct Scope {
+    /// The configuration; by default `mz-wasm-sink.toml` beside the component, or in the working directory.
+    #[arg(long, short, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Look for the sink in this directory of `serve`.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "config")]
     config_dir: Option<PathBuf>,
-    /// The sink in this directory.
-    #[arg(long, value_name = "TENANT/NAME", requires = "config_dir")]
+    /// The name of the sink, instead of the argument.
+    #[arg(long, value_name = "TENANT/NAME", conflicts_with = "config")]
     sink: Option<String>,
 }
 
-impl Served {
-    /// The sink, if one is named.
+impl Scope {
+    /// Whether none of these options is given.
+    pub fn is_empty(&self) -> bool {
+        self.config.is_none() && self.config_dir.is_none() && self.sink.is_none()
+    }
+
+    /// Whether `--sink` is given.
+    pub fn names_sink(&self) -> bool {
+        self.sink.is_some()
+    }
+
+    /// Finds the sink.
     ///
     /// # Errors
-    /// When the directory cannot be read, or has no such sink.
-    pub fn find(&self) -> Result<Option<TenantSink>, Failure> {
-        let Some((directory, sink)) = self.config_dir.as_ref().zip(self.sink.as_ref()) else {
-            return Ok(None);
-        };
-        let listing = plan::list(directory)?;
-        plan::find(&listing, sink).cloned().map(Some)
+    /// Returns an error if it is not found, or its configuration cannot be used.
+    pub fn find(&self, argument: Option<&ComponentPlace>) -> Result<LocatedSink, Failure> {
+        let directory = self.config_dir.as_deref();
+        match (&self.sink, directory, argument) {
+            (Some(name), ..) => locate::by_name(name, directory),
+            (None, None, _) => locate::find(argument, self.config.as_deref()),
+            (None, Some(_), Some(name)) => locate::by_name(&name.to_string(), directory),
+            (None, Some(_), None) => Err(Failure::usage(
+                "arguments",
+                "--config-dir needs a sink; add --sink TENANT/NAME",
+            )),
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::exit::Failure;
+use mz_sink_runtime::Failure;
 
 /// Asks on a terminal; elsewhere `--yes` must say it.
 ///
@@ -19,10 +19,21 @@ pub fn confirm(question: &str, is_sure: bool) -> Result<bool, Failure> {
              continue",
         ));
     }
-    let mut answer = String::new();
-    let asked = io::stderr().write_all(format!("{question} [y/N] ").as_bytes());
-    asked
-        .and_then(|()| io::stdin().read_line(&mut answer))
+    let response = prompt(&format!("{question} [y/N]"))?;
+    Ok(matches!(response.as_deref(), Some("y" | "Y" | "yes")))
+}
+
+/// Reads one line. Returns `None` if it is empty, or without asking if there is no terminal.
+///
+/// # Errors
+/// Returns an error if the terminal fails.
+pub fn prompt(question: &str) -> Result<Option<String>, Failure> {
+    if !io::stdin().is_terminal() {
+        return Ok(None);
+    }
+    let mut line = String::new();
+    write!(io::stderr(), "{question} ")
+        .and_then(|()| io::stdin().read_line(&mut line))
         .map_err(|e| Failure::failed("terminal", e))?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    Ok(Some(line.trim().to_owned()).filter(|line| !line.is_empty()))
 }

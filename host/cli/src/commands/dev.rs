@@ -5,27 +5,29 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::Table;
-use mz_sink_source::Session;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use mz_sink_core::catalog::{CatalogError, Table};
+use mz_sink_core::plural::counted;
+use mz_sink_core::session::SessionError;
+use mz_sink_devtools::{DevSession, Emulation};
+use mz_sink_runtime::Failure;
+use tokio::sync::mpsc;
 
-use crate::commands::emulated::{self, Emulation, Server};
-use crate::commands::load;
+use crate::commands::emulated;
 use crate::commands::runtime::block_on;
-use crate::commands::test::built;
-use crate::commands::worker::{Common, Worker};
+use crate::commands::test::locate;
 use crate::config::{ComponentPlace, Config, Emulator};
-use crate::exit::Failure;
 use crate::output::{self, one_line};
+use crate::signals;
 use crate::telemetry::{self, LogFormat};
 
-/// How often the clock of the simulated Materialize advances.
-const TICK: Duration = Duration::from_millis(200);
+/// How long cleaning up may take after Ctrl-C.
+const CLEAN_UP: Duration = Duration::from_secs(30);
 
 /// Rows of an answer that are shown.
 const ROWS: usize = 100;
+
+/// How often to look for objects that do not exist yet.
+const RECHECK: Duration = Duration::from_secs(1);
 
 /// Arguments of `dev`.
 #[derive(Args)]
@@ -47,83 +49,79 @@ pub struct Arguments {
 /// When the component or the configuration cannot be used.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let component = ComponentPlace::File(built(&arguments.sink)?);
-    let file = arguments.config.clone();
-    let file = file.unwrap_or_else(|| load::config_of(&component));
+    let (component, file) = locate(&arguments.sink, arguments.config.as_deref())?;
     let emulation = Emulation::read(&file, arguments.target)?;
-    block_on(converse(component, &emulation))
+    block_on(interact(component, &emulation))
 }
 
-async fn converse(component: ComponentPlace, emulation: &Emulation) -> Result<(), Failure> {
-    let options = materialize_sim::Options {
-        tick: TICK,
-        ..materialize_sim::Options::default()
+async fn interact(component: ComponentPlace, emulation: &Emulation) -> Result<(), Failure> {
+    let on_failure = |error: Failure| {
+        // There is no other place to report it.
+        let _ = output::tell(&format!(
+            "the sink has ended: {} ({})",
+            error.text(),
+            error.code()
+        ));
     };
-    let materialize = materialize_sim::Server::start(options).await;
-    let materialize = materialize.map_err(|error| Failure::failed("emulator", error))?;
-    let (mut config, servers) = emulation.start("dev").await?;
-    config.materialize.url = materialize.url();
-    config.source.allow_short_retention = true;
-    config.commit.idle_interval = TICK;
-    let names = Names {
-        url: "the URL".into(),
-        password: "the password".into(),
+    let mut session = DevSession::start(component, emulation, on_failure).await?;
+    output::print(&greeting(session.config(), &session.targets()?))?;
+    let mut interrupted = signals::watch(CLEAN_UP)?;
+    let result = tokio::select! {
+        result = execute_input(&mut session) => result,
+        _ = interrupted.changed() => Ok(()),
     };
-    let connect = ConnectOptions::parse(names, &materialize.url(), None);
-    let connect = connect.map_err(|error| Failure::failed("emulator", error))?;
-    let session = Session::connect(&connect).await;
-    let session = session.map_err(|error| Failure::failed("emulator", error))?;
-    output::print(&greeting(&config, &servers))?;
+    if !session.finish().await? {
+        output::print("What this session has written is still in the target.\n")?;
+    }
+    result?;
+    output::print(&session.emulated_rows())
+}
 
-    let mut sink = Running::start(&component, &config).await?;
+async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
     let mut statements = statements();
-    while let Some(statement) = statements.recv().await {
-        let answer = match statement.trim() {
-            "rows" => rows(&config, &servers),
-            statement => match session.query(statement).await {
+    let mut reported = None;
+    loop {
+        let obstacle = session.ensure_running().await?.map(|error| match error {
+            SessionError::Catalog(CatalogError::Unknown(name)) => {
+                format!("waiting for {name}: the sink starts once you create it\n")
+            }
+            error => format!("the sink cannot start: {error}\n"),
+        });
+        if obstacle != reported {
+            output::print(obstacle.as_deref().unwrap_or("starting the sink\n"))?;
+            reported = obstacle;
+        }
+        let statement = tokio::select! {
+        statement = statements.recv() => statement,
+        // Another client may create the object.
+        () = tokio::time::sleep(RECHECK), if reported.is_some() => continue,
+        };
+        let Some(statement) = statement else { break };
+        let response = match statement.trim() {
+            "rows" => session.rows().await?,
+            statement => match session.materialize().query(statement).await {
                 Ok(table) => shown(&table),
                 Err(error) => format!("error: {}\n", one_line(&error.to_string())),
             },
         };
-        output::print(&answer)?;
-        // It has ended if the object was not there yet, or if the sink has failed.
-        if sink.has_ended() {
-            sink = Running::start(&component, &config).await?;
-        }
+        output::print(&response)?;
     }
-    // What was typed last has to arrive before the end.
-    tokio::time::sleep(3 * TICK).await;
-    sink.stop().await;
-    output::print(&rows(&config, &servers))
+    session.settle().await;
+    Ok(())
 }
 
-fn greeting(config: &Config, servers: &[Server]) -> String {
+fn greeting(config: &Config, targets: &str) -> String {
     let views = config.source.views();
     let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
     let name = objects[0].rsplit('.').next().unwrap_or_default();
-    let targets = servers
-        .iter()
-        .map(|server| format!("The target is {}\n", server.url()));
     format!(
         "A simulated Materialize listens on {}\n{}The sink reads {}. Type SQL, such as\n  \
          CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  \
          INSERT INTO {name} VALUES (1, 'tea');\nand `rows;` for what is in the target.\n",
         config.materialize.url,
-        targets.collect::<String>(),
+        targets,
         objects.join(", "),
     )
-}
-
-/// What the emulators have of each view.
-fn rows(config: &Config, servers: &[Server]) -> String {
-    let views = config.source.views();
-    let lines = views.iter().filter_map(|view| {
-        let own = view.object.rsplit('.').next().unwrap_or_default();
-        let name = view.name.as_deref().unwrap_or(own);
-        let rows = servers.iter().find_map(|server| server.rows(name))?;
-        Some(format!("{name}: {}\n", one_line(&rows)))
-    });
-    lines.collect()
 }
 
 /// The statements on standard input: each ends with a semicolon.
@@ -158,42 +156,10 @@ fn shown(table: &Table) -> String {
     });
     let mut text: String = rows.collect();
     if table.rows.len() > ROWS {
-        text += &format!("({} more rows)\n", table.rows.len() - ROWS);
+        text += &format!(
+            "({})\n",
+            counted(table.rows.len() - ROWS, "more row", "more rows")
+        );
     }
     text + "ok\n"
-}
-
-/// The sink.
-struct Running {
-    task: JoinHandle<()>,
-    shutdown: watch::Sender<bool>,
-}
-
-impl Running {
-    async fn start(component: &ComponentPlace, config: &Config) -> Result<Self, Failure> {
-        let worker = Worker::prepare(component, config.clone(), Common::default()).await?;
-        let (shutdown, asked) = watch::channel(false);
-        let task = tokio::spawn(async move {
-            match worker.work(asked).await {
-                Err(error) if error.code() == "unknown-object" => {}
-                Err(error) => {
-                    let text = format!("the sink has ended: {} ({})", error.text(), error.code());
-                    // Without a reader, nobody needs this.
-                    let _ = output::tell(&text);
-                }
-                Ok(()) => {}
-            }
-        });
-        Ok(Self { task, shutdown })
-    }
-
-    fn has_ended(&self) -> bool {
-        self.task.is_finished()
-    }
-
-    async fn stop(self) {
-        self.shutdown.send_replace(true);
-        // The task has told about a failure.
-        let _ = self.task.await;
-    }
 }

@@ -1,15 +1,18 @@
 //! `mz-wasm-sink inspect`.
 
-use std::path::PathBuf;
-
 use clap::Args;
-use mz_sink_plugin::{Inspection, SinkComponent};
+use mz_sink_http::HttpClient;
+use mz_sink_runtime::capabilities::CAPABILITIES;
+use mz_sink_runtime::checkpoints::is_leased;
+use mz_sink_runtime::{Builtin, Failure, fetch, load};
+use mz_sink_sandbox::{Capability, Inspection, SinkComponent};
+use mz_sink_supervisor::locate;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::commands::{fetch, load, settings};
+use crate::commands::chosen::Scope;
+use crate::commands::{component, settings};
 use crate::config::{self, ComponentPlace, Config};
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// How many exports are listed at most. A sink needs no more than three.
@@ -18,12 +21,10 @@ const EXPORTS: usize = 50;
 /// Arguments of `inspect`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The sink component: a .wasm file, or oci://REGISTRY/NAME@sha256:DIGEST.
-    #[arg(value_parser = fetch::argument())]
-    component: ComponentPlace,
-    /// Also say what this configuration grants.
-    #[arg(long, short)]
-    config: Option<PathBuf>,
+    #[arg(value_name = "SINK", help = component::HELP, conflicts_with = "sink", value_parser = component::argument())]
+    component: Option<ComponentPlace>,
+    #[command(flatten)]
+    scope: Scope,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -35,12 +36,19 @@ pub struct Arguments {
 /// When it cannot be loaded, the configuration cannot be read, or the schema of its settings cannot
 /// be used. In the last case the component is shown nevertheless.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let config = match &arguments.config {
-        Some(path) => Some(load::config(&arguments.component, Some(path))?),
-        None => None,
+    let is_component = |place: &ComponentPlace| match locate::as_name(place) {
+        Some(name) => Builtin::named(name).is_some(),
+        None => locate::as_config_file(place).is_none(),
+    };
+    let (place, config) = match &arguments.component {
+        Some(place) if arguments.scope.is_empty() && is_component(place) => (place.clone(), None),
+        named => {
+            let sink = arguments.scope.find(named.as_ref())?;
+            (sink.component()?, Some(sink.config))
+        }
     };
     let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
-    let file = runtime.block_on(fetch::file(&arguments.component, config.as_ref()))?;
+    let file = runtime.block_on(fetch::file(&place, config.as_ref()))?;
     let component = load::component_only(&file, config.as_ref())?;
     let inspection = ask(&component)?;
     if arguments.json {
@@ -79,12 +87,6 @@ struct Permission<'a> {
     granted: Option<Vec<String>>,
 }
 
-/// The places that a configuration grants over HTTP.
-pub(super) fn granted(config: &Config) -> Vec<String> {
-    let grants = config.grants.http.iter();
-    grants.map(|grant| grant.url.clone()).collect()
-}
-
 fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<Permission<'a>> {
     inspection
         .imports
@@ -93,15 +95,16 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
         .filter(|import| !import.starts_with("materialize:sink/types@"))
         .map(|import| {
             let name = import.split(['/', '@']).nth(1).unwrap_or(import);
-            let (allows, granted) = match name {
-                "http" => ("send HTTP requests to granted places", config.map(granted)),
-                "changes" => ("pull the rows of a batch", None),
-                "log" => ("write log lines, limited", None),
-                "clock" => ("read the time", None),
-                "random" => ("get random bytes", None),
-                "postgres" => ("use the PostgreSQL connections that you configure", None),
-                _ => ("unknown", None),
+            let allows = match name {
+                "changes" => "pull the rows of a batch",
+                "log" => "write log lines, limited",
+                "clock" => "read the time",
+                "random" => "get random bytes",
+                _ => CAPABILITIES.describe(import).unwrap_or("unknown"),
             };
+            let granted = config
+                .filter(|_| name == HttpClient::NAME)
+                .map(HttpClient::granted);
             Permission {
                 import,
                 allows,
@@ -120,7 +123,11 @@ fn as_text(inspection: &Inspection, config: Option<&Config>) -> String {
         inspection.digest,
         inspection.size,
         inspection.wit_version,
-        word(json!(inspection.guarantee)),
+        if is_leased(inspection) {
+            "leased".into()
+        } else {
+            word(json!(inspection.guarantee))
+        },
         word(json!(inspection.envelope)),
         if inspection.netted { ", netted" } else { "" },
     );
@@ -173,6 +180,7 @@ fn as_json(inspection: &Inspection, config: Option<&Config>) -> serde_json::Valu
         "size": inspection.size,
         "contract": format!("materialize:sink@{}", inspection.wit_version),
         "guarantee": inspection.guarantee,
+        "leased": is_leased(inspection),
         "envelope": inspection.envelope,
         "netted": inspection.netted,
         "permissions": permissions,

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mz_sink_project::Language;
+use mz_sink_runtime::Failure;
 
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// Arguments of `new`.

@@ -1,29 +1,17 @@
 //! `mz-wasm-sink record`.
 
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use mz_sink_core::catalog::Object;
-use mz_sink_core::decode::Fields as _;
-use mz_sink_core::release::Start;
-use mz_sink_core::session::SessionError;
-use mz_sink_core::statements;
-use mz_sink_core::types::{ColumnType, Envelope};
-use mz_sink_driver::{BlockEnd, RowBlock as _, Source as _, look_up};
-use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
+use mz_sink_core::plural::counted;
+use mz_sink_devtools::{RecordOptions, record};
+use mz_sink_kit::Mask;
+use mz_sink_runtime::{Failure, random_seed};
 
 use crate::commands::runtime::block_on;
 use crate::commands::tail::Connection;
-use crate::commands::worker::random_seed;
-use crate::exit::Failure;
-use crate::materialize::Block;
 use crate::output;
-
-/// A dataflow can need this long for the first row of a snapshot.
-const SILENCE: Duration = Duration::from_secs(600);
 
 /// Arguments of `record`.
 #[derive(Args)]
@@ -39,7 +27,7 @@ pub struct Arguments {
     #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
     /// How long to record after the snapshot.
-    #[arg(long = "for", value_name = "DURATION", default_value = "1min", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", default_value = "1min", value_parser = mz_sink_config::parse_duration)]
     duration: Duration,
     /// Keep the values. By default, each is replaced by another one of the same form.
     #[arg(long)]
@@ -56,9 +44,19 @@ pub struct Arguments {
 /// When it cannot be read, or the file cannot be written.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mask = mask(arguments)?;
-    let recorded = block_on(record(arguments, mask.as_ref()))?;
+    let (source, cluster) = arguments.connection.open()?;
+    let options = RecordOptions {
+        object: &arguments.object,
+        key: &arguments.key,
+        cluster: cluster.as_deref(),
+        out: &arguments.out,
+        duration: arguments.duration,
+        mask: mask.as_ref(),
+    };
+    let recorded = block_on(record(source, options))?;
     output::print(&format!(
-        "{recorded} rows of {} are in {}{}\n",
+        "recorded {} of {} in {}{}\n",
+        counted(recorded, "row", "rows"),
         arguments.object,
         arguments.out.display(),
         match mask {
@@ -83,163 +81,4 @@ fn mask(arguments: &Arguments) -> Result<Option<Mask>, Failure> {
         return Err(Failure::usage("arguments", text));
     }
     Ok(Some(Mask::new(key.as_bytes())))
-}
-
-fn failed(error: SessionError) -> Failure {
-    Failure::failed(error.code(), error)
-}
-
-async fn record(arguments: &Arguments, mask: Option<&Mask>) -> Result<u64, Failure> {
-    let (mut source, cluster) = arguments.connection.open()?;
-    let cluster = look_up::connect(&mut source, cluster.as_deref()).await;
-    let cluster = cluster.map_err(failed)?;
-    let (object, _) = look_up::look_up(&mut source, &arguments.object, &cluster)
-        .await
-        .map_err(failed)?;
-    // This also checks the key.
-    let view = object.view(&arguments.object, &arguments.key, Envelope::Upsert);
-    view.map_err(|error| failed(error.into()))?;
-    let cannot = |error: io::Error| {
-        Failure::failed("output", format!("{}: {error}", arguments.out.display()))
-    };
-    let file = File::create(&arguments.out).map_err(cannot)?;
-    let mut file = BufWriter::new(file);
-    let columns = format!(
-        "SELECT name, type, type_oid, type_mod, nullable FROM mz_catalog.mz_columns WHERE id = {} \
-         ORDER BY position",
-        statements::literal(&object.id)
-    );
-    let columns = look_up::run(&mut source, &columns).await.map_err(failed)?;
-    let [begin, declare] = statements::subscribe(
-        &object.id,
-        &object.full_name,
-        Envelope::Upsert,
-        &arguments.key,
-        Start::Snapshot,
-        None,
-    );
-    for statement in [begin, declare] {
-        look_up::run(&mut source, &statement)
-            .await
-            .map_err(failed)?;
-    }
-    let server = source.version().unwrap_or_default().to_owned();
-    let mut recording = Recording {
-        object: &object,
-        columns: columns.rows,
-        key: &arguments.key,
-        server,
-        mask,
-        types: Vec::new(),
-        rows: 0,
-        progress: 0,
-    };
-    let mut until = None;
-    while until.is_none_or(|until| Instant::now() < until) {
-        let fetch = statements::fetch(Duration::from_secs(1));
-        let server_error = |error| {
-            failed(look_up::server_error(
-                mz_sink_core::classify::Phase::Fetch,
-                error,
-            ))
-        };
-        source.fetch(&fetch).await.map_err(server_error)?;
-        loop {
-            let mut block = Block::default();
-            let end = source.next_block(&mut block, SILENCE).await;
-            let end = end.map_err(server_error)?;
-            recording.block(&block, &mut file).map_err(cannot)?;
-            if end == BlockEnd::Complete {
-                break;
-            }
-        }
-        // The second progress closes the snapshot.
-        if recording.progress > 1 && until.is_none() {
-            until = Some(Instant::now() + arguments.duration);
-        }
-    }
-    source.disconnect().await;
-    file.flush().map_err(cannot)?;
-    Ok(recording.rows)
-}
-
-struct Recording<'a> {
-    object: &'a Object,
-    /// Name, type, its id and its modifier, and whether it can be NULL, as the catalog has them.
-    columns: Vec<Vec<Option<String>>>,
-    key: &'a [String],
-    server: String,
-    mask: Option<&'a Mask>,
-    /// The type of each column of the rows; `None` for those of the protocol.
-    types: Vec<Option<ColumnType>>,
-    rows: u64,
-    progress: u64,
-}
-
-impl Recording<'_> {
-    fn block(&mut self, block: &Block, out: &mut impl Write) -> io::Result<()> {
-        for row in block.rows() {
-            let texts: Vec<_> = (0..row.len())
-                .map(|at| {
-                    row.get(at)
-                        .map(|text| String::from_utf8_lossy(text).into_owned())
-                })
-                .collect();
-            if self.types.is_empty() {
-                // The first row is progress, and has the time.
-                let header = self.header(block.names(), texts[0].clone().unwrap_or_default());
-                writeln!(out, "{}", serde_json::to_string(&header)?)?;
-            }
-            match texts[1].as_deref() {
-                Some("t") => self.progress += 1,
-                _ => self.rows += 1,
-            }
-            let values = texts.into_iter().zip(&self.types).map(|(text, ty)| {
-                let (text, mask) = (text?, self.mask);
-                Some(match (mask, ty) {
-                    (Some(mask), Some(ty)) => mask.value(ty, &text),
-                    _ => text,
-                })
-            });
-            writeln!(
-                out,
-                "{}",
-                serde_json::to_string(&values.collect::<Vec<_>>())?
-            )?;
-        }
-        Ok(())
-    }
-
-    fn header(&mut self, names: &[String], as_of: String) -> StreamHeader {
-        let type_of = |name: &String| {
-            let columns = self.object.columns.iter();
-            columns.clone().find(|(column, _)| column.name == *name)
-        };
-        let types = names.iter().enumerate().map(|(at, name)| {
-            let found = type_of(name).filter(|_| at > 2);
-            found.map(|(column, _)| column.ty.clone())
-        });
-        self.types = types.collect();
-        let columns = std::mem::take(&mut self.columns).into_iter().map(|column| {
-            let mut texts = column.into_iter().map(Option::unwrap_or_default);
-            let mut next = || texts.next().unwrap_or_default();
-            StreamColumn {
-                name: next(),
-                ty: next(),
-                type_oid: next(),
-                type_mod: next(),
-                nullable: next(),
-            }
-        });
-        let results = names.iter().map(|name| ResultColumn { name: name.clone() });
-        StreamHeader {
-            object: self.object.full_name.join("."),
-            server: self.server.clone(),
-            envelope: "upsert".into(),
-            key: self.key.to_vec(),
-            as_of,
-            object_columns: columns.collect(),
-            result_columns: results.collect(),
-        }
-    }
 }

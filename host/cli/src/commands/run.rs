@@ -1,37 +1,31 @@
 //! `mz-wasm-sink run`.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
-use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record};
-use mz_sink_core::health::Activity;
-use tokio::runtime::Handle;
-use tokio::sync::watch;
+use mz_sink_runtime::{Failure, Worker};
+use mz_sink_supervisor::{locate, run_single};
 
-use crate::admin::{self, Deployed, Deployments};
-use crate::commands::deployment::Loaded;
-use crate::commands::worker::{Common, Worker};
-use crate::commands::{fetch, load};
-use crate::config::{ComponentPlace, Config};
-use crate::exit::Failure;
-use crate::progress::Style;
-use crate::signals;
+use crate::commands::component;
+use crate::commands::endpoints::{self, Endpoints};
+use crate::commands::runtime::block_on;
+use crate::config::ComponentPlace;
+use crate::progress::{self, Style};
 use crate::telemetry::{self, LogFormat};
-
-/// The tenant of the one sink.
-const TENANT: &str = "run";
+use crate::{output, signals};
 
 /// Arguments of `run`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The sink component: a .wasm file, or oci://REGISTRY/NAME@sha256:DIGEST.
-    #[arg(value_parser = fetch::argument())]
-    component: ComponentPlace,
-    /// The configuration; by default `mz-wasm-sink.toml` beside the component.
-    #[arg(long, short)]
+    /// A built-in sink, a .wasm file, oci://REGISTRY/NAME@sha256:DIGEST, or a .toml file. Default: the
+    /// component that the configuration names.
+    #[arg(value_name = "SINK", value_parser = component::argument())]
+    component: Option<ComponentPlace>,
+    /// The configuration; by default `mz-wasm-sink.toml` beside the component, or in the working directory.
+    #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    endpoints: Endpoints,
     /// How to show progress, on standard error.
     #[arg(long, value_enum, default_value_t)]
     progress: Style,
@@ -46,110 +40,30 @@ pub struct Arguments {
 /// With the exit code that fits.
 pub fn run(arguments: Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
-    let config = load::config(&arguments.component, arguments.config.as_deref())?;
-    let runtime = tokio::runtime::Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
-    let outcome = runtime.block_on(run_sink(&arguments, config, log));
-    // A blocking task that never ends must not keep the process alive.
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    outcome
-}
-
-async fn run_sink(arguments: &Arguments, config: Config, log: RecentLog) -> Result<(), Failure> {
-    let mut shutdown = signals::watch(config.limits.stop_within)?;
-    let name = Name {
-        tenant: TENANT.into(),
-        sink: config.sink_id.clone(),
+    let named = arguments.component.as_ref();
+    let sink = match arguments.endpoints.derive(named)? {
+        Some((sink, scaffold)) => {
+            for line in endpoints::summary(&scaffold) {
+                match arguments.log_format {
+                    LogFormat::Text => drop(output::tell(&line)),
+                    LogFormat::Json => tracing::info!("{line}"),
+                }
+            }
+            sink
+        }
+        None => locate::in_files(named, arguments.config.as_deref())?,
     };
-    let record = Record::new(name, config.sink_id.clone(), false);
-    let _listening = listen(arguments, &config, record.clone(), log).await?;
+    let _published = sink.launch().and_then(|launch| launch.publish());
+    let (component, config) = (sink.component()?, sink.config);
     // Lines for people would break a log for collectors.
     let style = match (arguments.log_format, arguments.progress) {
         (LogFormat::Json, Style::Auto) => Style::Events,
         (_, style) => style,
     };
-    let settings = admin::settings(config.settings());
-    let mut wishes = record.wishes();
-    let mut loaded = None;
-    loop {
-        let wish = *wishes.borrow_and_update();
-        if wish.rests() {
-            record.is(Activity::Paused);
-            if wish.is_paused {
-                tracing::info!("paused; `mz-wasm-sink resume` lets it go on");
-            }
-            tokio::select! {
-                _ = wishes.changed() => continue,
-                _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
-            }
-        }
-        record.is(Activity::Starting);
-        let preparing = prepare(arguments, config.clone(), loaded.clone(), &record);
-        let mut worker = tokio::select! {
-            worker = preparing => worker?,
-            _ = shutdown.wait_for(|is_asked| *is_asked) => {
-                tracing::info!("stopped before it began");
-                return Ok(());
-            }
-        };
-        loaded = Some(worker.loaded());
-        record.works(worker.about(settings.clone()), worker.usage());
-        worker.show(style);
-        let (stop, stopped) = watch::channel(false);
-        let work = worker.work(stopped);
-        tokio::pin!(work);
-        let outcome = tokio::select! {
-            outcome = &mut work => outcome,
-            _ = wishes.changed() => {
-                stop.send_replace(true);
-                work.await?;
-                continue;
-            }
-            _ = shutdown.wait_for(|is_asked| *is_asked) => {
-                stop.send_replace(true);
-                work.await
-            }
-        };
-        return outcome;
-    }
-}
-
-/// Makes a worker ready on a thread that may block.
-async fn prepare(
-    arguments: &Arguments,
-    config: Config,
-    loaded: Option<Loaded>,
-    record: &Record,
-) -> Result<Worker, Failure> {
-    let component = arguments.component.clone();
-    let common = Common {
-        loaded,
-        progress: Some(record.progress.clone()),
-        ..Common::default()
-    };
-    let preparing = tokio::task::spawn_blocking(move || {
-        Handle::current().block_on(Worker::prepare(&component, config, common))
-    });
-    let prepared = preparing.await;
-    prepared.map_err(|e| Failure::failed("runtime", e))?
-}
-
-/// Lets operators reach the sink.
-async fn listen(
-    arguments: &Arguments,
-    config: &Config,
-    record: Arc<Record>,
-    log: RecentLog,
-) -> Result<Vec<Listening>, Failure> {
-    let (fleet, access) = (Fleet::default(), Access::default());
-    access.set(admin::tokens(&config.admin)?);
-    let deployments = Deployments::new(fleet.clone(), None);
-    let deployed = Deployed {
-        component: arguments.component.clone(),
-        config: config.clone(),
-        pause_file: None,
-    };
-    deployments.set([(record.name.clone(), Some(deployed))].into_iter());
-    fleet.add(record);
-    let deployments = Arc::new(deployments);
-    admin::listen(&config.admin, fleet, access, log, deployments).await
+    let show =
+        |worker: &mut Worker| worker.spawn_observer(progress::show(worker.progress(), style));
+    block_on(async {
+        let shutdown = signals::watch(config.limits.stop_within)?;
+        run_single(&component, config, log, shutdown, show).await
+    })
 }

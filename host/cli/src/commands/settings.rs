@@ -32,7 +32,7 @@ struct Setting {
 pub fn list(schema: &Value) -> String {
     let mut settings = Vec::new();
     collect(schema, schema, "", DEEPEST, &mut settings);
-    settings.sort_by_key(|setting| !setting.required);
+    settings.sort_by_key(|setting| !setting.required || setting.name.contains('.'));
     let longest = |settings: &[Setting], part: fn(&Setting) -> &str| {
         let widths = settings.iter().map(|s| part(s).chars().count());
         widths.max().unwrap_or_default()
@@ -41,6 +41,7 @@ pub fn list(schema: &Value) -> String {
     let mut text = String::new();
     for setting in &settings {
         let need = match (setting.required, &setting.default) {
+            (true, _) if setting.name.contains('.') => "required in its table".to_owned(),
             (true, _) => "required".to_owned(),
             (false, Some(default)) => format!("default {default}"),
             (false, None) => "optional".to_owned(),
@@ -229,7 +230,6 @@ mod tests {
             "$defs": { "Mode": { "oneOf": [{ "const": "fast" }, { "enum": ["safe", "slow"] }] } },
         });
         let expected = "  \
-  tls.on    true or false; required
   where     text; required
               A place.
   count     integer from 1 to 64; default 4
@@ -241,6 +241,7 @@ mod tests {
   names     list of text; default []
   rename    table of \"fast\" or \"safe\" or \"slow\"; optional
   tls       table; optional
+  tls.on    true or false; required in its table
   whatever  any value; optional
 ";
         assert_eq!(list(&schema), expected);

@@ -2,8 +2,8 @@
 
 use clap::Command;
 use clap_complete::Shell;
+use mz_sink_runtime::Failure;
 
-use crate::exit::Failure;
 use crate::output;
 
 /// Prints the script that completes arguments.

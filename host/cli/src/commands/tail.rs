@@ -8,24 +8,18 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::Args;
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{CatalogError, LookUp, Object};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::live::{Live, LiveConfig};
 use mz_sink_core::session::SessionError;
-use mz_sink_core::statements::{by_id, by_query};
-use mz_sink_core::types::Column;
 use mz_sink_driver::{LiveFailure, SpillFiles, look_up};
+use mz_sink_runtime::deployment::connect_options;
+use mz_sink_runtime::materialize::Materialize;
+use mz_sink_runtime::{Failure, live};
 
-use crate::commands::deployment::connect_options;
 use crate::config::Config;
-use crate::exit::Failure;
-use crate::materialize::Materialize;
 use crate::output;
 use crate::signals;
 use crate::telemetry::{self, LogFormat};
-
-/// Words that a query begins with.
-const OF_QUERIES: [&str; 5] = ["select", "with", "values", "table", "show"];
 
 /// Arguments of `tail`.
 #[derive(Args)]
@@ -51,7 +45,7 @@ pub struct Arguments {
     #[arg(long, value_name = "TIME")]
     up_to: Option<u64>,
     /// How often to print the frontier while there are no changes.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = mz_sink_config::parse_duration)]
     idle_interval: Duration,
     /// Memory for changes that wait until standard output is read.
     #[arg(long, value_name = "BYTES", default_value = "64MiB")]
@@ -103,15 +97,9 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let cluster = look_up::connect(&mut source, cluster.as_deref())
         .await
         .map_err(failure)?;
-    let (of, columns) = match is_query(&arguments.of) {
-        true => (by_query(&arguments.of), None),
-        false => {
-            let object = look_up_live(&mut source, &arguments.of, &cluster).await?;
-            let columns = object.columns.iter().map(|(column, _)| column.clone());
-            let of = by_id(&object.id, &object.full_name);
-            (of, Some(columns.collect::<Vec<Column>>()))
-        }
-    };
+    let (of, columns) = live::resolve(&mut source, &arguments.of, &cluster)
+        .await
+        .map_err(failure)?;
     let live = Live::new(LiveConfig {
         of,
         columns,
@@ -175,32 +163,6 @@ impl Connection {
     }
 }
 
-fn is_query(text: &str) -> bool {
-    let text = text.trim_start();
-    let word = text.split(|c: char| !c.is_ascii_alphabetic()).next();
-    let word = word.unwrap_or_default().to_ascii_lowercase();
-    // An object can have such a name, but then nothing follows.
-    let is_alone = text.len() == word.len();
-    text.starts_with('(') || (!is_alone && OF_QUERIES.contains(&word.as_str()))
-}
-
-async fn look_up_live(
-    source: &mut Materialize,
-    name: &str,
-    cluster: &str,
-) -> Result<Object, Failure> {
-    let catalog = |error: CatalogError| failure(error.into());
-    let mut look_up = LookUp::live(name).map_err(catalog)?;
-    loop {
-        let answer = look_up::run(source, &look_up.query())
-            .await
-            .map_err(failure)?;
-        if let Some(object) = look_up.answer(&answer, cluster).map_err(catalog)? {
-            return Ok(object);
-        }
-    }
-}
-
 fn show(line: &[u8]) -> io::Result<()> {
     // Rows may contain characters that control a terminal.
     let text = String::from_utf8_lossy(line);
@@ -219,7 +181,7 @@ fn failure(error: SessionError) -> Failure {
     };
     let advice = match class {
         ErrorClass::HistoryLost => {
-            "; use a later --as-of, or leave it out. RETAIN HISTORY on the object keeps more \
+            "; use a later --as-of, or remove it. RETAIN HISTORY on the object keeps more \
              history"
         }
         ErrorClass::Transient | ErrorClass::FellBehind => "; start again: `tail` cannot resume",
@@ -235,33 +197,4 @@ fn failure(error: SessionError) -> Failure {
         .replace("materialize.password_env", "--password-env");
     let text = text.replace("materialize.url", "the URL");
     Failure::failed(code, format!("Materialize: {text}{advice}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_query;
-
-    #[test]
-    fn a_query_is_told_from_a_name() {
-        for query in [
-            "SELECT 1",
-            " select *\nfrom t",
-            "(SELECT 1)",
-            "VALUES (1)",
-            "with a as (select 1) select 2",
-            "TABLE t",
-        ] {
-            assert!(is_query(query), "{query}");
-        }
-        for name in [
-            "t",
-            "public.t",
-            "selected",
-            "\"select\"",
-            "values",
-            "db.schema.\"T 1\"",
-        ] {
-            assert!(!is_query(name), "{name}");
-        }
-    }
 }

@@ -10,15 +10,12 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
-use mz_sink_core::session::SessionError;
-use mz_sink_core::types::Guarantee;
-use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
+use mz_sink_driver::{Verified, VerifyProgress};
+use mz_sink_runtime::verify::{VerifyRequest, compare};
+use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;
-use crate::commands::deployment::Deployment;
-use crate::commands::dlq::kept;
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
 use crate::output::{self, LiveLine};
 use crate::telemetry::{self, LogFormat};
 
@@ -33,13 +30,13 @@ pub struct Arguments {
     /// Compare only this view.
     #[arg(long, value_name = "NAME")]
     view: Option<String>,
-    /// Compare only so many percent of the keys. Each run chooses others.
+    /// Compare only this percentage of the keys. Each run chooses others.
     #[arg(long, value_name = "PERCENT", default_value = "100", value_parser = percent)]
     sample: f64,
     /// Show the values of rows that differ, and not only their keys.
     #[arg(long)]
     values: bool,
-    /// Show at most so many rows of each view that differ.
+    /// Show at most this many rows of each view that differ.
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     show: usize,
     /// Write the rows that differ again, as the view has them, and compare once more. This asks first.
@@ -114,46 +111,22 @@ fn print(verified: &[Verified], arguments: &Arguments) -> Result<(), Failure> {
 }
 
 async fn verify(deployment: &Deployment, arguments: &Arguments) -> Result<Vec<Verified>, Failure> {
-    let config = &deployment.config;
-    // Tells now that they cannot be read.
-    kept(config)?;
-    let options = VerifyOptions {
+    let request = VerifyRequest {
         view: arguments.view.clone(),
         sample: arguments.sample / 100.0,
-        memory: arguments.memory.as_u64() as usize,
-        folder: config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir),
-        differences: match arguments.repair || arguments.dry_run {
-            true => repair::MOST.max(arguments.show),
+        memory_bytes: arguments.memory.as_u64() as usize,
+        max_differences: if arguments.repair || arguments.dry_run {
+            repair::MOST.max(arguments.show)
+        } else {
             // One more shows whether there are more.
-            false => arguments.show.saturating_add(1),
+            arguments.show.saturating_add(1)
         },
-        is_transactional: deployment.inspection.guarantee == Guarantee::Transactional,
-        rejected: &|| kept(config).ok().flatten().unwrap_or_default(),
     };
-    let (mut source, mut side) = (deployment.source(), deployment.source());
-    let mut sink = deployment.sink()?;
-    let (session, progress) = (deployment.session(), VerifyProgress::default());
-    let verified = mz_sink_driver::verify(
-        &mut source,
-        &mut side,
-        &mut sink,
-        &session,
-        &options,
-        &progress,
-    );
+    let progress = VerifyProgress::default();
     tokio::select! {
-        verified = verified => verified.map(in_order).map_err(failure),
+        verified = compare(deployment, request, &progress) => verified,
         () = show(&progress) => Ok(Vec::new()),
     }
-}
-
-/// With the same order of differences each time.
-fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
-    for view in &mut verified {
-        view.differences
-            .sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
-    }
-    verified
 }
 
 /// Shows how far the pass is, for ever.
@@ -186,23 +159,4 @@ async fn show(progress: &VerifyProgress) {
         ));
         last = (of_views, of_targets);
     }
-}
-
-/// A target could not be read.
-pub fn failure(error: VerifyFailure) -> Failure {
-    // Exit code 1 says that the target differs, so that this needs another one.
-    let code = match &error {
-        VerifyFailure::Session(cause @ SessionError::Server { .. }) => cause.code(),
-        VerifyFailure::Session(cause) if cause.needs_operator() => {
-            return Failure::needs_operator(cause.code(), cause);
-        }
-        VerifyFailure::Session(cause) => cause.code(),
-        VerifyFailure::NoView(..) => return Failure::usage("arguments", error),
-        VerifyFailure::NotReadable => return Failure::usage("component", error),
-        VerifyFailure::HistoryLost(_) => "history-lost",
-        VerifyFailure::NothingCommitted => "nothing-committed",
-        VerifyFailure::Disk(_) => "spill",
-        _ => "verify",
-    };
-    Failure::needs_operator(code, error)
 }

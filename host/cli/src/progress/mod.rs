@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 use mz_sink_core::types::CLOSED;
-use mz_sink_driver::{Progress, Snapshot};
+use mz_sink_driver::{Progress, Snapshot, SnapshotProgress};
 
 use crate::output::{self, LiveLine};
 
@@ -53,7 +53,7 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
     };
     loop {
         tokio::time::sleep(LOOK).await;
-        let (snapshot, at) = (progress.snapshot(), Instant::now());
+        let (mut snapshot, at) = (progress.snapshot(), Instant::now());
         let pace = if style == Style::Events {
             EVENTS
         } else {
@@ -64,23 +64,34 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
         }
         let rate = rate(shown.snapshot, snapshot, at - shown.at);
         shown = Shown { snapshot, at };
+        if style != Style::Events {
+            // The checkpoint of an idle sink trails the clock although its target is current.
+            snapshot.committed = progress.current_frontier();
+        }
+        let loading = progress.loading();
+        let prefixed = |separator, rest: String| match loading {
+            Some(loading) => text::loading(loading) + separator + &rest,
+            None => rest,
+        };
         match &live {
-            Some(live) => live.set(text::block(&snapshot, rate)),
-            None if style == Style::Events => report(&snapshot, rate),
-            None if output::tell(&text::line(snapshot, rate)).is_err() => return,
+            Some(live) => live.set(prefixed("\n  ", text::block(&snapshot, rate))),
+            None if style == Style::Events => report(&snapshot, rate, loading),
+            None if output::tell(&prefixed("; ", text::line(snapshot, rate))).is_err() => return,
             None => {}
         }
     }
 }
 
 /// The same facts for a log that programs read.
-fn report(now: &Snapshot, rate: u64) {
+fn report(now: &Snapshot, rate: u64, loading: Option<SnapshotProgress>) {
     let millis = |time: Duration| time.as_millis() as u64;
     tracing::info!(
         state = now.seen.activity.name(),
         frontier = now.committed,
         changes = now.rows_committed,
         changes_per_second = rate,
+        snapshot_ratio = loading.map(|loading| loading.ratio()),
+        snapshot_left_ms = loading.and_then(|loading| loading.remaining()).map(millis),
         last_commit_ago_ms = now.since_commit.map(millis),
         memory_bytes = now.memory,
         disk_bytes = now.spilled,

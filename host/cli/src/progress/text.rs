@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
 use jiff::{Timestamp, ZonedDateTime};
-use mz_sink_core::health::stuck;
+use mz_sink_core::plural::counted;
 use mz_sink_core::types::CLOSED;
-use mz_sink_driver::Snapshot;
+use mz_sink_driver::{Snapshot, SnapshotProgress};
+use mz_sink_health::stuck;
+
+use crate::format::{DurationStyle, duration};
 
 /// Times further back than this are not a delay: the stream is a replayed one, or its source has
 /// stopped long ago.
@@ -48,8 +51,8 @@ fn reached(committed: u64, now: &ZonedDateTime) -> String {
 pub fn line(now: Snapshot, rate: u64) -> String {
     let reached = reached(now.committed, &ZonedDateTime::now());
     format!(
-        "{} rows committed, {}/s, {reached}{}; {} batches, {} read, {} held{}",
-        HumanCount(now.rows_committed),
+        "{} committed, {}/s, {reached}{}; {}, {} read, {} held{}",
+        counted(HumanCount(now.rows_committed), "row", "rows"),
         HumanCount(rate),
         match now.seen.margin_ms.filter(|_| now.is_margin_low) {
             Some(margin @ 0..) => {
@@ -59,7 +62,7 @@ pub fn line(now: Snapshot, rate: u64) -> String {
             Some(_) => ", history already gone".into(),
             None => String::new(),
         },
-        HumanCount(now.batches),
+        counted(HumanCount(now.batches), "batch", "batches"),
         HumanCount(now.rows_read),
         HumanBytes(now.memory),
         match now.spilled {
@@ -69,17 +72,30 @@ pub fn line(now: Snapshot, rate: u64) -> String {
     )
 }
 
+/// The progress of a streamed snapshot.
+pub fn loading(now: SnapshotProgress) -> String {
+    let left = now
+        .remaining()
+        .map(|left| format!(", about {} left", duration(left, DurationStyle::Prose)));
+    format!(
+        "snapshot {}% of {} rows{}",
+        (now.ratio() * 100.0).floor(),
+        HumanCount(now.total),
+        left.unwrap_or_default()
+    )
+}
+
 /// Several lines for a terminal, which change in place.
 pub fn block(now: &Snapshot, rate: u64) -> String {
     let state = now.seen.activity.name();
     let commit = now.since_commit.map_or_else(
         || "no commit yet".into(),
-        |ago| format!("last commit {} ago", short(ago)),
+        |ago| format!("last commit {} ago", duration(ago, DurationStyle::Prose)),
     );
     // Before the first commit, what was read shows that the snapshot goes on.
     let rows = match now.rows_committed {
-        0 => format!("{} changes read", HumanCount(now.rows_read)),
-        rows => format!("{} changes committed", HumanCount(rows)),
+        0 => counted(HumanCount(now.rows_read), "change read", "changes read"),
+        rows => counted(HumanCount(rows), "change committed", "changes committed"),
     };
     let mut text = format!(
         "{state}: {}\n  {rows}, {}/s; {commit}\n  waiting: {} in memory, {} on disk",
@@ -90,28 +106,22 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
     );
     if let Some(margin) = now.seen.margin_ms {
         let left = Duration::from_millis(margin.max(0).unsigned_abs());
-        text += &format!("; history for {} more", short(left));
+        text += &format!(
+            "; history for {} more",
+            duration(left, DurationStyle::Prose)
+        );
     }
     if now.retries + now.dead_letters > 0 {
         text += &format!(
-            "\n  {} retries, {} dead letters",
-            now.retries, now.dead_letters
+            "\n  {}, {}",
+            counted(now.retries, "retry", "retries"),
+            counted(now.dead_letters, "dead letter", "dead letters")
         );
     }
     if let Some(stuck) = stuck(&now.seen) {
         text += &format!("\n  stuck: {stuck}");
     }
     text
-}
-
-/// A time without details that nobody needs.
-fn short(time: Duration) -> String {
-    match time {
-        short if short < MINUTE => format!("{:.1}s", short.as_secs_f64()),
-        long => {
-            humantime::format_duration(Duration::from_secs(long.as_secs() / 60 * 60)).to_string()
-        }
-    }
 }
 
 #[cfg(test)]

@@ -43,6 +43,19 @@ pub(super) struct Folder {
 type Named = (String, Result<Folder, ConfigError>);
 
 impl File {
+    /// A document from memory, with the same limits as the file `NAME.toml` in `folder`.
+    pub fn in_memory(folder: &Path, name: &str, text: &str) -> Result<Self, ConfigError> {
+        let path = folder.join(format!("{name}.toml"));
+        check_name(name, &path)?;
+        check_length(text.len() as u64, &path)?;
+        Ok(Self {
+            name: name.into(),
+            path,
+            text: text.into(),
+            written: 0,
+        })
+    }
+
     /// An error about this file.
     pub fn refused(&self, message: impl ToString) -> ConfigError {
         refused(&self.path, message)
@@ -174,12 +187,7 @@ impl Folder {
         if !about.is_file() {
             return Err(refused(path, "is not a regular file; remove it"));
         }
-        if about.len() > LONGEST {
-            return Err(refused(
-                path,
-                format!("has more than {LONGEST} bytes; make it shorter"),
-            ));
-        }
+        check_length(about.len(), path)?;
         let mut text = String::new();
         let file = fs::File::open(&found).map_err(cannot)?;
         // It may have grown since.
@@ -215,4 +223,14 @@ fn check_name(name: &str, path: &Path) -> Result<(), ConfigError> {
     }
     let text = format!("the name must be 1 to {NAME} of A-Z a-z 0-9 _ -; rename it");
     Err(refused(path, text))
+}
+
+fn check_length(length: u64, path: &Path) -> Result<(), ConfigError> {
+    if length > LONGEST {
+        return Err(refused(
+            path,
+            format!("has more than {LONGEST} bytes; make it shorter"),
+        ));
+    }
+    Ok(())
 }

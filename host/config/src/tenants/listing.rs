@@ -5,80 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::files::File;
+use super::name::SinkName;
 use super::operator::{Serve, Tenant};
-use super::settings::{self, Setting};
-use super::sink::{SinkFile, digest};
+use super::sink::{SinkFile, TenantSink, digest};
 use crate::error::ConfigError;
-use crate::{ComponentPlace, Config, HttpRate};
 
 /// Each tenant with its file; `None` while the file cannot be used.
 pub(super) type Tenants = BTreeMap<String, Option<(Tenant, Arc<File>)>>;
-
-/// The tenant and the name of a sink.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SinkName {
-    /// The tenant.
-    pub tenant: String,
-    /// The name among the sinks of this tenant.
-    pub sink: String,
-}
-
-impl std::fmt::Display for SinkName {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.tenant, self.sink)
-    }
-}
-
-/// A sink, as the directory describes it.
-#[derive(Clone, Debug)]
-pub struct TenantSink {
-    /// Its settings, together with those of its tenant and of the process.
-    pub config: Config,
-    /// The component.
-    pub component: ComponentPlace,
-    /// Whether it runs.
-    pub enabled: bool,
-    /// Changes with every file that concerns the sink, and with the component.
-    pub content: u64,
-    /// Changes also when one of these files was only written again.
-    pub written: u64,
-    /// Changes when the file of the tenant was written.
-    pub tenant_written: i128,
-    /// Changes with what this file grants, and not with comments.
-    pub grants: u64,
-    /// See [`Tenant::share`].
-    pub share: u32,
-    /// See [`Tenant::sessions`].
-    pub sessions: usize,
-    /// See [`Tenant::http_rate`].
-    pub http_rate: HttpRate,
-    /// Its own file, and that of its tenant.
-    pub(super) files: [Arc<File>; 2],
-}
-
-impl TenantSink {
-    /// The sink with its own settings, and with what the operator grants in `new`.
-    ///
-    /// # Errors
-    /// When the operator does not grant what the sink needs.
-    pub fn with_grants_of(
-        &self,
-        new: &Self,
-        name: &SinkName,
-        serve: &Serve,
-        env: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, ConfigError> {
-        let ([own, _], [_, of_tenant]) = (&self.files, &new.files);
-        let tenant = (Tenant::read(of_tenant, &env)?, of_tenant.clone());
-        SinkFile::read(own)?.describe(name, own, &tenant, serve, &env)
-    }
-
-    /// All settings by name, and where each comes from.
-    pub fn settings(&self) -> Vec<Setting> {
-        let [own, of_tenant] = &self.files;
-        settings::all(self, own, of_tenant)
-    }
-}
 
 /// Everything that a directory describes.
 #[derive(Debug, Default)]

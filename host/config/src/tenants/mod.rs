@@ -9,8 +9,10 @@
 //! A tenant's file has a type of its own, without any setting that could widen what the operator has
 //! granted. A mistake in the file of a sink concerns this sink alone.
 
+mod documents;
 mod files;
 mod listing;
+mod name;
 mod objects;
 mod operator;
 mod settings;
@@ -25,13 +27,17 @@ use crate::error::ConfigError;
 use crate::{ComponentPlace, parse};
 use files::{File, Folder, refused};
 use listing::Tenants;
+use mz_sink_core::plural::counted;
 use sink::SinkFile;
 
+pub use documents::Documents;
 pub use files::LONGEST;
-pub use listing::{Listing, SinkName, TenantSink};
+pub use listing::Listing;
+pub use name::SinkName;
 pub use operator::{Serve, Tenant};
 pub(crate) use settings::collect;
 pub use settings::{Origin, Setting};
+pub use sink::TenantSink;
 
 /// Files with a mistake that are read in the folder of a tenant beside its sinks.
 const MISTAKEN: usize = 100;
@@ -49,7 +55,7 @@ pub fn read(
 ) -> Result<Listing, ConfigError> {
     let root = Folder::open(directory)?;
     let mut listing = Listing::default();
-    match (process(&root, directory, &mut listing), running) {
+    match (process(&root, directory, &mut listing, &env), running) {
         (Ok(serve), None) => listing.serve = serve,
         (Err(error), None) => return Err(error),
         (Ok(serve), Some(running)) => {
@@ -99,7 +105,9 @@ pub fn read(
                 SinkFile::read(&file)?.describe(&name, &file, tenant, &listing.serve, &env)
             });
             usable += usize::from(described.is_ok());
-            if let Ok(ComponentPlace::File(path)) = described.as_ref().map(|sink| &sink.component) {
+            if let Ok(ComponentPlace::File(path)) = described.as_ref().map(|sink| &sink.component)
+                && mz_sink_builtins::Builtin::resolve(path).is_none()
+            {
                 listing.files.insert(path.clone());
             }
             listing.files.insert(path);
@@ -111,11 +119,21 @@ pub fn read(
 }
 
 /// What `serve.toml` says about the process.
-fn process(root: &Folder, directory: &Path, listing: &mut Listing) -> Result<Serve, ConfigError> {
+fn process(
+    root: &Folder,
+    directory: &Path,
+    listing: &mut Listing,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<Serve, ConfigError> {
     let mut serve = Serve::default();
     if let Some(file) = root.file("serve.toml")? {
         listing.files.insert(file.path.clone());
-        serve = parse::read(&file.text, &file.path)?;
+        let notes;
+        (serve, notes) = parse::read_trusted(&file.text, &file.path, env)?;
+        // This file has only paths and addresses, and paths that exist are not expanded.
+        if let Some(unset) = notes.unset.first() {
+            return Err(unset.in_file(&file.text, &file.path));
+        }
     }
     serve.complete(directory);
     Ok(serve)
@@ -140,14 +158,14 @@ fn tenant_of<'a>(
         // The mistake is told for the tenant's file.
         Some(None) => Err(refused(
             path,
-            format!("{of_tenant} has a mistake; correct it first"),
+            format!("{of_tenant} has an error; fix it first"),
         )),
         Some(Some((tenant, _))) if before >= tenant.sinks => Err(refused(
             path,
             format!(
-                "the tenant may have {} sinks; remove one, or have the operator raise `sinks` in \
+                "the tenant may have {}; remove one, or have the operator raise `sinks` in \
              {of_tenant}",
-                tenant.sinks
+                counted(tenant.sinks, "sink", "sinks")
             ),
         )),
         Some(Some(tenant)) => Ok(tenant),

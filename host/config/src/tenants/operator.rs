@@ -9,12 +9,12 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::files::File;
-use super::listing::SinkName;
-use super::sink::SinkFile;
 use crate::admin::{Admin, TokenSource};
+use crate::capabilities::CapabilitySections;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
 use crate::component::ComponentLimits;
 use crate::error::ConfigError;
+use crate::expand::Notes;
 use crate::file::Materialize;
 use crate::grants::Grants;
 use crate::limits::Limits;
@@ -121,6 +121,8 @@ pub struct Tenant {
     /// What can be reached over HTTP.
     #[serde(default)]
     pub grants: Grants,
+    #[serde(default)]
+    pub(super) capabilities: CapabilitySections,
     /// Where secrets come from, by name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSource>,
@@ -148,6 +150,8 @@ pub struct Tenant {
     /// Changes with everything that a running sink depends on, and not with comments.
     #[serde(skip)]
     pub digest: u64,
+    #[serde(skip)]
+    pub(super) notes: Notes,
 }
 
 fn sinks() -> usize {
@@ -192,12 +196,13 @@ fn digest(text: &str) -> u64 {
 }
 
 impl Tenant {
-    /// Reads the file of a tenant, and checks it with a sink that has only defaults.
-    pub(super) fn read(
+    /// Parses the file of a tenant and resolves its paths.
+    pub(super) fn parse(
         file: &File,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let mut tenant: Self = parse::read(&file.text, &file.path)?;
+        let (mut tenant, notes): (Self, _) = parse::read_trusted(&file.text, &file.path, env)?;
+        tenant.notes = notes;
         tenant.digest = digest(&file.text);
         if let Some(CheckpointStore::File(_)) = tenant.checkpoint.store {
             return Err(file.refused(
@@ -212,22 +217,13 @@ impl Tenant {
         }
         let secrets = tenant.secrets.values_mut().map(|secret| &mut secret.file);
         let registries = tenant.registries.values_mut().flat_map(Registry::files);
-        let paths = secrets.chain(registries);
+        let paths = secrets.chain(registries).chain(tenant.grants.files());
         for path in paths
             .chain([&mut tenant.materialize.password_file])
             .flatten()
         {
             *path = folder.join(&*path);
         }
-        let least = File {
-            text: "source.object = 'o'".into(),
-            ..file.clone()
-        };
-        let name = SinkName {
-            tenant: file.name.clone(),
-            sink: "check".into(),
-        };
-        SinkFile::read(&least)?.config(&name, &file.path, &tenant, &Serve::default(), env)?;
         Ok(tenant)
     }
 

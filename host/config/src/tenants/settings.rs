@@ -4,25 +4,27 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::files::File;
-use super::listing::TenantSink;
+use crate::{ComponentPlace, Config};
 
 /// The sections whose settings have defaults in the example of a configuration.
 const SECTIONS: [&str; 4] = ["commit.", "buffer.", "retry.", "limits."];
 
 /// The defaults of `source` that are the same for every sink.
-const SOURCE: [&str; 5] = [
+const SOURCE: [&str; 6] = [
+    "source.on_schema_change",
     "source.on_new_columns",
-    "source.on_history_loss",
+    "source.on_view_error",
     "source.on_key_violation",
     "source.refollow",
-    "source.allow_short_retention",
+    "source.key_check",
 ];
 
 /// The defaults that are others for tenants.
 const BUFFER: &str = "buffer = { memory = '16MiB', spill = '1GiB' }";
 
 /// These are about the tenant, and not about each of its sinks.
-const OF_TENANT: [&str; 8] = [
+const OF_TENANT: [&str; 9] = [
+    "expand_env",
     "version",
     "sinks",
     "objects",
@@ -54,13 +56,18 @@ pub enum Origin {
 }
 
 /// All settings of a sink of `serve`, by name. `own` is its file.
-pub(super) fn all(sink: &TenantSink, own: &File, tenant: &File) -> Vec<Setting> {
+pub(super) fn all(
+    config: &Config,
+    component: &ComponentPlace,
+    own: &File,
+    tenant: &File,
+) -> Vec<Setting> {
     let mut defaults = BUFFER.to_owned();
     let mut computed = |name: &str, value: &dyn ToString| {
         defaults += &format!("\n{name} = {:?}", value.to_string());
     };
-    computed("component.file", &sink.component);
-    if let Some(store) = &sink.config.checkpoint.store {
+    computed("component.file", component);
+    if let Some(store) = &config.checkpoint.store {
         computed("checkpoint.store", store);
     }
     let files = [tenant, own].map(|file| (file.path.as_path(), file.text.as_str()));

@@ -7,18 +7,21 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mz_sink_builtins::Builtin;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny};
 
 use super::files::{File, written};
-use super::listing::{SinkName, TenantSink};
+use super::name::SinkName;
 use super::objects;
 use super::operator::{Serve, Tenant};
+use super::settings::{self, Setting};
 use crate::admin::Admin;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
-use crate::component::Component;
+use crate::component::ComponentSection;
 use crate::error::ConfigError;
-use crate::file::{self, Buffer, Commit, DeadLetter, Retry, Source};
-use crate::{ComponentPlace, Config, Image, Test, parse, registry};
+use crate::file::{self, Buffer, Commit, DeadLetter, Retry};
+use crate::source::{Source, SourceSection};
+use crate::{ComponentPlace, Config, HttpRate, Image, Test, parse, registry};
 
 /// A setting that tenants may not make. It is named here so that the error says who may.
 #[derive(Debug, Default)]
@@ -44,7 +47,7 @@ pub(super) struct SinkFile {
     enabled: bool,
     #[serde(default)]
     component: ComponentFile,
-    source: Source,
+    source: SourceSection,
     #[serde(default)]
     commit: Commit,
     #[serde(default)]
@@ -57,6 +60,8 @@ pub(super) struct SinkFile {
     _materialize: OfOperator,
     #[serde(default, rename = "grants")]
     _grants: OfOperator,
+    #[serde(default, rename = "capabilities")]
+    _capabilities: OfOperator,
     #[serde(default, rename = "secrets")]
     _secrets: OfOperator,
     #[serde(default, rename = "signing")]
@@ -94,12 +99,32 @@ fn yes() -> bool {
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 struct ComponentFile {
-    /// The file, in the folder of the tenant. Default: the name of the sink with `.wasm`.
+    /// The file, in the folder of the tenant, or a built-in sink. Default: the name of the sink with `.wasm`.
     file: Option<PathBuf>,
     /// The name in a registry instead.
     image: Option<String>,
-    /// See [`Component::digest`].
+    /// See [`crate::Component::digest`].
     digest: Option<String>,
+}
+
+impl Tenant {
+    /// Reads the file of a tenant, and checks it with a sink that has only defaults.
+    pub(super) fn read(
+        file: &File,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let tenant = Self::parse(file, env)?;
+        let least = File {
+            text: "source.object = 'o'".into(),
+            ..file.clone()
+        };
+        let name = SinkName {
+            tenant: file.name.clone(),
+            sink: "check".into(),
+        };
+        SinkFile::read(&least)?.config(&name, &file.path, &tenant, &Serve::default(), env)?;
+        Ok(tenant)
+    }
 }
 
 impl SinkFile {
@@ -122,9 +147,10 @@ impl SinkFile {
         (&own.text, tenant.digest).hash(&mut content);
         // The other settings of the process do not concern the worker.
         (&serve.state_dir, &serve.cache_dir, serve.cache_size).hash(&mut content);
-        let component = match &self.component.image {
-            Some(image) => ComponentPlace::Image(self.image(image, tenant, own)?),
-            None => {
+        let component = match (&self.component.image, self.builtin(own)) {
+            (None, Some(builtin)) => ComponentPlace::File(builtin.path()),
+            (Some(image), _) => ComponentPlace::Image(self.image(image, tenant, own)?),
+            (None, None) => {
                 let (path, about) = self.component(own, tenant.limits.component.size)?;
                 (about.ino(), about.len(), written(&about)).hash(&mut content);
                 ComponentPlace::File(path)
@@ -135,6 +161,7 @@ impl SinkFile {
         (content, own.written, of_tenant.written).hash(&mut again);
         let enabled = self.enabled;
         let mut config = self.config(name, &own.path, tenant, serve, env)?;
+        config.notes = tenant.notes.clone();
         config.operator_file = Some(of_tenant.path.clone());
         Ok(TenantSink {
             config,
@@ -182,6 +209,7 @@ impl SinkFile {
                 log_key: false,
             },
             grants: tenant.grants,
+            capabilities: tenant.capabilities,
             secrets: tenant.secrets,
             signing: tenant.signing,
             postgres: tenant.postgres,
@@ -192,7 +220,9 @@ impl SinkFile {
             },
             limits: tenant.limits,
             admin: Admin::default(),
-            component: Component {
+            component: ComponentSection {
+                file: None,
+                image: None,
                 digest: self.component.digest,
                 cache_dir: Some(serve.cache_dir.clone()),
                 cache_size: serve.cache_size,
@@ -205,14 +235,15 @@ impl SinkFile {
     }
 
     fn check_objects(&self, tenant: &Tenant, own: &File) -> Result<(), ConfigError> {
-        let views = self.source.views();
+        let source = Source::from(self.source.clone());
+        let views = source.views();
         let Some(view) = views
             .iter()
             .find(|view| !objects::allow(&tenant.objects, &view.object))
         else {
             return Ok(());
         };
-        let field = match self.source.object {
+        let field = match source.object {
             Some(_) => "source.object",
             None => "source.views",
         };
@@ -259,6 +290,10 @@ impl SinkFile {
         }
     }
 
+    fn builtin(&self, own: &File) -> Option<&'static Builtin> {
+        Builtin::resolve_in(own.path.parent()?, self.component.file.as_ref()?)
+    }
+
     /// The component, which must be in the folder of the tenant and have at most `most` bytes.
     fn component(&self, own: &File, most: u64) -> Result<(PathBuf, Metadata), ConfigError> {
         let folder = own.path.parent().unwrap_or(Path::new(""));
@@ -289,5 +324,56 @@ impl SinkFile {
             )));
         }
         Ok((path, about))
+    }
+}
+
+/// A sink, as the directory describes it.
+#[derive(Clone, Debug)]
+pub struct TenantSink {
+    /// Its settings, together with those of its tenant and of the process.
+    pub config: Config,
+    /// The component.
+    pub component: ComponentPlace,
+    /// Whether it runs.
+    pub enabled: bool,
+    /// Changes with every file that concerns the sink, and with the component.
+    pub content: u64,
+    /// Changes also when one of these files was only written again.
+    pub written: u64,
+    /// Changes when the file of the tenant was written.
+    pub tenant_written: i128,
+    /// Changes with what this file grants, and not with comments.
+    pub grants: u64,
+    /// See [`Tenant::share`].
+    pub share: u32,
+    /// See [`Tenant::sessions`].
+    pub sessions: usize,
+    /// See [`Tenant::http_rate`].
+    pub http_rate: HttpRate,
+    /// Its own file, and that of its tenant.
+    pub(super) files: [Arc<File>; 2],
+}
+
+impl TenantSink {
+    /// The sink with its own settings, and with what the operator grants in `new`.
+    ///
+    /// # Errors
+    /// When the operator does not grant what the sink needs.
+    pub fn with_grants_of(
+        &self,
+        new: &Self,
+        name: &SinkName,
+        serve: &Serve,
+        env: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let ([own, _], [_, of_tenant]) = (&self.files, &new.files);
+        let tenant = (Tenant::read(of_tenant, &env)?, of_tenant.clone());
+        SinkFile::read(own)?.describe(name, own, &tenant, serve, &env)
+    }
+
+    /// All settings by name, and where each comes from.
+    pub fn settings(&self) -> Vec<Setting> {
+        let [own, of_tenant] = &self.files;
+        settings::all(&self.config, &self.component, own, of_tenant)
     }
 }

@@ -105,6 +105,11 @@ fn a_tenant_cannot_widen_what_is_granted() {
             "materialize.url = 'postgres://h'",
             "materialize: only the operator",
         ),
+        ("grants.proxy.url = 'http://h'", "grants: only the operator"),
+        (
+            "grants.http = [{ url = 'https://h', client_cert_file = 'a.pem' }]",
+            "grants: only the operator",
+        ),
         ("secrets.a.env = 'HOME'", "secrets: only the operator"),
         ("signing.a.secret = 'a'", "signing: only the operator"),
         (
@@ -216,7 +221,7 @@ fn a_mistake_is_told_for_its_own_file_and_other_sinks_are_not_disturbed() {
         1
     );
     assert!(told("acme/half").contains("half.toml:1: not valid TOML"));
-    assert!(told("broken/a").contains("tenants/broken.toml has a mistake"));
+    assert!(told("broken/a").contains("tenants/broken.toml has an error"));
     assert!(told("nobody/a").contains("there is no tenant nobody"));
     let problems: Vec<_> = listing.problems.iter().map(ToString::to_string).collect();
     for says in ["broken.toml:1: objects", "bad name.toml: the name must be"] {
@@ -348,4 +353,78 @@ fn no_component_can_be_larger_than_the_places_for_all() {
         let problems = format!("{:?}", list(directory.path()).problems);
         assert!(problems.contains("at most"), "{problems}");
     }
+}
+
+/// The error in a tenant file.
+fn tenant_error(tenant: &str) -> String {
+    let directory = directory(&[("tenants/acme.toml", tenant)]);
+    format!("{}", list(directory.path()).problems[0])
+}
+
+#[test]
+fn deprecated_settings_are_refused_in_tenant_files() {
+    for (setting, expected) in [
+        ("secrets.a.env = 'A'", "secrets.a.hosts: is missing"),
+        (
+            "grants.http_private = ['10.0.0.0/8']",
+            "grants.http_private: belongs to each server",
+        ),
+    ] {
+        let error = tenant_error(&format!("{TENANT}grants.http = ['https://h']\n{setting}"));
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn only_the_operator_configures_capabilities() {
+    let section = "capabilities.redis.main.password_secret = 'p'\n";
+    let error = refusal(TENANT, &format!("{SINK}{section}"));
+    assert!(error.contains("capabilities: only the operator"), "{error}");
+    let error = tenant_error(&format!("{TENANT}{section}"));
+    assert!(
+        error.contains("main.password_secret: names a secret that does not"),
+        "{error}"
+    );
+
+    let tenant = format!("{TENANT}{section}secrets.p.env = 'P'");
+    let directory = directory(&[
+        ("tenants/acme.toml", &tenant),
+        ("sinks/acme/orders.toml", SINK),
+    ]);
+    let listing = list(directory.path());
+    let sink = listing.sinks.values().next().unwrap().as_ref().unwrap();
+    assert!(sink.config.capability_names().eq(["redis"]));
+    assert_eq!(
+        sink.config.secrets().unwrap(),
+        [],
+        "not available over HTTP"
+    );
+}
+
+#[test]
+fn only_the_files_of_the_operator_can_read_the_environment() {
+    let directory = directory(&[
+        ("serve.toml", "state_dir = '/${A}'"),
+        (
+            "tenants/acme.toml",
+            &format!("{TENANT}expand_env = true\nmaterialize.cluster = '${{A}}'"),
+        ),
+        (
+            "sinks/acme/orders.toml",
+            &format!("{SINK}sink.url = '${{A}}'"),
+        ),
+    ]);
+    let listing = read(directory.path(), None, |_| Some("a".into())).unwrap();
+    let config = &listing
+        .sinks
+        .values()
+        .next()
+        .unwrap()
+        .as_ref()
+        .unwrap()
+        .config;
+    assert_eq!(listing.serve.state_dir, Path::new("/a"));
+    assert_eq!(config.materialize.cluster.as_deref(), Some("a"));
+    assert_eq!(config.sink["url"], "${A}");
+    assert!(refusal(TENANT, &format!("{SINK}expand_env = true")).contains("unknown field"));
 }

@@ -19,10 +19,6 @@ fn a_grant_is_a_url_or_a_table_with_one() {
 fn a_grant_that_cannot_be_read_is_told_with_its_place() {
     for (grants, says) in [
         (
-            "grants.http_private = ['10.0.0.0/8']",
-            "grants.http_private: belongs to each server now; write it as",
-        ),
-        (
             "grants.http = ['https://a', 5]",
             "grants.http[1]: invalid type: integer `5`, expected a URL, or a table",
         ),
@@ -61,4 +57,22 @@ fn a_rate_has_a_number_for_each_thing_that_it_limits() {
         let error = parsed(rate).unwrap_err().to_string();
         assert!(error.contains(says), "{error}");
     }
+}
+
+#[test]
+fn certificate_files_start_at_the_directory_of_the_configuration() {
+    let config = parse(&format!(
+        "{LEAST}grants.http = [{{ url = 'https://a', ca_file = 'ca.pem' }}]"
+    ))
+    .unwrap();
+    assert_eq!(config.grants.tls[0].ca_file, Some("dir/ca.pem".into()));
+}
+
+#[test]
+fn the_password_of_the_proxy_is_not_given_to_the_sink() {
+    let proxy = "grants.proxy = { url = 'http://p', username = 'u', password_secret = 'p' }";
+    let text = format!("{LEAST}{proxy}\nsecrets.p.env = 'P'\n");
+    assert_eq!(parse(&text).unwrap().secrets().unwrap(), []);
+    let error = error(&format!("{text}secrets.p.hosts = ['https://a']"));
+    assert!(error.contains("the sink can send over HTTP"), "{error}");
 }

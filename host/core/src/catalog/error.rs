@@ -19,13 +19,13 @@ pub enum CatalogError {
     /// An object that was there before.
     #[error(
         "{0} is no longer there: it was dropped or renamed; create it again and set \
-         source.refollow = true, to read it again into the same target, or use a new sink_id to \
-         start again with a snapshot"
+         source.refollow = true, to read it again into the same target, or use a new sink_id with \
+         an empty target"
     )]
     Dropped(String),
     /// A short name that several objects have.
     #[error(
-        "source.object: {name:?} is the name of several objects ({found}); write it as database.schema.object"
+        "source.object: {name:?} is the name of several objects ({found}); write it as database.schema.object, or put its schema on the role's search_path"
     )]
     Ambiguous {
         /// Configured.
@@ -57,7 +57,7 @@ pub enum CatalogError {
     },
     /// The upsert envelope without a key.
     #[error(
-        "source.key is missing: the sink wants the upsert envelope, which needs the columns that identify a row of {object}; they are among {columns}"
+        "source.key is missing: the sink wants the upsert envelope, which needs the columns that identify a row of {object}, and Materialize has proved no key; they are among {columns}"
     )]
     NoKey {
         /// The object.
@@ -77,7 +77,7 @@ pub enum CatalogError {
     },
     /// The history is shorter than the time that all retries can take.
     #[error(
-        "{object} keeps {kept:?} of history, but commits may lag by {needed:?} (commit.interval and the retry budget); run: ALTER {kind} {object} SET (RETAIN HISTORY FOR '{advice}h'), or set source.allow_short_retention = true"
+        "{object} keeps {kept:?} of history, but commits may lag by {needed:?} (commit.interval and the retry budget); set source.hold_limit = \"15m\" to hold history while the sink runs (source.on_history_loss then applies after a stop), or source.allow_short_retention = true to run without history. If `mz-wasm-sink check` finds that the server offers it, you can instead run: ALTER {kind} {object} SET (RETAIN HISTORY FOR '{advice}h')"
     )]
     ShortRetention {
         /// The object.
@@ -98,7 +98,7 @@ pub enum CatalogError {
     Shape(&'static str),
     /// Other columns than the checkpoint was written for.
     #[error(
-        "the columns of {object} have changed since the checkpoint was written: {difference}; use a new sink_id to start again with a snapshot"
+        "the columns of {object} have changed since the checkpoint was written: {difference}; run `mz-wasm-sink resnapshot` to accept this, or set source.on_schema_change = \"follow\""
     )]
     SchemaMismatch {
         /// The object.
@@ -106,11 +106,45 @@ pub enum CatalogError {
         /// Which.
         difference: String,
     },
+    /// A column's new type does not hold all values of its old one.
+    #[error(
+        "a column of the view {view:?} has a narrower or unrelated type: {difference}; run \
+         `mz-wasm-sink resnapshot --view {}` to accept this", shell_word(.view)
+    )]
+    Narrowed {
+        /// The name of the view.
+        view: String,
+        /// The columns that differ.
+        difference: String,
+    },
+    /// The sink does not declare `mz:schema-changes`.
+    #[error(
+        "the columns of {object} have changed ({difference}), and this component does not declare that \
+         it follows schema changes; upgrade it, or make its target fit and run `mz-wasm-sink resnapshot`"
+    )]
+    CannotFollow {
+        /// The object.
+        object: String,
+        /// The columns that differ.
+        difference: String,
+    },
+    /// The stored rows were written with other sink settings.
+    #[error(
+        "{settings} changed since the rows of the view {view:?} were written; change it back, or run \
+         `mz-wasm-sink resnapshot --view {}` to rewrite them", shell_word(.view)
+    )]
+    SettingsChanged {
+        /// The name of the view.
+        view: String,
+        /// The names of the settings.
+        settings: String,
+    },
     /// Another object has the name now.
     #[error(
         "{object} is another object than the checkpoint was written for (its storage changed from \
          {from} to {to}): it was swapped or recreated; set source.refollow = true to read it again \
-         into the same target, or use a new sink_id to start again with a snapshot"
+         into the same target, run `mz-wasm-sink resnapshot` to do so once, or use a new sink_id with an \
+         empty target"
     )]
     Replaced {
         /// The object.
@@ -122,8 +156,8 @@ pub enum CatalogError {
     },
     /// The configuration has changed in a way that the target's contents do not survive.
     #[error(
-        "{setting} is {now} but the checkpoint was written with {then}; change it back, or use a \
-         new sink_id to start again with a snapshot"
+        "{setting} is {now} but the checkpoint was written with {then}; change it back, or run \
+         `mz-wasm-sink resnapshot` to accept this"
     )]
     ConfigurationChanged {
         /// Which setting.
@@ -148,7 +182,7 @@ pub enum CatalogError {
     /// The checkpoint is of other views.
     #[error(
         "the checkpoint was written for {then}, but the configuration has {now}; change it back, \
-         or use a new sink_id to start again with a snapshot"
+         or run `mz-wasm-sink resnapshot` to accept this"
     )]
     OtherViews {
         /// Views in the checkpoint.
@@ -183,8 +217,8 @@ pub enum CatalogError {
     #[error(
         "the checkpoint is at {frontier}, but {object} has only reached {write}. Possible causes: \
          this is another Materialize, it was restored from a backup, the checkpoint was edited, or \
-         the object is new and still being filled. Nothing would be written before {frontier}; use \
-         a new sink_id to start again with a snapshot"
+         the object is new and still being filled. Nothing would be written before {frontier}; to \
+         start over, run `mz-wasm-sink retire`, which deletes the sink's data and checkpoint"
     )]
     CheckpointAhead {
         /// The object.
@@ -197,7 +231,7 @@ pub enum CatalogError {
     /// An object whose time does not advance, so that events of a new snapshot cannot be told from
     /// earlier ones.
     #[error(
-        "{object} stands still at {frontier}: another snapshot for events has to wait until it goes on"
+        "{object} stands still at {frontier}: another snapshot for events has to wait until it advances"
     )]
     StandsStill {
         /// The object.
@@ -205,10 +239,26 @@ pub enum CatalogError {
         /// From where the snapshot may be taken.
         frontier: u64,
     },
+    /// The catalog lists a new object's shard a moment after the object.
+    #[error("the catalog lists no storage for {0} yet; try again in a few seconds")]
+    NoStorage(String),
     /// An object that was complete has changes again.
     #[error(
         "the checkpoint says that {0} is complete and never changes again, but it has changed: it \
-         is another object; use a new sink_id to start again with a snapshot"
+         is another object; to start over, run `mz-wasm-sink retire`, which deletes the sink's data and \
+         checkpoint"
     )]
     GoesOn(String),
+}
+
+/// Quotes an argument of an advised command where a shell needs it.
+fn shell_word(word: &str) -> String {
+    if word
+        .chars()
+        .all(|c| c.is_alphanumeric() || "_-.".contains(c))
+    {
+        word.into()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }

@@ -34,6 +34,17 @@ pub enum Change {
     },
     /// Somebody has asked for a new snapshot.
     SnapshotAsked,
+    /// The view was added to the sink.
+    Added,
+    /// The view was removed from the sink.
+    Removed,
+    /// A change of the object or its columns is followed.
+    Followed {
+        /// What changed.
+        difference: String,
+        /// False for an event sink that continues with the changes of the new object.
+        takes_snapshot: bool,
+    },
     /// Columns were added that the target does not have.
     NewColumns {
         /// Their names.
@@ -55,9 +66,18 @@ pub struct Reconciled {
 impl Reconciled {
     /// Whether the target's contents have to be read again.
     pub fn needs_snapshot(&self) -> bool {
-        self.changes
-            .iter()
-            .any(|change| matches!(change, Change::Refollowed { .. } | Change::SnapshotAsked))
+        self.changes.iter().any(|change| {
+            matches!(
+                change,
+                Change::Refollowed { .. }
+                    | Change::SnapshotAsked
+                    | Change::Added
+                    | Change::Followed {
+                        takes_snapshot: true,
+                        ..
+                    }
+            )
+        })
     }
 }
 
@@ -182,7 +202,9 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             },
         });
     }
-    if then.shard != now.shard {
+    // Earlier versions stored no shard if the catalog did not list it yet.
+    let was_unlisted = then.shard.is_none() && then.id == now.id;
+    if then.shard != now.shard && !was_unlisted {
         let show = |shard: &Option<String>| shard.clone().unwrap_or_else(|| "none".into());
         return Err(CatalogError::Replaced {
             object: now.object.clone(),

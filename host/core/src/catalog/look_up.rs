@@ -1,44 +1,310 @@
-//! Finding out everything about an object, by its name.
+//! Looks objects up by name, with a number of queries that does not depend on how many they are.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{CatalogError, Object, Table, column_type, frontiers};
-use crate::statements::{self, literal};
+use super::name::{Candidate, ObjectName, SearchPath};
+use super::{CatalogError, Object, Refresh, ResolvedObject, Table, column_type, frontiers};
+use crate::statements::{self, literals};
 use crate::types::Column;
 
 /// The history window of an object without `RETAIN HISTORY`.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
 
-/// Looks an object up, one query at a time.
+/// A name that moves to another object more often than this during a lookup is an error.
+const MAX_RESTARTS: u32 = 5;
+
+/// The outcome of a lookup for one name.
+pub type LookUpResult = Result<ResolvedObject, CatalogError>;
+
+/// Looks up several objects together. Alternate [`Self::query`] and [`Self::handle`] until the
+/// latter returns the results. One name's error does not affect the others.
 #[derive(Clone, Debug)]
-pub struct LookUp {
-    name: String,
-    parts: Vec<String>,
-    kind: String,
-    /// Whether a plain view, which has no history of its own, is allowed.
-    is_live: bool,
-    found: Option<Object>,
+pub struct BatchLookUp {
+    names: Vec<ObjectName>,
+    /// Whether plain views, which have no storage, are allowed.
+    allows_views: bool,
+    /// Read only when a name is ambiguous without it.
+    search_path: Option<SearchPath>,
+    results: Vec<LookUpResult>,
     step: Step,
-    /// How often the name had moved to another object at the end of the look-up.
-    again: u32,
+    restarts: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Name,
+    /// Runs first and last, because the other responses are from different moments.
+    Names,
+    SearchPath,
+    Details(usize),
+}
+
+/// A query about all objects of a batch.
+#[derive(Clone, Copy, Debug)]
+enum Detail {
     Columns,
     Shard,
     Retention,
     Index,
     Frontiers,
     Timeline,
-    /// Looks the name up again, because the answers are from different moments.
-    Confirm,
+    Refresh,
 }
 
-/// The look-up fails when the name moves to another object more often than this.
-const MAX_AGAIN: u32 = 5;
+const DETAILS: [Detail; 7] = [
+    Detail::Columns,
+    Detail::Shard,
+    Detail::Retention,
+    Detail::Index,
+    Detail::Frontiers,
+    Detail::Timeline,
+    Detail::Refresh,
+];
+
+impl BatchLookUp {
+    /// Starts a lookup of at least one name.
+    pub fn new(names: Vec<ObjectName>) -> Self {
+        Self {
+            names,
+            allows_views: false,
+            search_path: None,
+            results: Vec::new(),
+            step: Step::Names,
+            restarts: 0,
+        }
+    }
+
+    /// The query to run next.
+    pub fn query(&self) -> String {
+        match self.step {
+            Step::Names => ObjectName::query(&self.names),
+            Step::SearchPath => SearchPath::QUERY.into(),
+            Step::Details(at) => DETAILS[at].query(&self.results.iter().filter_map(id).collect()),
+        }
+    }
+
+    /// Takes the response to [`Self::query`]. After the last one, returns a result for each name.
+    /// `cluster` is the cluster of the session.
+    pub fn handle(&mut self, table: &Table, cluster: &str) -> Option<Vec<LookUpResult>> {
+        self.step = match self.step {
+            Step::Names => return self.handle_names(table),
+            Step::SearchPath => {
+                self.search_path = Some(SearchPath::parse(table));
+                Step::Names
+            }
+            Step::Details(at) => {
+                for result in &mut self.results {
+                    if let Ok(found) = result
+                        && let Err(error) = DETAILS[at].apply(found, table, cluster)
+                    {
+                        *result = Err(error);
+                    }
+                }
+                if at + 1 < DETAILS.len() {
+                    Step::Details(at + 1)
+                } else {
+                    Step::Names
+                }
+            }
+        };
+        self.results_if_all_failed()
+    }
+
+    fn results_if_all_failed(&mut self) -> Option<Vec<LookUpResult>> {
+        let all_failed = !self.results.is_empty() && self.results.iter().all(Result::is_err);
+        all_failed.then(|| std::mem::take(&mut self.results))
+    }
+
+    fn handle_names(&mut self, table: &Table) -> Option<Vec<LookUpResult>> {
+        let path = self.search_path.clone().unwrap_or_default();
+        let resolve = |name: &ObjectName| self.accept(name.resolve(table, &path)?);
+        let current: Vec<_> = self.names.iter().map(resolve).collect();
+        let is_ambiguous = |result| matches!(result, &Err(CatalogError::Ambiguous { .. }));
+        if self.search_path.is_none() && current.iter().any(is_ambiguous) {
+            self.step = Step::SearchPath;
+            return None;
+        }
+        let mut is_stable = !self.results.is_empty();
+        for (result, current) in self.results.iter_mut().zip(&current) {
+            let Ok(ResolvedObject { object, .. }) = result else {
+                continue;
+            };
+            // An object that was dropped meanwhile has no columns.
+            if id(current) != Some(&object.id) || object.columns.is_empty() {
+                is_stable = false;
+                *result = Err(CatalogError::Shape("mz_object_fully_qualified_names"));
+            } else if object.shard.is_none() && !self.allows_views {
+                *result = Err(CatalogError::NoStorage(object.name()));
+            }
+        }
+        if is_stable || self.restarts > MAX_RESTARTS {
+            return Some(std::mem::take(&mut self.results));
+        }
+        self.restarts += 1;
+        self.results = current;
+        self.step = Step::Details(0);
+        self.results_if_all_failed()
+    }
+
+    /// Refuses items that cannot be subscribed to.
+    fn accept(&self, item: Candidate) -> LookUpResult {
+        let refusal = match item.kind.as_str() {
+            "table" | "source" | "materialized-view" => None,
+            "view" if self.allows_views => None,
+            "view" => Some(("plain view", "create a materialized view of it")),
+            "index" => Some(("index", "name the object that the index is on")),
+            other => Some((other, "name one of those")),
+        };
+        if let Some((kind, remedy)) = refusal {
+            return Err(CatalogError::NotDurable {
+                name: item.full_name.join("."),
+                kind: kind.into(),
+                remedy: remedy.into(),
+            });
+        }
+        let object = Object {
+            id: item.id,
+            full_name: item.full_name,
+            shard: None,
+            retention: DEFAULT_RETENTION,
+            index: None,
+            frontiers: None,
+            has_own_timeline: false,
+            columns: Vec::new(),
+        };
+        let kind = item.kind.replace('-', " ").to_uppercase();
+        Ok(ResolvedObject::new(object, kind))
+    }
+}
+
+fn id(result: &LookUpResult) -> Option<&str> {
+    Some(&result.as_ref().ok()?.object.id)
+}
+
+impl Detail {
+    fn query(self, ids: &BTreeSet<&str>) -> String {
+        let list = literals(ids.iter().copied());
+        match self {
+            Self::Columns => format!(
+                "SELECT name, nullable, type, type_mod, id FROM mz_catalog.mz_columns \
+                 WHERE id IN ({list}) ORDER BY position"
+            ),
+            // A replacement leaves several global ids on one shard.
+            Self::Shard => format!(
+                "SELECT DISTINCT s.shard_id, g.id FROM mz_internal.mz_object_global_ids g \
+                 JOIN mz_internal.mz_storage_shards s ON s.object_id = g.global_id \
+                 WHERE g.id IN ({list}) ORDER BY s.shard_id"
+            ),
+            Self::Retention => format!(
+                "SELECT strategy, value, id FROM mz_internal.mz_history_retention_strategies \
+                 WHERE id IN ({list})"
+            ),
+            // This also lists clusters without an index, to see whether the session's exists.
+            Self::Index => format!(
+                "SELECT i.name, c.name, i.on_id FROM mz_catalog.mz_clusters c \
+                 LEFT JOIN mz_catalog.mz_indexes i ON i.cluster_id = c.id AND i.on_id IN ({list}) \
+                 ORDER BY c.name"
+            ),
+            Self::Frontiers => statements::frontiers(ids.iter().copied()),
+            Self::Timeline => statements::own_timelines(ids.iter().copied()),
+            Self::Refresh => format!(
+                "SELECT type, interval, materialized_view_id \
+                 FROM mz_internal.mz_materialized_view_refresh_strategies \
+                 WHERE materialized_view_id IN ({list})"
+            ),
+        }
+    }
+
+    fn apply(
+        self,
+        found: &mut ResolvedObject,
+        table: &Table,
+        cluster: &str,
+    ) -> Result<(), CatalogError> {
+        let object = &mut found.object;
+        let id = object.id.as_str();
+        // The rows that are not about another object.
+        let rows = |id_column| {
+            let all = 0..table.rows.len();
+            all.filter(move |row| table.text(*row, id_column).is_none_or(|of| of == id))
+        };
+        match self {
+            Self::Columns => {
+                let columns: Option<_> = rows(4).map(|row| column(table, row)).collect();
+                object.columns = columns.ok_or(CatalogError::Shape("mz_columns"))?;
+            }
+            Self::Shard => {
+                object.shard = rows(1).find_map(|row| table.text(row, 0)).map(Into::into)
+            }
+            Self::Retention => {
+                if let Some(millis) = rows(2).find_map(|row| table.text(row, 1)) {
+                    let shape = |_| CatalogError::Shape("mz_history_retention_strategies");
+                    object.retention = Duration::from_millis(millis.parse().map_err(shape)?);
+                }
+            }
+            Self::Index => {
+                check_cluster(table, cluster)?;
+                let mut in_cluster = rows(2).filter(|row| table.text(*row, 1) == Some(cluster));
+                object.index = in_cluster
+                    .find_map(|row| table.text(row, 0))
+                    .map(Into::into);
+            }
+            Self::Frontiers => object.frontiers = frontiers(table)?.remove(id),
+            Self::Timeline => {
+                object.has_own_timeline = table.rows.iter().flatten().flatten().any(|of| of == id);
+            }
+            Self::Refresh => {
+                if rows(2).any(|row| matches!(table.text(row, 0), Some("at" | "every"))) {
+                    let period = rows(2)
+                        .filter_map(|row| interval(table.text(row, 1)?))
+                        .min();
+                    found.refresh = period.map_or(Refresh::AtTimes, Refresh::Every);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_cluster(table: &Table, cluster: &str) -> Result<(), CatalogError> {
+    let known = (0..table.rows.len()).filter_map(|row| table.text(row, 1));
+    let known: BTreeSet<_> = known.collect();
+    if known.contains(cluster) {
+        return Ok(());
+    }
+    // Users cannot run anything in the system's own clusters.
+    let usable: Vec<_> = known
+        .into_iter()
+        .filter(|name| !name.starts_with("mz_"))
+        .collect();
+    Err(CatalogError::NoCluster {
+        name: cluster.into(),
+        known: usable.join(", "),
+    })
+}
+
+fn column(table: &Table, row: usize) -> Option<(Column, String)> {
+    let ty = table.text(row, 2)?;
+    let column = Column {
+        name: table.text(row, 0)?.into(),
+        ty: column_type(ty, table.text(row, 3)?.parse().ok()?),
+        nullable: table.text(row, 1)? == "t",
+    };
+    Some((column, ty.to_owned()))
+}
+
+/// Parses a refresh period, which the catalog prints in hours: a day is `24:00:00`.
+fn interval(text: &str) -> Option<Duration> {
+    let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
+    Duration::try_from_secs_f64(text.split(':').try_fold(0.0, add)?).ok()
+}
+
+/// A [`BatchLookUp`] of one object.
+#[derive(Clone, Debug)]
+pub struct LookUp {
+    batch: BatchLookUp,
+    kind: String,
+}
 
 impl LookUp {
     /// Starts looking up `name`: `object`, `schema.object` or `database.schema.object`.
@@ -47,259 +313,42 @@ impl LookUp {
     /// [`CatalogError::BadName`].
     pub fn new(name: &str) -> Result<Self, CatalogError> {
         Ok(Self {
-            name: name.into(),
-            parts: split_name(name).ok_or_else(|| CatalogError::BadName(name.into()))?,
+            batch: BatchLookUp::new(vec![ObjectName::parse(name)?]),
             kind: String::new(),
-            is_live: false,
-            found: None,
-            step: Step::Name,
-            again: 0,
         })
     }
 
-    /// The same for a subscription that is never resumed: a plain view will do, too.
+    /// The same for a subscription that is never resumed, which may also read a plain view.
     ///
     /// # Errors
     /// [`CatalogError::BadName`].
     pub fn live(name: &str) -> Result<Self, CatalogError> {
-        let look_up = Self::new(name)?;
-        Ok(Self {
-            is_live: true,
-            ..look_up
-        })
+        let mut look_up = Self::new(name)?;
+        look_up.batch.allows_views = true;
+        Ok(look_up)
     }
 
-    fn id(&self) -> &str {
-        self.found.as_ref().map_or("", |o| &o.id)
-    }
-
-    /// The query to run now.
+    /// The query to run next.
     pub fn query(&self) -> String {
-        let id = literal(self.id());
-        match self.step {
-            Step::Name | Step::Confirm => {
-                let columns = ["name", "schema_name", "database_name"];
-                let conditions: Vec<_> = columns
-                    .iter()
-                    .zip(self.parts.iter().rev())
-                    .map(|(column, part)| format!("{column} = {}", literal(part)))
-                    .collect();
-                format!(
-                    "SELECT id, object_type, database_name, schema_name, name \
-                     FROM mz_internal.mz_object_fully_qualified_names WHERE {} ORDER BY id",
-                    conditions.join(" AND ")
-                )
-            }
-            Step::Columns => format!(
-                "SELECT name, nullable, type, type_mod FROM mz_catalog.mz_columns \
-                 WHERE id = {id} ORDER BY position"
-            ),
-            // A replacement leaves several global ids on one shard.
-            Step::Shard => format!(
-                "SELECT DISTINCT s.shard_id FROM mz_internal.mz_object_global_ids g \
-                 JOIN mz_internal.mz_storage_shards s ON s.object_id = g.global_id \
-                 WHERE g.id = {id} ORDER BY s.shard_id"
-            ),
-            Step::Retention => format!(
-                "SELECT strategy, value FROM mz_internal.mz_history_retention_strategies \
-                 WHERE id = {id}"
-            ),
-            // This also lists clusters without an index, to see whether the session's cluster
-            // exists.
-            Step::Index => format!(
-                "SELECT i.name, c.name FROM mz_catalog.mz_clusters c \
-                 LEFT JOIN mz_catalog.mz_indexes i ON i.cluster_id = c.id AND i.on_id = {id} \
-                 ORDER BY c.name"
-            ),
-            Step::Frontiers => statements::frontiers([self.id()]),
-            Step::Timeline => statements::own_timeline(self.id()),
-        }
+        self.batch.query()
     }
 
-    /// Takes the answer to [`Self::query`]; gives the object after the last one. `cluster` is
-    /// the cluster of the session.
+    /// Takes the response to [`Self::query`], and returns the object after the last one. `cluster`
+    /// is the cluster of the session.
     ///
     /// # Errors
     /// When the object cannot be subscribed to.
     pub fn answer(&mut self, table: &Table, cluster: &str) -> Result<Option<Object>, CatalogError> {
-        match self.step {
-            Step::Name => {
-                self.found = Some(self.identify(table)?);
-                self.step = Step::Columns;
-            }
-            Step::Columns => {
-                self.object()?.columns = columns(table)?;
-                // An object that has gone since has no columns.
-                self.step = match table.rows.is_empty() {
-                    true => Step::Confirm,
-                    false => Step::Shard,
-                };
-            }
-            Step::Shard => {
-                self.object()?.shard = table.text(0, 0).map(Into::into);
-                self.step = Step::Retention;
-            }
-            Step::Retention => {
-                if let Some(value) = table.text(0, 1) {
-                    let millis = value
-                        .parse()
-                        .map_err(|_| CatalogError::Shape("mz_history_retention_strategies"))?;
-                    self.object()?.retention = Duration::from_millis(millis);
-                }
-                self.step = Step::Index;
-            }
-            Step::Index => {
-                self.object()?.index = index(table, cluster)?;
-                self.step = Step::Frontiers;
-            }
-            Step::Frontiers => {
-                let id = self.id().to_string();
-                self.object()?.frontiers = frontiers(table)?.remove(&id);
-                self.step = Step::Timeline;
-            }
-            Step::Timeline => {
-                self.object()?.has_own_timeline = !table.rows.is_empty();
-                self.step = Step::Confirm;
-            }
-            Step::Confirm => {
-                let still = self.identify(table)?;
-                let found = self.object()?;
-                if still.id == found.id && !found.columns.is_empty() {
-                    return Ok(self.found.take());
-                }
-                self.again += 1;
-                if self.again > MAX_AGAIN {
-                    return Err(CatalogError::Shape("mz_object_fully_qualified_names"));
-                }
-                self.found = Some(still);
-                self.step = Step::Columns;
-            }
+        let results = self.batch.handle(table, cluster);
+        if let Some(Ok(found)) = self.batch.results.first() {
+            self.kind.clone_from(&found.kind);
         }
-        Ok(None)
-    }
-
-    fn object(&mut self) -> Result<&mut Object, CatalogError> {
-        self.found
-            .as_mut()
-            .ok_or(CatalogError::Shape("mz_object_fully_qualified_names"))
-    }
-
-    fn identify(&mut self, table: &Table) -> Result<Object, CatalogError> {
-        let found: Vec<_> = (0..table.rows.len())
-            .map(|row| {
-                let text = |column| table.text(row, column).unwrap_or_default().to_string();
-                (text(0), text(1), [text(2), text(3), text(4)])
-            })
-            .collect();
-        match found.as_slice() {
-            [] => Err(CatalogError::Unknown(self.name.clone())),
-            [(id, kind, full_name)] => {
-                self.kind = kind.clone();
-                let remedy = match kind.as_str() {
-                    "table" | "source" | "materialized-view" => None,
-                    "view" if self.is_live => None,
-                    "view" => {
-                        Some("create a materialized view of it WITH (RETAIN HISTORY FOR '1h')")
-                    }
-                    "index" => Some("name the object that the index is on"),
-                    _ => Some("name one of those"),
-                };
-                if let Some(remedy) = remedy {
-                    return Err(CatalogError::NotDurable {
-                        name: full_name.join("."),
-                        kind: match kind.as_str() {
-                            "view" => "plain view".into(),
-                            other => other.into(),
-                        },
-                        remedy: remedy.into(),
-                    });
-                }
-                Ok(Object {
-                    id: id.clone(),
-                    full_name: full_name.clone(),
-                    shard: None,
-                    retention: DEFAULT_RETENTION,
-                    index: None,
-                    frontiers: None,
-                    has_own_timeline: false,
-                    columns: Vec::new(),
-                })
-            }
-            several => Err(CatalogError::Ambiguous {
-                name: self.name.clone(),
-                found: several
-                    .iter()
-                    .map(|(_, _, name)| name.join("."))
-                    .collect::<Vec<_>>()
-                    .join(", "),
-            }),
-        }
+        let found = results.and_then(|mut results| results.pop()).transpose()?;
+        Ok(found.map(|found| found.object))
     }
 
     /// The object's kind as SQL writes it, once known.
     pub fn sql_kind(&self) -> String {
-        self.kind.replace('-', " ").to_uppercase()
+        self.kind.clone()
     }
-}
-
-/// The index that is in the cluster, which must be there.
-fn index(table: &Table, cluster: &str) -> Result<Option<String>, CatalogError> {
-    let rows = || 0..table.rows.len();
-    let in_cluster = |row: &usize| table.text(*row, 1) == Some(cluster);
-    if !rows().any(|row| in_cluster(&row)) {
-        let known = rows().filter_map(|row| table.text(row, 1));
-        // Users cannot run anything in the system's own clusters.
-        let known: BTreeSet<_> = known.filter(|name| !name.starts_with("mz_")).collect();
-        return Err(CatalogError::NoCluster {
-            name: cluster.into(),
-            known: known.into_iter().collect::<Vec<_>>().join(", "),
-        });
-    }
-    let index = rows().filter(in_cluster).find_map(|row| table.text(row, 0));
-    Ok(index.map(Into::into))
-}
-
-fn columns(table: &Table) -> Result<Vec<(Column, String)>, CatalogError> {
-    (0..table.rows.len())
-        .map(|row| {
-            let text = |column| {
-                table
-                    .text(row, column)
-                    .ok_or(CatalogError::Shape("mz_columns"))
-            };
-            let ty = text(2)?;
-            let type_mod = text(3)?
-                .parse()
-                .map_err(|_| CatalogError::Shape("mz_columns"))?;
-            let column = Column {
-                name: text(0)?.into(),
-                ty: column_type(ty, type_mod),
-                nullable: text(1)? == "t",
-            };
-            Ok((column, ty.to_string()))
-        })
-        .collect()
-}
-
-/// Splits a name at dots outside quotes, folding what is unquoted to lower case as SQL does. `None`
-/// when it is not a name of one to three parts.
-pub fn split_name(name: &str) -> Option<Vec<String>> {
-    let mut parts = vec![String::new()];
-    let mut chars = name.chars().peekable();
-    let mut quoted = false;
-    while let Some(c) = chars.next() {
-        let part = parts.last_mut()?;
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => {
-                chars.next();
-                part.push('"');
-            }
-            '"' => quoted = !quoted,
-            '.' if !quoted => parts.push(String::new()),
-            c if quoted => part.push(c),
-            c if c.is_whitespace() => return None,
-            c => part.extend(c.to_lowercase()),
-        }
-    }
-    (!quoted && parts.len() <= 3 && parts.iter().all(|p| !p.is_empty())).then_some(parts)
 }

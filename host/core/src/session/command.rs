@@ -1,15 +1,17 @@
 //! What goes into the session and what comes out of it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{OnHistoryLoss, SessionError};
 use crate::batch::{BatchInfo, SinkError};
-use crate::catalog::{Change, Table};
+use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
 use crate::chunk::Chunk;
+use crate::hold::HoldTarget;
 use crate::release::{Segment, SegmentId, Start};
 use crate::server_error::ServerError;
-use crate::types::{Frontier, View};
+use crate::types::{Frontier, Timestamp, View};
 
 /// What happened.
 #[derive(Debug)]
@@ -22,6 +24,16 @@ pub enum Event {
         /// The result.
         event: SourceEvent,
     },
+    /// The response to [`Command::Catalog`].
+    Catalog {
+        /// The id of the request.
+        id: u64,
+        /// The result.
+        response: CatalogResponse,
+    },
+    /// The response to [`Command::HoldHistory`], repeated when a lost hold is replaced: the time from
+    /// which all objects are held, or `None` if they could not be.
+    HistoryHeld(Option<Timestamp>),
     /// Answers [`Command::OpenSink`].
     SinkOpened(Result<Option<String>, SinkError>),
     /// Answers [`Command::Write`].
@@ -30,6 +42,13 @@ pub enum Event {
     CheckpointRead(Result<Option<String>, SinkError>),
     /// Answers [`Command::Maintain`].
     Maintained(Result<(), SinkError>),
+    /// The sink needs rows of a streamed snapshot. This replaces any earlier request.
+    RowsWanted {
+        /// The position of the first, counted over the write's streamed segments.
+        row: u64,
+        /// About how many bytes.
+        max_bytes: usize,
+    },
     /// [`Command::Spill`] failed: the disk is full or gone.
     SpillFailed(String),
     /// Answers [`Command::DeadLetter`]. After an error, no later frontier may be committed.
@@ -74,6 +93,15 @@ pub enum Command {
         /// What.
         command: SourceCommand,
     },
+    /// Read the catalog together with other sessions. This replaces any earlier request.
+    Catalog {
+        /// Comes back in the response.
+        id: u64,
+        /// What to read.
+        request: CatalogRequest,
+    },
+    /// Hold the history of exactly these objects from `Session::resume_point` on.
+    HoldHistory(Vec<HoldTarget>),
     /// Sink: (re-)open it for these views.
     OpenSink {
         /// Columns and keys.
@@ -81,6 +109,8 @@ pub enum Command {
     },
     /// Sink: write a batch and replace the checkpoint.
     Write(Box<Write>),
+    /// The response to [`Event::RowsWanted`].
+    Rows(StreamedRows),
     /// Sink: read the checkpoint back.
     ReadCheckpoint,
     /// Sink: run its maintenance.
@@ -107,6 +137,28 @@ pub enum Command {
     Tell(Notice),
     /// The end: close the sink if it is open. Nothing follows.
     Stop(Outcome),
+}
+
+/// Consecutive segments, each with the position of its first row, or why they cannot be read.
+/// Spilled ones stay readable until the next request.
+pub type StreamedRows = Result<Vec<(u64, Segment)>, String>;
+
+/// A catalog read that can be batched with those of other sessions.
+#[derive(Debug)]
+pub enum CatalogRequest {
+    /// Look these objects up now.
+    LookUp(Vec<ObjectName>),
+    /// Include these catalog ids in the next periodic poll that succeeds.
+    Poll(Vec<String>),
+}
+
+/// The result of a [`CatalogRequest`].
+#[derive(Debug)]
+pub enum CatalogResponse {
+    /// A result for each name, in order.
+    LookedUp(Result<Vec<LookUpResult>, ServerError>),
+    /// Frontiers and names by catalog id. An id without a name was dropped.
+    Polled(Arc<BTreeMap<String, Frontiers>>, Arc<Names>),
 }
 
 /// What is to be done with a connection.
@@ -181,6 +233,37 @@ pub enum Notice {
         object: String,
         /// Its catalog id.
         id: String,
+    },
+    /// No key is configured, so the one that Materialize has proved is used.
+    KeyInferred {
+        /// The object.
+        object: String,
+        /// The columns.
+        key: Vec<String>,
+    },
+    /// Materialize has not proved the configured key unique, and it is not watched.
+    KeyNotProved {
+        /// The object.
+        object: String,
+        /// The columns.
+        key: Vec<String>,
+    },
+    /// The object retains too little history, so the host holds it while it runs.
+    HoldingHistory {
+        /// The object.
+        object: String,
+        /// What happens after a stop.
+        policy: OnHistoryLoss,
+    },
+    /// The subscription is alive, and nothing can change before the next scheduled refresh.
+    AwaitingRefresh {
+        /// The time of that refresh.
+        frontier: Frontier,
+    },
+    /// The object computes an error. It gets a new snapshot once it is healthy.
+    ViewFailed {
+        /// The object.
+        object: String,
     },
     /// Something about the object is not as it was in the checkpoint, within what is allowed.
     ObjectChanged {

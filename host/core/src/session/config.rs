@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::catalog::IdentityPolicy;
+use crate::catalog::{CatalogError, IdentityPolicy, ObjectName};
 use crate::retry::RetryPolicy;
 use crate::types::{CLOSED, Envelope, Frontier, Guarantee};
 
@@ -146,10 +146,26 @@ impl SessionConfig {
         self.views.len() + 1
     }
 
+    /// The names of the configured objects.
+    ///
+    /// # Errors
+    /// [`CatalogError::BadName`].
+    pub fn object_names(&self) -> Result<Vec<ObjectName>, CatalogError> {
+        self.views
+            .iter()
+            .map(|view| ObjectName::parse(&view.object))
+            .collect()
+    }
+
+    /// The time between two commits while nothing changes.
+    pub fn idle_interval(&self) -> Duration {
+        self.commit_interval.max(self.idle_commit_interval)
+    }
+
     /// How old the last commit can be when all retries were needed and the process was started
     /// again.
     pub fn commit_lag(&self) -> Duration {
-        let interval = self.commit_interval.max(self.idle_commit_interval);
+        let interval = self.idle_interval();
         interval
             .saturating_add(self.retry.budget())
             .saturating_add(RESTART)
@@ -158,7 +174,7 @@ impl SessionConfig {
     /// How long the checkpoint of another worker must stay the same before this one takes over. A
     /// worker that has nothing to write still commits now and then.
     pub(super) fn patience(&self) -> Option<Duration> {
-        let interval = self.commit_interval.max(self.idle_commit_interval);
+        let interval = self.idle_interval();
         let least = interval.saturating_mul(3);
         self.take_over_after.map(|after| after.max(least))
     }

@@ -17,6 +17,13 @@ pub struct FailedCall {
     pub failure: Failure,
 }
 
+fn retries(count: u32) -> String {
+    match count {
+        1 => "The only retry has".into(),
+        _ => format!("All {count} retries in a row have"),
+    }
+}
+
 impl std::fmt::Display for FailedCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Failure { code, message, .. } = &self.failure;
@@ -99,7 +106,7 @@ pub enum SessionError {
     #[error("the component met a limit in {0}")]
     SinkLimit(FailedCall),
     /// All retries have failed.
-    #[error("{last}. All {tries} retries in a row have failed: {}", standing(*.committed))]
+    #[error("{last}. {} failed: {}", retries(*.tries), standing(*.committed))]
     RetriesSpent {
         /// The last failure.
         last: Box<SessionError>,
@@ -135,7 +142,7 @@ pub enum SessionError {
     /// Several rows have one key, and the operator wants to decide.
     #[error(
         "{object} has several rows with the same key at {time}, and on_key_violation is \"stall\"; \
-         make the key unique, or choose other columns in source.key"
+         make the key unique or choose other columns in source.key, and run `mz-wasm-sink resnapshot`"
     )]
     KeyViolation {
         /// The object.
@@ -143,6 +150,17 @@ pub enum SessionError {
         /// When.
         time: u64,
     },
+    /// The key watch cannot track so many duplicates.
+    #[error(
+        "the duplicated keys of {0} exceed 64 MiB; choose columns in source.key that identify a row, and run `mz-wasm-sink resnapshot`"
+    )]
+    TooManyDuplicates(String),
+    /// A snapshot has to start again.
+    #[error("{0} was refreshed while its snapshot started")]
+    Refreshed(String),
+    /// A streamed snapshot has fewer rows than were announced to the sink.
+    #[error("{0} has duplicate keys, so its snapshot starts again and counts them first")]
+    Recount(String),
     /// The driver broke the rules of this crate.
     #[error("internal error: {event} is unexpected while {state}")]
     Unexpected {
@@ -176,7 +194,10 @@ impl SessionError {
                 CatalogError::NoKey { .. } | CatalogError::NoKeyColumn { .. } => "no-key",
                 CatalogError::Indexed { .. } => "indexed-target",
                 CatalogError::ShortRetention { .. } => "short-retention",
-                CatalogError::SchemaMismatch { .. } => "schema-mismatch",
+                CatalogError::SchemaMismatch { .. }
+                | CatalogError::Narrowed { .. }
+                | CatalogError::CannotFollow { .. } => "schema-mismatch",
+                CatalogError::SettingsChanged { .. } => "settings-changed",
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
                 CatalogError::ConfigurationChanged { .. }
                 | CatalogError::OtherViews { .. }
@@ -188,6 +209,7 @@ impl SessionError {
                 CatalogError::StandsStill { .. } => "stands-still",
                 CatalogError::BadName(_)
                 | CatalogError::Ambiguous { .. }
+                | CatalogError::NoStorage(_)
                 | CatalogError::Shape(_) => "catalog",
             },
             Self::Stream { .. } => "stream-broken",
@@ -206,7 +228,10 @@ impl SessionError {
             Self::TimestampTooLarge { .. } => "timestamp-too-large",
             Self::Spill(_) => "spill",
             Self::DeadLetter(_) => "dead-letter",
-            Self::KeyViolation { .. } => "key-violation",
+            Self::KeyViolation { .. } | Self::TooManyDuplicates(_) | Self::Recount(_) => {
+                "key-violation"
+            }
+            Self::Refreshed(_) => "refreshed",
             Self::Unexpected { .. } => "internal",
         }
     }
@@ -240,6 +265,7 @@ impl SessionError {
             self,
             Self::Fenced { .. }
                 | Self::KeyViolation { .. }
+                | Self::TooManyDuplicates(_)
                 | Self::SinkRetryable(_)
                 | Self::SinkUnknown(_)
                 | Self::SinkTrapped(_)
@@ -271,16 +297,20 @@ fn advice(class: ErrorClass) -> &'static str {
         ErrorClass::Canceled => "; somebody cancelled this session",
         ErrorClass::FellBehind => "; the sink is slower than the changes",
         ErrorClass::ResultTooLarge => {
-            "; raise max_result_size in Materialize, or split the object, since a snapshot must fit"
+            "; large results are read in slices, but each row, and all rows of one key together, must \
+             fit: leave such rows out of the view and run `mz-wasm-sink resnapshot`, or \
+             raise max_result_size in Materialize"
         }
         ErrorClass::HistoryLost => {
-            "; the history since the last commit is gone. Raise RETAIN HISTORY on the object, and \
-             set source.on_history_loss = \"resnapshot\" to read it again into the same target, or \
-             use a new sink_id"
+            "; the history since the last commit is gone. Run `mz-wasm-sink resnapshot` to read the \
+             object again into the same target, or set source.on_history_loss = \"resnapshot\" to \
+             do so automatically. A longer RETAIN HISTORY, where the server offers it, avoids this"
         }
         ErrorClass::ObjectDropped => "; create again what was dropped, or name another",
         ErrorClass::StreamPoisoned => {
-            "; the object computes an error, which repeats until its data or definition changes"
+            "; the object computed an error, and a subscription cannot pass that time even after the \
+             cause is gone. Once the object can be queried again, run `mz-wasm-sink resnapshot` and \
+             start the sink, or set source.on_view_error = \"wait\" to recover automatically"
         }
         ErrorClass::Fatal => "",
     }

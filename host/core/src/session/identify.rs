@@ -3,35 +3,55 @@
 //! one.
 
 use super::command::{Command, Notice, Outcome};
-use super::{Session, SessionError, ViewConfig};
-use crate::catalog::{CatalogError, Object, Reconciled};
+use super::{Session, SessionError};
+use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::types::{Frontier, View};
+use crate::types::Frontier;
 
 impl Session {
-    /// The objects were looked up. After the first look-up, the sink is opened for them. After a
-    /// later one, they must be the same.
+    /// The objects were looked up. An unopened sink is opened for them. An open one continues if its
+    /// views are the same, and is otherwise opened again.
     pub(super) fn identify(&mut self) -> Result<(), CatalogError> {
-        let then = self.writer.identities().to_vec();
-        let now = if then.is_empty() {
-            self.first_sight()?
-        } else {
-            self.reconcile(&then)?
+        let seen = self.first_sight()?;
+        let Some(views) = self.writer.views().filter(|_| !self.writer.is_unopened()) else {
+            self.must_reopen = false;
+            self.writer.identify(seen);
+            return Ok(());
         };
-        self.writer.identify(now);
+        let then = self.writer.identities().to_vec();
+        let objects = self.reader.objects().iter().zip(&then).zip(seen);
+        let now = objects.map(|((found, then), seen)| {
+            found
+                .object
+                .reconcile(then, seen.view, self.config.envelope, self.config.identity)
+        });
+        match now.collect::<Result<Vec<_>, _>>() {
+            Ok(now) if now.iter().map(|now| &now.view).eq(views.iter()) => {
+                self.apply(&then, &now);
+                self.writer.identify(now);
+            }
+            Err(error)
+                if !self.schema.follows()
+                    && !matches!(error, CatalogError::SchemaMismatch { .. }) =>
+            {
+                return Err(error);
+            }
+            // The stored checkpoint decides, as after a restart.
+            _ => self.must_reopen = true,
+        }
         Ok(())
     }
 
     /// The views as the catalog and the configuration have them.
     fn first_sight(&self) -> Result<Vec<Reconciled>, CatalogError> {
         let mut seen: Vec<Reconciled> = Vec::new();
-        for (object, config) in self.reader.objects().iter().zip(&self.config.views) {
-            let view = self.view(object, config)?;
+        for (found, config) in self.reader.objects().iter().zip(&self.config.views) {
+            let view = found.view(config.name.as_deref(), &config.key, self.config.envelope)?;
             if seen.iter().any(|other| other.view.name == view.name) {
                 return Err(CatalogError::SameName(view.name));
             }
             seen.push(Reconciled {
-                identity: object.identity(&view, self.config.envelope),
+                identity: found.object.identity(&view, self.config.envelope),
                 view,
                 changes: Vec::new(),
             });
@@ -39,48 +59,63 @@ impl Session {
         Ok(seen)
     }
 
-    fn view(&self, object: &Object, config: &ViewConfig) -> Result<View, CatalogError> {
-        let name = config.name.as_ref().unwrap_or(&object.full_name[2]);
-        object.view(name, &config.key, self.config.envelope)
+    /// The views from now on, after a comparison with what the target holds.
+    fn reconcile(&mut self, stored: &Checkpoint) -> Result<Vec<Reconciled>, CatalogError> {
+        let seen = self.first_sight()?;
+        let names: Vec<_> = seen.iter().map(|seen| seen.view.name.as_str()).collect();
+        let removed = self.schema.removed(stored, &names)?;
+        let objects = self.reader.objects().iter().zip(seen);
+        let now = objects.map(|(found, seen)| {
+            self.schema
+                .reconcile(stored, &found.object, seen.view, &self.config)
+        });
+        let now = now.collect::<Result<Vec<_>, _>>()?;
+        for view in removed {
+            self.report(view, Change::Removed);
+        }
+        self.apply(&stored.views, &now);
+        Ok(now)
     }
 
-    /// The views from now on, after a comparison with the objects that the target's contents came
-    /// from.
-    fn reconcile(&mut self, then: &[ViewIdentity]) -> Result<Vec<Reconciled>, CatalogError> {
-        let objects = self.reader.objects();
-        let seen = self.first_sight()?;
-        let names = |all: &mut dyn Iterator<Item = &str>| all.collect::<Vec<_>>().join(", ");
-        if then.len() != seen.len() {
-            return Err(CatalogError::OtherViews {
-                then: names(&mut then.iter().map(|i| i.name.as_str())),
-                now: names(&mut seen.iter().map(|s| s.view.name.as_str())),
-            });
-        }
-        let mut now = Vec::new();
-        for (index, (object, seen)) in objects.iter().zip(seen).enumerate() {
-            let same_name = then.iter().find(|then| then.name == seen.view.name);
-            // Without a match, the view at the same position is compared, which reports the changed
-            // name.
-            let then = same_name.unwrap_or(&then[index]);
-            let envelope = self.config.envelope;
-            let reconciled = object.reconcile(then, seen.view, envelope, self.config.identity)?;
-            if reconciled.needs_snapshot() {
+    /// Schedules the snapshots that changes need, and reports the changes.
+    fn apply(&mut self, then: &[ViewIdentity], now: &[Reconciled]) {
+        for (index, now) in now.iter().enumerate() {
+            if now.needs_snapshot() {
                 self.reader.expire([index]);
-                self.writer.keep_identity(index, then.clone());
+                let then = then.iter().find(|then| then.name == now.view.name);
+                self.writer.keep_identity(index, then.cloned());
             }
-            for change in &reconciled.changes {
-                let told = (index, change.clone());
-                if !self.told.contains(&told) {
-                    self.told.push(told);
-                    let object = object.name();
-                    let change = change.clone();
-                    let notice = Notice::ObjectChanged { object, change };
-                    self.commands.push_back(Command::Tell(notice));
-                }
+            for change in &now.changes {
+                self.report(&now.identity, change.clone());
             }
-            now.push(reconciled);
         }
-        Ok(now)
+    }
+
+    fn report(&mut self, view: &ViewIdentity, change: Change) {
+        let told = (view.id.clone(), change.clone());
+        if !self.told.contains(&told) {
+            self.told.push(told);
+            let object = view.object.clone();
+            self.commands
+                .push_back(Command::Tell(Notice::ObjectChanged { object, change }));
+        }
+    }
+
+    /// Whether the checkpoint may be newer than the last lookup. A standby must not follow a change
+    /// backwards.
+    fn is_lookup_stale(&mut self, stored: &Checkpoint) -> bool {
+        let ids: Vec<_> = stored.views.iter().map(|view| view.id.clone()).collect();
+        let is_known = |id: &String| {
+            self.reader
+                .objects()
+                .iter()
+                .any(|found| found.object.id == *id)
+        };
+        if !self.schema.follows() || ids.iter().all(is_known) {
+            return false;
+        }
+        let read = (stored.generation, ids);
+        self.read_before_lookup.replace(read.clone()) != Some(read)
     }
 
     /// The sink is open: takes over what the target holds, and claims the next epoch.
@@ -90,8 +125,14 @@ impl Session {
             return Err(SessionError::CheckpointLost);
         }
         self.reader.forget_expired();
+        self.stored = found.as_ref().and_then(|found| found.frontier);
         if let Some(found) = &found {
-            let now = self.reconcile(&found.views)?;
+            if self.is_lookup_stale(found) {
+                self.writer.forget_opened();
+                self.reader.look_up_again(&mut self.commands);
+                return Ok(());
+            }
+            let now = self.reconcile(found)?;
             if found.component != self.config.component_digest {
                 self.commands
                     .push_back(Command::Tell(Notice::ComponentChanged {

@@ -4,7 +4,7 @@
 //!             Event ──> Session ──> Command
 //!                        │    │
 //!   source side:   Reader      Writer   : sink side
-//!   a Member for each view,    open, claim the epoch, write,
+//!   a stream for each view,    open, claim the epoch, write,
 //!   and a Side connection      read back, decide
 //! ```
 //!
@@ -21,10 +21,14 @@
 
 mod command;
 mod config;
+mod connection;
 mod error;
 mod identify;
-mod member;
+mod key_watch;
+mod load;
+mod policy;
 mod reader;
+mod schedule;
 mod side;
 #[cfg(test)]
 mod tests;
@@ -33,15 +37,21 @@ mod writer;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use command::{Command, DeadLetter, Event, Notice, Outcome, SourceCommand, SourceEvent, Write};
+pub use command::{
+    CatalogRequest, CatalogResponse, Command, DeadLetter, Event, Notice, Outcome, SourceCommand,
+    SourceEvent, StreamedRows, Write,
+};
 pub use config::{Now, OnFailure, OnHistoryLoss, OnKeyViolation, SessionConfig, ViewConfig};
 pub use error::{FailedCall, SessionError};
+pub use policy::{KeyCheck, OnViewError, SourcePolicy};
 
 use crate::batch::SinkError;
 use crate::catalog::Change;
 use crate::decode::Fields;
+use crate::evolution::SchemaPolicy;
+use crate::hold::ResumePoint;
 use crate::planted::{self, Planted};
-use crate::types::Frontier;
+use crate::types::{Frontier, Timestamp};
 use reader::Reader;
 use writer::Writer;
 
@@ -55,9 +65,18 @@ pub struct Session {
     /// The number of dead letters that are not durable yet.
     letters: usize,
     /// What was told about views, so that a look-up does not say it again.
-    told: Vec<(usize, Change)>,
+    told: Vec<(String, Change)>,
+    schema: SchemaPolicy,
+    /// Whether the views have changed, so that the sink is opened again once its write has settled.
+    must_reopen: bool,
+    /// The generation and the catalog ids of a checkpoint that is older than the last lookup.
+    read_before_lookup: Option<(u64, Vec<String>)>,
     /// A committed frontier that was found ahead of the objects.
     ahead: Option<Frontier>,
+    /// The frontier in the checkpoint that was last read, which a standby would resume from.
+    stored: Option<Frontier>,
+    /// The time from which history is held.
+    held_from: Option<Timestamp>,
     now: Now,
     /// How the session ends, once this is known.
     ending: Option<Outcome>,
@@ -70,14 +89,24 @@ impl Session {
     /// A session that has not started. `seed` must differ between workers: nonces and jitter
     /// come from it.
     pub fn new(config: SessionConfig, seed: u64) -> Self {
+        Self::with_policy(config, SourcePolicy::default(), seed)
+    }
+
+    /// The same with source-side settings.
+    pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
         Self {
-            reader: Reader::new(seed ^ 0x5eed_5eed, config.views.len()),
+            writer: Writer::new(seed, policy.schema.settings.clone()),
+            schema: policy.schema.clone(),
+            must_reopen: false,
+            read_before_lookup: None,
+            reader: Reader::new(seed ^ 0x5eed_5eed, config.views.len(), policy),
             config,
-            writer: Writer::new(seed),
             commands: VecDeque::new(),
             letters: 0,
             told: Vec::new(),
             ahead: None,
+            stored: None,
+            held_from: None,
             now: Duration::ZERO,
             ending: None,
             ends_by: None,
@@ -108,6 +137,7 @@ impl Session {
         let maintenance = maintenance.filter(|at| *at > self.now);
         [
             self.reader.timeout(),
+            self.reader.load_timeout(),
             self.writer.timeout(),
             commit,
             maintenance,
@@ -128,9 +158,22 @@ impl Session {
         self.writer.committed()
     }
 
+    /// From where history must be held.
+    pub fn resume_point(&self) -> ResumePoint {
+        ResumePoint {
+            committed: self.writer.committed().max(self.stored),
+            is_loading: self.reader.is_loading() || self.writer.is_writing_snapshot(),
+        }
+    }
+
     /// The frontier below which everything of every view has been read.
     pub fn read_frontier(&self) -> Option<Frontier> {
         self.reader.closed()
+    }
+
+    /// During a streamed snapshot: how many rows the sink has pulled, and how many there are.
+    pub fn snapshot_progress(&self) -> Option<(u64, u64)> {
+        self.reader.load_progress()
     }
 
     /// Changes read since the last call, without progress rows.
@@ -160,15 +203,11 @@ impl Session {
         if self.ending.is_some() {
             return;
         }
-        for row in rows {
-            let accepted =
-                self.reader
-                    .handle_row(connection, names, &row, &self.config, &mut self.commands);
-            if let Err(error) = accepted {
-                self.fail(error);
-                break;
-            }
-        }
+        let (config, out) = (&self.config, &mut self.commands);
+        let outcome = self
+            .reader
+            .handle_rows(now, connection, names, rows, config, out);
+        self.after_reading(outcome);
         self.pump();
     }
 
@@ -187,12 +226,29 @@ impl Session {
                     .handle(now, connection, event, committed, config, out);
                 self.after_reading(outcome);
             }
+            Event::Catalog { id, response } => {
+                let committed = self.writer.committed();
+                let outcome = self
+                    .reader
+                    .handle_catalog(now, id, response, committed, config, out);
+                self.after_reading(outcome);
+            }
+            Event::HistoryHeld(time) => {
+                self.held_from = time;
+                let outcome = self.reader.hold_settled();
+                self.after_reading(outcome);
+            }
             Event::SinkOpened(_) if self.ending.is_some() && self.writer.is_opening_to_claim() => {
                 // The session is ending, so it needs no epoch any more.
                 self.writer.stop();
             }
             Event::SinkOpened(result) => {
                 let outcome = self.writer.handle_opened(now, result, config, out);
+                self.after_writing(outcome);
+            }
+            Event::RowsWanted { row, max_bytes } => self.reader.request_rows(row, max_bytes, out),
+            Event::Written(Err(_)) if self.reader.is_load_lost() => {
+                let outcome = self.writer.abandon();
                 self.after_writing(outcome);
             }
             Event::Written(result) => {
@@ -209,7 +265,9 @@ impl Session {
             }
             Event::Timeout => {
                 let committed = self.writer.committed();
-                self.reader.handle_timeout(now, committed, out);
+                let outcome = self.reader.handle_timeout(now, committed, out);
+                self.after_reading(outcome);
+                let (config, out) = (&self.config, &mut self.commands);
                 let outcome = self.writer.handle_timeout(now, config, out);
                 self.after_writing(outcome);
             }
@@ -237,6 +295,7 @@ impl Session {
             reader::Outcome::Nothing => {}
             reader::Outcome::Failed(error) => self.fail(error),
             reader::Outcome::Resolved => {
+                self.writer.outage_limit = self.reader.outage_limit();
                 if let Err(error) = self.identify() {
                     self.fail(error.into());
                 }
@@ -313,7 +372,11 @@ impl Session {
             }
             return;
         }
-        if self.reader.is_resolved() {
+        if self.must_reopen && self.writer.is_ready() {
+            self.writer.reclaim();
+            self.reader.begin_again(&mut self.commands);
+        }
+        if self.reader.is_resolved() && !self.must_reopen {
             if self.writer.is_unopened() {
                 self.writer.open(&mut self.commands);
             } else if self.has_claimed() {
@@ -322,6 +385,8 @@ impl Session {
         }
         self.maintain_if_due();
         self.write_if_due();
+        self.reader
+            .pump_load(self.now, &self.config, &mut self.commands);
         let for_held = self
             .config
             .memory_bytes
@@ -365,10 +430,12 @@ impl Session {
             if !self.writer.is_ready() {
                 return;
             }
-            if !self.writer.has_raised_generation() {
-                let raised = self
-                    .writer
-                    .raise_generation(&self.config, &mut self.commands);
+            if !self.writer.has_announced(self.reader.expired()) {
+                let raised = self.writer.raise_generation(
+                    self.reader.expired(),
+                    &self.config,
+                    &mut self.commands,
+                );
                 if let Err(error) = raised {
                     self.writer.stop();
                     self.fail(error);
@@ -382,58 +449,6 @@ impl Session {
         };
         let (config, out) = (&self.config, &mut self.commands);
         self.reader.begin(self.now, from, views, config, out);
-    }
-
-    /// When the next commit may start, if there is something to commit.
-    fn next_commit(&self) -> Option<Now> {
-        if !self.writer.is_ready() {
-            return None;
-        }
-        let closed = self.reader.closed()?;
-        if self.reader.lower().is_some_and(|lower| closed <= lower) {
-            return None;
-        }
-        // Three commits do not wait: the first one, which proves that the snapshot is whole; the
-        // last one; and one with full buffers.
-        let at_once = self.writer.committed().is_none()
-            || self.reader.is_ended()
-            || self.reader.is_full(&self.config);
-        let interval = if at_once {
-            Duration::ZERO
-        } else if self.reader.has_closed_rows() {
-            self.config.commit_interval
-        } else {
-            self.config
-                .idle_commit_interval
-                .max(self.config.commit_interval)
-        };
-        Some(self.writer.last_commit().saturating_add(interval))
-    }
-
-    /// Maintenance comes before the next write, because under a steady load the sink would never be
-    /// idle.
-    fn maintain_if_due(&mut self) {
-        let due = self.writer.next_maintenance(&self.config);
-        if self.ending.is_none() && due.is_some_and(|at| at <= self.now) {
-            self.writer.maintain(&mut self.commands);
-        }
-    }
-
-    fn write_if_due(&mut self) {
-        if self.next_commit().is_none_or(|at| at > self.now) {
-            return;
-        }
-        let Some((taken, lower)) = self.reader.take(self.config.max_commit_bytes) else {
-            return;
-        };
-        let written = self
-            .writer
-            .write(taken, lower, &self.config, &mut self.commands);
-        if let Err(error) = written {
-            self.writer.stop();
-            self.fail(error);
-            self.pump();
-        }
     }
 }
 

@@ -8,33 +8,37 @@
 //! Any view's failure ends all of them, and all start again at the common frontier.
 
 mod failure;
+mod resolve;
+mod snapshot;
 mod start;
+mod stream;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::command::{Command, DeadLetter, Notice, SourceEvent};
-use super::member::{Member, Step};
-use super::side::{Answer, Side};
-use super::{Now, OnKeyViolation, SessionConfig, SessionError};
-use crate::catalog::{CatalogError, Frontiers, Object};
+use super::command::{Command, Notice, SourceEvent};
+use super::load::Load;
+use super::side::{Side, SideResponse};
+use super::{Now, SessionConfig, SessionError, SourcePolicy};
+use crate::catalog::ResolvedObject;
 use crate::cut::{self, Taken};
-use crate::decode::Fields;
-use crate::release::{Accepted, Held, Segment, SegmentId};
+use crate::release::{Held, STREAMED, Segment, SegmentId};
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, Timestamp, View};
-
-/// Time between two checks of how far the history reaches back and which objects have the names.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+use resolve::Resolving;
+use stream::ViewStream;
+pub(super) use stream::{key_violation, stream_error};
 
 #[derive(Debug)]
 enum Phase {
-    LookingUp,
+    Resolving(Resolving),
     /// Every object is known; the session says from where to read.
     Resolved,
     /// Waits for a time at which all can be read.
     Holding(Plan),
+    /// Waits for the sizes of the snapshots, at the held time if there is one.
+    Sizing(Plan, Option<Timestamp>),
     Streaming {
         /// The view whose snapshot is being read.
         loading: Option<usize>,
@@ -50,7 +54,7 @@ enum Phase {
 }
 
 /// From where each view is to be read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Plan {
     /// Where the views resume that need no snapshot.
     from: Option<Frontier>,
@@ -58,6 +62,8 @@ struct Plan {
     snapshots: BTreeSet<usize>,
     /// Views that continue from now.
     skips: BTreeSet<usize>,
+    sizes: snapshot::Sizes,
+    is_streamed: bool,
 }
 
 /// What the session needs to know after an event.
@@ -72,7 +78,18 @@ pub(super) enum Outcome {
 #[derive(Debug)]
 pub(super) struct Reader {
     phase: Phase,
-    members: Vec<Member>,
+    policy: SourcePolicy,
+    streams: Vec<ViewStream>,
+    /// The result of the last lookup; empty before the first.
+    objects: Vec<ResolvedObject>,
+    /// Whether the driver holds the history of some object.
+    is_holding: bool,
+    /// The id of the only catalog request whose response is still wanted.
+    catalog_request: u64,
+    /// Notices that a later lookup does not repeat.
+    reported: Vec<Notice>,
+    /// How often in a row a view has computed an error.
+    view_errors: u32,
     side: Side,
     views: Arc<[View]>,
     /// One for each view, once there is a stream.
@@ -92,15 +109,30 @@ pub(super) struct Reader {
     /// Upper frontier of the last batch that the writer got, or of what was committed before.
     lower: Option<Frontier>,
     spilled: BTreeMap<SegmentId, (usize, u64)>,
-    next_look: Option<Now>,
+    next_poll: Option<Now>,
     changes_read: u64,
+    /// The streamed snapshot. It and its hold outlast failures of the subscriptions.
+    load: Option<Load>,
+    /// Whether the writer has a batch whose rows come from a load.
+    is_writing_load: bool,
+    /// How many loads were started, and how many in a row have failed.
+    loads: u16,
+    load_failures: u32,
+    /// Whether a load has met duplicate keys.
+    has_duplicates: bool,
 }
 
 impl Reader {
-    pub(super) fn new(seed: u64, views: usize) -> Self {
+    pub(super) fn new(seed: u64, views: usize, policy: SourcePolicy) -> Self {
         Self {
-            phase: Phase::LookingUp,
-            members: (0..views).map(Member::new).collect(),
+            phase: Phase::Resolving(Resolving::Connecting),
+            policy,
+            streams: (0..views).map(ViewStream::new).collect(),
+            objects: Vec::new(),
+            is_holding: false,
+            catalog_request: 0,
+            reported: Vec::new(),
+            view_errors: 0,
             side: Side::new(views),
             views: Arc::from([]),
             held: Vec::new(),
@@ -114,15 +146,20 @@ impl Reader {
             first_held: None,
             lower: None,
             spilled: BTreeMap::new(),
-            next_look: None,
+            next_poll: None,
             changes_read: 0,
+            load: None,
+            is_writing_load: false,
+            loads: 0,
+            load_failures: 0,
+            has_duplicates: false,
         }
     }
 
     pub(super) fn connect(&mut self, out: &mut VecDeque<Command>) {
-        self.phase = Phase::LookingUp;
-        for member in &mut self.members {
-            member.connect(out);
+        self.phase = Phase::Resolving(Resolving::Connecting);
+        for stream in &mut self.streams {
+            stream.connection.connect(out);
         }
     }
 
@@ -141,15 +178,39 @@ impl Reader {
     }
 
     /// What the catalog said, of every view.
-    pub(super) fn objects(&self) -> Vec<Object> {
-        let objects = self.members.iter().filter_map(Member::object);
-        objects.cloned().collect()
+    pub(super) fn objects(&self) -> &[ResolvedObject] {
+        &self.objects
+    }
+
+    /// Whether rows of a snapshot are arriving.
+    pub(super) fn is_loading(&self) -> bool {
+        self.load.is_some()
+            || matches!(self.phase, Phase::Streaming { loading: Some(view), .. } if !self.streams[view].is_quiet)
+    }
+
+    /// Whether everything up to the next scheduled refresh has been handed to the writer.
+    pub(super) fn awaits_refresh(&self) -> bool {
+        self.is_scheduled() && !self.has_snapshot() && self.closed() == self.lower
+    }
+
+    /// Whether the frontier advances only at scheduled refreshes.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.objects.iter().all(ResolvedObject::is_scheduled)
+    }
+
+    /// How long a target outage is worth waiting out for the sake of the holds.
+    pub(super) fn outage_limit(&self) -> Duration {
+        let applies = self.is_holding && self.policy.retries_while_held;
+        self.policy
+            .hold_limit
+            .filter(|_| applies)
+            .unwrap_or_default()
     }
 
     pub(super) fn timeout(&self) -> Option<Now> {
         match self.phase {
-            Phase::Waiting { until } => Some(until),
-            Phase::Streaming { .. } => self.next_look,
+            Phase::Waiting { until } | Phase::Resolving(Resolving::Hold { until }) => Some(until),
+            Phase::Streaming { .. } => self.next_poll,
             _ => None,
         }
     }
@@ -159,32 +220,37 @@ impl Reader {
         now: Now,
         committed: Option<Frontier>,
         out: &mut VecDeque<Command>,
-    ) {
+    ) -> Outcome {
         if self.timeout().is_none_or(|at| now < at) {
-            return;
+            return Outcome::Nothing;
         }
-        if matches!(self.phase, Phase::Waiting { .. }) {
-            self.connect(out);
-            return;
+        match self.phase {
+            Phase::Waiting { .. } => self.connect(out),
+            Phase::Resolving(_) => return self.hold_settled(),
+            _ => {
+                self.schedule_poll(now, out);
+                if committed.is_some() && self.side.is_idle() {
+                    self.side.poll(self.object_ids(), out);
+                }
+            }
         }
-        self.next_look = Some(now.saturating_add(LOOK_INTERVAL));
-        if committed.is_some() && self.side.is_off() {
-            let ids = self.members.iter().filter_map(Member::object);
-            let ids = ids.map(|object| object.id.clone()).collect();
-            self.side.look(ids, out);
-        }
+        Outcome::Nothing
     }
 
     pub(super) fn stop(&mut self, out: &mut VecDeque<Command>) {
+        self.end_load(out);
         self.disconnect(out);
         self.phase = Phase::Stopped;
     }
 
     fn disconnect(&mut self, out: &mut VecDeque<Command>) {
-        for member in &mut self.members {
-            member.disconnect(out);
+        for stream in &mut self.streams {
+            stream.disconnect(out);
         }
-        self.side.disconnect(out);
+        if self.load.is_none() || !self.side.is_holding() {
+            self.side.disconnect(out);
+        }
+        self.catalog_request += 1;
     }
 
     pub(super) fn lower(&self) -> Option<Frontier> {
@@ -193,10 +259,14 @@ impl Reader {
 
     /// The frontier below which everything is closed in every view.
     pub(super) fn closed(&self) -> Option<Frontier> {
-        if self.held.is_empty() {
+        if self.held.is_empty() || self.load.as_ref().is_some_and(Load::is_counting) {
             return None;
         }
         cut::closed(&self.held)
+    }
+
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.held.iter().any(|held| held.snapshot_at().is_some())
     }
 
     pub(super) fn has_closed_rows(&self) -> bool {
@@ -208,11 +278,13 @@ impl Reader {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.held.iter().map(Held::memory_bytes).sum()
+        let held: usize = self.held.iter().map(Held::memory_bytes).sum();
+        held + self.load.as_ref().map_or(0, Load::memory_bytes)
     }
 
     pub(super) fn spilled_bytes(&self) -> u64 {
-        self.spilled.values().map(|(_, bytes)| bytes).sum()
+        let held: u64 = self.spilled.values().map(|(_, bytes)| bytes).sum();
+        held + self.load.as_ref().map_or(0, Load::spilled_bytes)
     }
 
     fn spilled_bytes_of(&self, view: usize) -> u64 {
@@ -220,14 +292,27 @@ impl Reader {
         of_view.map(|(_, bytes)| bytes).sum()
     }
 
-    /// Whether rows of this connection have room.
+    /// Whether rows of this connection can be taken now.
     pub(super) fn wants_rows(&self, connection: usize, config: &SessionConfig) -> bool {
-        self.spilled_bytes_of(connection) < config.spill_quota()
+        if connection == self.policy.connections(config) {
+            return self.load.as_ref().is_none_or(Load::has_room);
+        }
+        let is_blocked = self
+            .streams
+            .get(connection)
+            .is_some_and(ViewStream::is_blocked);
+        !is_blocked && self.has_room(connection, config)
+    }
+
+    fn has_room(&self, view: usize, config: &SessionConfig) -> bool {
+        // A load has half of the disk.
+        let shares = 1 + u64::from(self.load.is_some());
+        self.spilled_bytes_of(view) * shares < config.spill_quota()
     }
 
     /// Whether some view has no more room.
     pub(super) fn is_full(&self, config: &SessionConfig) -> bool {
-        (0..self.members.len()).any(|view| !self.wants_rows(view, config))
+        (0..self.streams.len()).any(|view| !self.has_room(view, config))
     }
 
     /// Whether a view has no more room although no other view delays it. Then the changes that
@@ -238,15 +323,27 @@ impl Reader {
         let views = self.held.iter().enumerate();
         views
             .filter(|(_, held)| holds_back(held))
-            .any(|(view, _)| !self.wants_rows(view, config))
+            .any(|(view, _)| !self.has_room(view, config))
     }
 
     /// Takes a batch, with its lower bound.
-    pub(super) fn take(&mut self, max_bytes: usize) -> Option<(Taken, Frontier)> {
+    pub(super) fn take(
+        &mut self,
+        max_bytes: usize,
+        out: &mut VecDeque<Command>,
+    ) -> Option<(Taken, Frontier)> {
         if self.held.is_empty() {
             return None;
         }
-        let taken = cut::take(&mut self.held, self.lower, max_bytes)?;
+        let mut taken = cut::take(&mut self.held, self.lower, max_bytes)?;
+        if let Some(load) = &self.load {
+            taken.segments.extend(load.placeholders());
+            taken.segments.sort_by_key(|segment| segment.view);
+            self.is_writing_load = load.placeholders().next().is_some();
+            if !self.is_writing_load {
+                self.end_load(out);
+            }
+        }
         let lower = match taken.snapshot_at {
             Some(as_of) if taken.snapshot_of.len() == self.held.len() => as_of,
             Some(as_of) => self.lower.unwrap_or(0).min(as_of),
@@ -276,7 +373,16 @@ impl Reader {
 
     /// Segments are committed or given up.
     pub(super) fn release(&mut self, segments: &[Segment], out: &mut VecDeque<Command>) {
-        let spilled = segments.iter().filter(|s| s.chunk.is_none());
+        if segments.iter().any(|segment| segment.id == STREAMED) {
+            if !self.is_load_lost() {
+                self.load_failures = 0;
+            }
+            self.is_writing_load = false;
+            self.end_load(out);
+        }
+        let spilled = segments
+            .iter()
+            .filter(|s| s.chunk.is_none() && s.id != STREAMED);
         self.forget(spilled.map(|s| s.id).collect(), out);
     }
 
@@ -314,176 +420,32 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
+        if connection == self.policy.connections(config) {
+            let jitter = self.entropy.unit();
+            return match self
+                .load
+                .as_mut()
+                .map(|load| load.handle(now, event, jitter, config, out))
+            {
+                Some(Err(error)) => self.load_failed(now, error, config, out),
+                _ => Outcome::Nothing,
+            };
+        }
         if matches!(self.phase, Phase::Stopped | Phase::Waiting { .. }) {
             return Outcome::Nothing;
         }
-        let Some(member) = self.members.get_mut(connection) else {
-            return match self.side.handle(event, config, out) {
-                Ok(answer) => self.answered(now, answer, committed, config, out),
-                Err(trouble) => self.side_failed(now, trouble, config, out),
-            };
-        };
-        let is_connected = matches!(event, SourceEvent::Connected(Ok(())));
-        self.was_connected |= is_connected;
-        let step = match member.handle(now, event, config, out) {
-            Ok(step) => step,
-            Err(trouble) => return self.failed(now, connection, trouble, config, out),
-        };
-        match step {
-            Step::Nothing => Outcome::Nothing,
-            Step::Resolved => match self.resolved(connection, config, out) {
-                Err(error) => Outcome::Failed(error.into()),
-                Ok(()) if self.members.iter().all(Member::is_resolved) => {
-                    self.phase = Phase::Resolved;
-                    Outcome::Resolved
-                }
-                Ok(()) => Outcome::Nothing,
-            },
-            Step::Ended => self.ended(connection, config, out),
+        if let Some(view) = self.view_of(connection) {
+            let outcome = self.handle_view_event(now, view, connection, event, config, out);
+            return outcome.unwrap_or_else(|error| self.failed(now, view, error, config, out));
         }
-    }
-
-    /// Checks what is known of an object by itself.
-    fn resolved(
-        &self,
-        view: usize,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Result<(), CatalogError> {
-        let member = &self.members[view];
-        let Some(object) = member.object() else {
-            return Ok(());
-        };
-        object.check_index()?;
-        object.check_timeline(config.views.len())?;
-        if !config.allow_short_retention {
-            object.check_retention(member.sql_kind(), config.commit_lag())?;
-        }
-        out.push_back(Command::Tell(Notice::Resolved {
-            object: object.name(),
-            id: object.id.clone(),
-        }));
-        Ok(())
-    }
-
-    fn answered(
-        &mut self,
-        now: Now,
-        answer: Answer,
-        committed: Option<Frontier>,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        match answer {
-            Answer::Nothing => Outcome::Nothing,
-            Answer::Held(as_of) => self.held_at(now, as_of, config, out),
-            Answer::Seen(frontiers, names) => {
-                let objects = || self.members.iter().filter_map(Member::object);
-                let is_other = |object: &Object| names.get(&object.id) != Some(&object.full_name);
-                // The object was swapped, renamed or replaced. The stream would continue with the
-                // old object, without an error.
-                if objects().any(is_other) {
-                    self.look_up_again(out);
-                    return Outcome::Nothing;
-                }
-                for object in objects() {
-                    if let Some(found) = frontiers.get(&object.id) {
-                        self.tell_margin(object, *found, committed, config, out);
-                    }
-                }
+        match self.side.handle(now, event, config, out) {
+            Ok(SideResponse::Pending) => Outcome::Nothing,
+            Ok(SideResponse::Held(as_of)) => self.held_at(now, as_of, config, out),
+            Ok(SideResponse::Polled(frontiers, names)) => {
+                self.polled(&frontiers, &names, committed, config, out);
                 Outcome::Nothing
             }
+            Err(error) => self.side_failed(now, error, config, out),
         }
-    }
-
-    fn tell_margin(
-        &self,
-        object: &Object,
-        found: Frontiers,
-        committed: Option<Frontier>,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
-        let Some(committed) = committed else { return };
-        let left = object.history_left(found, committed);
-        out.push_back(Command::Tell(Notice::Margin {
-            object: object.name(),
-            margin_ms: left.clamp(i64::MIN.into(), i64::MAX.into()) as i64,
-            is_low: left < config.commit_lag().as_millis() as i128,
-        }));
-    }
-
-    /// Takes one row of a view.
-    pub(super) fn handle_row(
-        &mut self,
-        view: usize,
-        names: &[String],
-        row: &(impl Fields + ?Sized),
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Result<(), SessionError> {
-        let (Some(member), Some(held)) = (self.members.get_mut(view), self.held.get_mut(view))
-        else {
-            return Ok(());
-        };
-        let object = &config.views[view].object;
-        let accepted = member
-            .handle_row(names, row, &self.views[view], held, config)
-            .map_err(|error| SessionError::Stream {
-                object: object.clone(),
-                error,
-            })?;
-        match accepted {
-            None | Some(Accepted::Nothing) => {}
-            Some(Accepted::Held) => self.changes_read += 1,
-            // Only a stream that advances proves that a reconnect has worked.
-            Some(Accepted::Advanced(_)) => {
-                self.retries.reset();
-                self.renewed_credentials = false;
-                self.looked_up_again = false;
-                self.has_advanced(view, config, out);
-            }
-            Some(Accepted::KeyViolation(chunk)) => {
-                if config.on_key_violation == OnKeyViolation::Stall {
-                    return Err(SessionError::KeyViolation {
-                        object: object.clone(),
-                        time: chunk.timestamps[0],
-                    });
-                }
-                self.changes_read += 1;
-                out.push_back(Command::DeadLetter(Box::new(DeadLetter {
-                    views: self.views.clone(),
-                    segments: vec![Segment::alone(chunk)],
-                    category: "key-violation".into(),
-                    message:
-                        "several rows have this key, so the target has none of them: source.key \
-                              must be unique"
-                            .into(),
-                })));
-            }
-        }
-        Ok(())
-    }
-
-    fn ended(
-        &mut self,
-        view: usize,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        if let Some(held) = self.held.get_mut(view)
-            && let Err(error) = held.finish()
-        {
-            return Outcome::Failed(SessionError::Stream {
-                object: config.views[view].object.clone(),
-                error,
-            });
-        }
-        self.has_advanced(view, config, out);
-        if self.members.iter().all(Member::is_ended) {
-            self.side.disconnect(out);
-            self.phase = Phase::Ended;
-        }
-        Outcome::Nothing
     }
 }

@@ -3,11 +3,12 @@
 
 mod attempt;
 mod maintain;
+mod retry;
 mod settle;
 mod skip;
 mod standby;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use super::{Now, SessionConfig, SessionError};
 use crate::batch::{BatchInfo, Failure, SinkError};
 use crate::catalog::Reconciled;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::evolution::{Annotations, StoredSettings};
 use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
@@ -42,6 +44,8 @@ enum Purpose {
     Claim,
     /// To store the generation of the snapshot that follows.
     Generation,
+    /// To notice commands and successors, and to show a standby that this worker is alive.
+    Heartbeat,
     Batch,
     /// To continue after a batch that was skipped.
     Skip,
@@ -85,7 +89,7 @@ pub(super) enum Outcome {
         /// The views of which a snapshot was given up.
         snapshot_of: Vec<u32>,
     },
-    /// A command has taken the sink: begin again, as if this worker had just started.
+    /// A command has taken the sink, or a write was abandoned: begin again, as if just started.
     Taken,
     Failed(SessionError),
 }
@@ -101,8 +105,12 @@ pub(super) struct Writer {
     /// The identities of the views, in the same order.
     identities: Vec<ViewIdentity>,
     /// The earlier identities of views whose contents in the target still have to be replaced by a
-    /// snapshot.
-    former: BTreeMap<u32, ViewIdentity>,
+    /// snapshot. `None` for an added view.
+    former: BTreeMap<u32, Option<ViewIdentity>>,
+    /// Views whose snapshot may have begun. A sink that replaces rows in place needs it completed.
+    announced: BTreeSet<usize>,
+    settings: StoredSettings,
+    annotations: Annotations,
     epoch: u64,
     generation: u64,
     /// Whether the generation was raised for a snapshot that is not committed yet.
@@ -115,13 +123,17 @@ pub(super) struct Writer {
     last_commit: Now,
     /// Whether this worker has committed a batch.
     has_committed: bool,
+    /// Whether the next claim follows an abandoned write, and so must not displace a successor.
+    has_abandoned: bool,
     /// When maintenance last ended.
     last_maintenance: Option<Now>,
     done_segments: Vec<Segment>,
+    /// How long after a commit an unavailable target is retried, even beyond the retry budget.
+    pub(super) outage_limit: Duration,
 }
 
 impl Writer {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, settings: StoredSettings) -> Self {
         let mut entropy = Entropy::new(seed);
         Self {
             state: State::Unopened,
@@ -132,6 +144,9 @@ impl Writer {
             views: None,
             identities: Vec::new(),
             former: BTreeMap::new(),
+            announced: BTreeSet::new(),
+            settings,
+            annotations: Annotations::default(),
             epoch: 0,
             generation: 0,
             has_raised_generation: false,
@@ -140,8 +155,10 @@ impl Writer {
             committed: None,
             last_commit: Duration::ZERO,
             has_committed: false,
+            has_abandoned: false,
             last_maintenance: None,
             done_segments: Vec::new(),
+            outage_limit: Duration::ZERO,
         }
     }
 
@@ -159,6 +176,11 @@ impl Writer {
             self.state,
             State::Opening(_) | State::Writing(_) | State::ReadingBack(_) | State::Maintaining
         )
+    }
+
+    /// Whether the sink is writing a snapshot right now.
+    pub(super) fn is_writing_snapshot(&self) -> bool {
+        matches!(&self.state, State::Writing(write) if !write.info.snapshot_of.is_empty())
     }
 
     pub(super) fn committed(&self) -> Option<Frontier> {
@@ -228,7 +250,7 @@ impl Writer {
     }
 
     /// The target still holds the contents of another object, until a snapshot replaces them.
-    pub(super) fn keep_identity(&mut self, view: usize, then: ViewIdentity) {
+    pub(super) fn keep_identity(&mut self, view: usize, then: Option<ViewIdentity>) {
         self.former.entry(view as u32).or_insert(then);
     }
 
@@ -244,8 +266,9 @@ impl Writer {
             .is_some_and(|text| text.contains(&self.worker))
     }
 
-    pub(super) fn has_raised_generation(&self) -> bool {
-        self.has_raised_generation
+    /// Whether the stored checkpoint is ready for a snapshot of these views.
+    pub(super) fn has_announced(&self, views: &BTreeSet<usize>) -> bool {
+        self.has_raised_generation && views.is_subset(&self.announced)
     }
 
     pub(super) fn open(&mut self, out: &mut VecDeque<Command>) {
@@ -328,7 +351,11 @@ impl Writer {
                     .map(|text| Checkpoint::parse(text, &config.sink_id));
                 match found.transpose() {
                     Ok(found) => {
+                        if let Err(error) = self.check_reclaim(found.as_ref()) {
+                            return Outcome::Failed(error);
+                        }
                         self.former.clear();
+                        self.announced.clear();
                         self.expected = stored;
                         self.state = State::Opened;
                         Outcome::Opened(found)
@@ -432,47 +459,6 @@ impl Writer {
     /// Whether everything that can ever come is committed.
     pub(super) fn is_complete(&self, end: Frontier) -> bool {
         self.committed.is_some_and(|committed| committed >= end)
-    }
-
-    fn retry(
-        &mut self,
-        now: Now,
-        call: &'static str,
-        error: SinkError,
-        then: Then,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        let asked = match &error {
-            SinkError::Retryable(f) | SinkError::Unknown(f) => f
-                .retry_after_ms
-                .map(|ms| Duration::from_millis(u64::from(ms))),
-            _ => None,
-        };
-        let error = SessionError::of_sink(call, error);
-        if !matches!(
-            error,
-            SessionError::SinkRetryable(_)
-                | SessionError::SinkUnknown(_)
-                | SessionError::SinkTrapped(_)
-        ) {
-            return Outcome::Failed(error);
-        }
-        let jitter = self.entropy.unit();
-        let Some(wait) = self.retries.next_wait(&config.retry, now, asked, jitter) else {
-            return self.give_up(error, then, config, out);
-        };
-        out.push_back(Command::Tell(Notice::Retrying {
-            error,
-            wait,
-            failures: self.retries.failures(),
-            is_first: !self.has_committed,
-        }));
-        self.state = State::Waiting {
-            until: now.saturating_add(wait),
-            then,
-        };
-        Outcome::Nothing
     }
 
     fn unexpected(&mut self, event: &'static str, state: State) -> Outcome {

@@ -1,15 +1,21 @@
 //! Rows in a form in which both sides write the same bytes for the same values.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value as Json};
+use serde_json::Value as Json;
 
+use super::normalize::Normalization;
+use super::page::PageRow;
 use crate::chunk::{Chunk, ColumnData, Value};
 use crate::text;
 use crate::types::{Column, ColumnType, Envelope, View};
 
 /// In place of the length of a value: there is none.
 const NULL: u32 = u32::MAX;
+
+/// The member of a page's first row in which a sink lists the normalizations of each column.
+const NORMALIZE: &str = "mz:normalize";
 
 /// The values of a row, as texts one after another, each with its length before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -41,6 +47,8 @@ pub struct Form {
     key: usize,
     has_key: bool,
     left_out: Vec<String>,
+    /// By the name of the column.
+    normalizations: BTreeMap<String, Vec<Normalization>>,
 }
 
 impl Form {
@@ -51,7 +59,7 @@ impl Form {
     pub fn new(view: &View, envelope: Envelope, page: &str) -> Result<Self, PageError> {
         let rows = rows(page)?;
         let is_there =
-            |name: &str| rows.is_empty() || rows.iter().any(|row| row.contains_key(name));
+            |name: &str| rows.is_empty() || rows.iter().any(|row| row.get(name, 0).is_some());
         let has_key = envelope == Envelope::Upsert;
         let key: &[usize] = if has_key { &view.key } else { &[] };
         let others = (0..view.columns.len()).filter(|column| !key.contains(column));
@@ -66,7 +74,16 @@ impl Form {
                 false => left_out.push(column.name.clone()),
             }
         }
+        let declared = rows.first().and_then(|row| row.get(NORMALIZE, 0));
+        let mut normalizations: BTreeMap<String, _> = declared
+            .and_then(|declared| serde_json::from_str(declared).ok())
+            .unwrap_or_default();
+        // A repair looks rows up by their keys, so these stay exact.
+        for index in key {
+            normalizations.remove(&view.columns[*index].name);
+        }
         Ok(Self {
+            normalizations,
             key: if has_key { key.len() } else { columns.len() },
             has_key,
             columns,
@@ -86,12 +103,18 @@ impl Form {
 
     /// A row of the view.
     pub fn of_chunk(&self, chunk: &Chunk, row: usize) -> Row {
-        self.row(|index, column, out| {
+        let mut out = Row::default();
+        self.write_chunk_row(chunk, row, &mut out);
+        out
+    }
+
+    /// The same, reusing the memory of `out`.
+    pub fn write_chunk_row(&self, chunk: &Chunk, row: usize, out: &mut Row) {
+        self.write(out, |_, index, column, out| {
             let value = chunk.columns[index].get(row);
-            let is_null = matches!(value, Value::Null);
             text::write(value, &column.ty, out);
-            !is_null
-        })
+            !matches!(value, Value::Null)
+        });
     }
 
     /// The rows of a page of the target.
@@ -99,14 +122,23 @@ impl Form {
     /// # Errors
     /// [`PageError::NoRows`].
     pub fn of_page(&self, page: &str) -> Result<Vec<Row>, PageError> {
-        let of_json = |row: Map<String, Json>| {
-            self.row(|_, column, out| match row.get(&column.name) {
-                None | Some(Json::Null) => false,
-                Some(value) => {
-                    write_json(value, &column.ty, out);
-                    true
+        let mut typed: Vec<_> = self
+            .columns
+            .iter()
+            .map(|(_, column)| ColumnData::for_type(&column.ty))
+            .collect();
+        let mut scratch = Row::default();
+        let of_json = |row: PageRow<'_>| {
+            self.write(&mut scratch, |place, index, column, out| {
+                match row.get(&column.name, index) {
+                    None | Some("null") => false,
+                    Some(json) => {
+                        write_json(json, &column.ty, &mut typed[place], out);
+                        true
+                    }
                 }
-            })
+            });
+            scratch.clone()
         };
         Ok(rows(page)?.into_iter().map(of_json).collect())
     }
@@ -120,12 +152,15 @@ impl Form {
         {
             return None;
         }
-        let row = self.row(|_, column, out| match texts.get(&column.name) {
-            Some(Some(text)) => {
-                out.extend_from_slice(text.as_bytes());
-                true
+        let mut row = Row::default();
+        self.write(&mut row, |_, _, column, out| {
+            match texts.get(&column.name) {
+                Some(Some(text)) => {
+                    out.extend_from_slice(text.as_bytes());
+                    true
+                }
+                _ => false,
             }
-            _ => false,
         });
         Some(row.key)
     }
@@ -159,9 +194,26 @@ impl Form {
         named.collect()
     }
 
-    /// Writes all values. `write` returns false for NULL.
-    fn row(&self, write: impl Fn(usize, &Column, &mut Vec<u8>) -> bool) -> Row {
-        let mut row = Row::default();
+    /// Normalizes the value at the end of `out`.
+    fn normalize(&self, column: &Column, out: &mut Vec<u8>, from: usize) {
+        for normalization in self.normalizations.get(&column.name).into_iter().flatten() {
+            let text = std::str::from_utf8(&out[from..]).ok();
+            if let Some(normal) = text.and_then(|text| normalization.apply(text, &column.ty)) {
+                out.truncate(from);
+                out.extend_from_slice(normal.as_bytes());
+            }
+        }
+    }
+
+    /// Replaces all values. `write` gets a column's index here and in the view, and returns false for
+    /// NULL.
+    fn write(
+        &self,
+        row: &mut Row,
+        mut write: impl FnMut(usize, usize, &Column, &mut Vec<u8>) -> bool,
+    ) {
+        row.key.clear();
+        row.rest.clear();
         for (place, (index, column)) in self.columns.iter().enumerate() {
             let out = match place < self.key {
                 true => &mut row.key,
@@ -169,18 +221,18 @@ impl Form {
             };
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            let len = match write(*index, column, out) {
+            let len = match write(place, *index, column, out) {
                 true => {
                     if let ColumnType::Numeric(_) = column.ty {
                         drop_zeros(out, at + 4);
                     }
+                    self.normalize(column, out, at + 4);
                     (out.len() - at - 4) as u32
                 }
                 false => NULL,
             };
             out[at..at + 4].copy_from_slice(&len.to_le_bytes());
         }
-        row
     }
 }
 
@@ -193,20 +245,25 @@ pub fn count(page: &str) -> Result<u64, PageError> {
     Ok(rows.map_err(|_| PageError::NoRows)?.len() as u64)
 }
 
-fn rows(page: &str) -> Result<Vec<Map<String, Json>>, PageError> {
+fn rows(page: &str) -> Result<Vec<PageRow<'_>>, PageError> {
     serde_json::from_str(page).map_err(|_| PageError::NoRows)
 }
 
 /// Writes a value of a page in Materialize's own text form. What is not of the type stays as it is,
 /// so that it is different.
-fn write_json(value: &Json, ty: &ColumnType, out: &mut Vec<u8>) {
-    let text = match value {
-        Json::Bool(true) => "t".into(),
-        Json::Bool(false) => "f".into(),
-        Json::String(text) => std::borrow::Cow::Borrowed(text.as_str()),
-        other => other.to_string().into(),
+fn write_json(json: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec<u8>) {
+    let text: Cow<'_, str> = match json.as_bytes() {
+        b"true" => "t".into(),
+        b"false" => "f".into(),
+        [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => json[1..json.len() - 1].into(),
+        digits if digits.iter().all(u8::is_ascii_digit) => json.into(),
+        _ => match serde_json::from_str(json) {
+            Ok(Json::String(text)) => text.into(),
+            Ok(other) => other.to_string().into(),
+            Err(_) => json.into(),
+        },
     };
-    let mut typed = ColumnData::for_type(ty);
+    typed.truncate(0);
     match text::push(&mut typed.values, ty, text.as_bytes()) {
         Some(()) => text::write(typed.get(0), ty, out),
         None => out.extend_from_slice(text.as_bytes()),

@@ -41,6 +41,58 @@ fn streamed(view: &View, values: &[Option<&str>]) -> Chunk {
 }
 
 #[test]
+fn a_declared_normalization_hides_its_own_change_and_no_other() {
+    use ColumnType as T;
+    let other = |name: &str| T::Other(name.into());
+    for (name, ty, in_view, equal, different) in [
+        ("replace-nul", T::Text, "a\0", "a\u{fffd}", "a"),
+        (
+            "replace-nul",
+            T::Json,
+            r#"{"\u0000":"\\u0000","a":1}"#,
+            r#"{"a":1,"\ufffd":"\\u0000"}"#,
+            r#"{"a":1,"\ufffd":"\\ufffd"}"#,
+        ),
+        (
+            "replace-nul",
+            other("map"),
+            "{\0=>{2,1},a=>{}}",
+            "{a=>{},\u{fffd}=>{2,1}}",
+            "{a=>{},\u{fffd}=>{1,2}}",
+        ),
+        ("trim-end", T::Text, "a ", "a", " a"),
+        (
+            "decimal",
+            T::Text,
+            "+01.50e1",
+            "15",
+            "15.00000000000000000001",
+        ),
+        (
+            "float32",
+            T::Text,
+            "[0.10000000149011612, 1.0]",
+            "[0.1,1]",
+            "[0.1000001,1]",
+        ),
+        ("json", T::Text, "[1e2 ,true]", "[100, true]", "[10, true]"),
+        ("uuid", T::Text, "{A0B1}", "a0-b1", "a0-b2"),
+    ] {
+        let view = view(&[("k", T::Int32), ("v", ty)]);
+        let is_equal = |name: &str, stored: &str| {
+            let page =
+                json!([{ "k": 1, "v": stored, "mz:normalize": { "v": [name] } }]).to_string();
+            let form = Form::new(&view, Envelope::Upsert, &page).unwrap();
+            form.of_page(&page).unwrap()
+                == [form.of_chunk(&streamed(&view, &[Some("1"), Some(in_view)]), 0)]
+        };
+        assert!(is_equal(name, equal), "{name}: {equal}");
+        assert!(!is_equal(name, different), "{name}: {different}");
+        assert!(!is_equal("unknown", equal), "{name}: {equal}");
+    }
+}
+
+#[test]
 fn a_value_has_the_same_form_on_both_sides() {
     use ColumnType as T;
     for (ty, streamed_as, read_back) in [

@@ -66,7 +66,7 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
         }],
         key: vec![0],
     };
-    BatchReader {
+    let write = Write {
         info: BatchInfo {
             lower: 5,
             upper: 6,
@@ -77,16 +77,19 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
             bytes: 0,
             snapshot_of: Vec::new(),
         },
-        parts: segments.iter().map(Part::of).collect(),
-        part: 0,
-        row: 0,
-        first_row: 0,
-        loaded: None,
-        refused_of: None,
+        segments,
+        net: false,
+        expected: None,
+        next: String::new(),
         views: [view("a"), view("b")].into(),
+    };
+    let (requests, _) = tokio::sync::mpsc::unbounded_channel();
+    let prepare = Prepare {
         spill,
+        requests,
         dead_letters: letters,
-    }
+    };
+    prepare.batch(&write).unwrap()
 }
 
 /// The bytes of a row in these parts.
@@ -140,7 +143,7 @@ fn a_rejected_row_of_joined_parts_is_found_by_its_position() {
 #[test]
 fn rows_before_a_part_that_cannot_be_read_arrive_and_then_the_error() {
     let mut reader = reader(Arc::default());
-    reader.spill.forget(&[1]);
+    reader.prepare.spill.forget(&[1]);
     let (_, chunk) = reader.next(1 << 20).unwrap().unwrap();
     assert_eq!(chunk.rows(), 40);
     for _ in 0..2 {

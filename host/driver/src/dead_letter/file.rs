@@ -32,7 +32,7 @@ pub enum LetterFileError {
     NotAFile(PathBuf),
     /// A worker appends to it, or somebody takes lines out.
     #[error(
-        "{0} is in use: a sink that runs appends to it, or another dlq command takes lines out; stop that first"
+        "{0} is in use: a sink that runs appends to it, or another dlq command takes lines out; stop that first. `mz-wasm-sink pause` does so without releasing held history"
     )]
     InUse(PathBuf),
     /// Its content is not that of such a file.
@@ -130,7 +130,7 @@ fn end_last_line(file: &File) -> io::Result<()> {
         true => {
             tracing::warn!(
                 bytes = line.len(),
-                "the last dead letter was cut off and is dropped; its row comes again"
+                "the last dead letter was cut off and is dropped; its row will be delivered again"
             );
             file.set_len(length - line.len() as u64)?;
         }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_core::health::Activity;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::Notice;
 use mz_sink_core::types::CLOSED;
+use mz_sink_health::Activity;
 use tokio::time::Instant;
 
 /// The last thing that went wrong.
@@ -124,6 +124,7 @@ impl Course {
                 self.failures = *failures;
                 self.failed(error.code(), error.to_string(), now);
             }
+            Notice::HoldingHistory { object, .. } => drop(self.margins.remove(object)),
             Notice::Margin {
                 object,
                 margin_ms,

@@ -2,18 +2,20 @@
 //! any thread, and outlast the workers of the sink.
 
 mod course;
+mod loading;
 mod times;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use mz_sink_core::health::{Activity, Seen};
 use mz_sink_core::session::{Notice, Outcome};
+use mz_sink_health::{Activity, Observation};
 use tokio::time::Instant;
 
 pub use course::LastError;
+pub use loading::SnapshotProgress;
 pub use times::Distribution;
 
 use course::Course;
@@ -32,6 +34,8 @@ pub struct Progress {
     bytes_committed: AtomicU64,
     committed: AtomicU64,
     read: AtomicU64,
+    /// The last read frontier at which no change was waiting.
+    drained: AtomicU64,
     memory: AtomicU64,
     spilled: AtomicU64,
     connects: AtomicU64,
@@ -40,7 +44,10 @@ pub struct Progress {
     last_commit: AtomicU64,
     last_news: AtomicU64,
     unwritten_since: AtomicU64,
+    hold_opened: AtomicU64,
     course: Mutex<Course>,
+    /// The position and size of a streamed snapshot, and when it was last at its first row.
+    loading: Mutex<Option<(u64, u64, Instant)>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
 }
@@ -81,7 +88,7 @@ pub struct Snapshot {
     /// Whether the history is so short that a longer failure would end in a new snapshot.
     pub is_margin_low: bool,
     /// What the health of the sink depends on. The activity is that of the worker.
-    pub seen: Seen,
+    pub seen: Observation,
 }
 
 impl Default for Progress {
@@ -95,6 +102,7 @@ impl Default for Progress {
             bytes_committed: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             read: AtomicU64::new(0),
+            drained: AtomicU64::new(0),
             memory: AtomicU64::new(0),
             spilled: AtomicU64::new(0),
             connects: AtomicU64::new(0),
@@ -102,7 +110,9 @@ impl Default for Progress {
             last_commit: AtomicU64::new(0),
             last_news: AtomicU64::new(0),
             unwritten_since: AtomicU64::new(0),
+            hold_opened: AtomicU64::new(0),
             course: Mutex::new(Course::new(now)),
+            loading: Mutex::default(),
             retries: Mutex::default(),
             dead_letters: Mutex::default(),
         }
@@ -135,7 +145,7 @@ impl Progress {
             failures: course.failures,
             since_commit: self.ago(&self.last_commit, now),
             is_margin_low,
-            seen: Seen {
+            seen: Observation {
                 activity: course.activity,
                 since: since(course.since),
                 failing: course.failing_since.map(since),
@@ -146,9 +156,51 @@ impl Progress {
         }
     }
 
+    /// The target has every change before this time; 0 before the first commit. While nothing changes,
+    /// it is ahead of the committed frontier, which then only advances every `commit.idle_interval`.
+    pub fn current_frontier(&self) -> u64 {
+        self.committed.load(Relaxed).max(self.drained.load(Relaxed))
+    }
+
     /// How long the commits took, from the call of the sink to its answer.
     pub fn commits(&self) -> Distribution {
         self.commits.distribution()
+    }
+
+    /// The age of the oldest read transaction that holds history for the sink, if there is one.
+    pub fn hold_age(&self) -> Option<Duration> {
+        self.ago(&self.hold_opened, Instant::now())
+    }
+
+    pub(crate) fn set_hold(&self, opened: Option<Instant>) {
+        match opened {
+            Some(opened) => self.note(&self.hold_opened, opened),
+            None => self.hold_opened.store(0, Relaxed),
+        }
+    }
+
+    /// The progress of a streamed snapshot, while there is one.
+    pub fn loading(&self) -> Option<SnapshotProgress> {
+        lock(&self.loading).map(|(rows, total, since)| SnapshotProgress {
+            rows,
+            total,
+            elapsed: since.elapsed(),
+        })
+    }
+
+    pub(crate) fn set_loading(&self, now: Option<(u64, u64)>) {
+        let mut loading = lock(&self.loading);
+        let before = *loading;
+        *loading = now.map(|(rows, total)| match before {
+            Some((earlier, _, since)) if rows > 0 => {
+                if rows > earlier {
+                    // The next commit, which would show the recovery, may be hours away.
+                    lock(&self.course).failing_since = None;
+                }
+                (rows, total, since)
+            }
+            _ => (rows, total, Instant::now()),
+        });
     }
 
     /// The retries by the code of the error.
@@ -228,6 +280,19 @@ impl Progress {
                 }
                 lock(&self.course).committed(now);
             }
+            Notice::AwaitingRefresh { frontier } => {
+                // Once the refresh is overdue, silence counts again.
+                let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                if clock < Duration::from_millis(*frontier) {
+                    self.note(&self.last_news, now);
+                }
+                // No commit will show that the sink has recovered from a reconnect.
+                if self.committed.load(Relaxed) >= *frontier
+                    && self.unwritten_since.load(Relaxed) == 0
+                {
+                    lock(&self.course).committed(now);
+                }
+            }
             notice => {
                 if let Notice::Retrying { error, .. } = notice {
                     *lock(&self.retries).entry(error.code()).or_insert(0) += 1;
@@ -241,7 +306,15 @@ impl Progress {
     pub(crate) fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
         // A worker that has just started knows less than the one before it.
         if let Some(committed) = committed {
-            self.committed.store(committed, Relaxed);
+            let has_moved = self.committed.swap(committed, Relaxed) != committed;
+            let is_drained =
+                memory + spilled == 0 && lock(&self.course).activity == Activity::Running;
+            match read {
+                Some(read) if is_drained => self.drained.store(read, Relaxed),
+                // An operator may have moved the checkpoint back.
+                _ if has_moved => self.drained.store(0, Relaxed),
+                _ => {}
+            }
         }
         let read = read.unwrap_or(0);
         if self.read.swap(read, Relaxed) != read {
@@ -303,6 +376,32 @@ mod tests {
         let now = progress.snapshot();
         assert_eq!((now.seen.unwritten, now.since_commit), (None, Some(second)));
         assert_eq!((now.batches, now.committed), (1, 6));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_scheduled_view_is_silent_only_once_its_refresh_is_overdue() {
+        let progress = Progress::default();
+        let hour = Duration::from_secs(3600);
+        tokio::time::advance(hour).await;
+        progress.told(&Notice::AwaitingRefresh { frontier: 1 });
+        assert_eq!(progress.snapshot().seen.silent, hour);
+        progress.told(&Notice::AwaitingRefresh { frontier: 1 << 60 });
+        assert_eq!(progress.snapshot().seen.silent, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_running_sink_is_current_as_long_as_no_change_waits() {
+        let progress = Progress::default();
+        let after = |committed, read, memory| {
+            progress.set(Some(committed), Some(read), memory, 0);
+            progress.current_frontier()
+        };
+        assert_eq!(after(10, 20, 0), 10, "not running yet");
+        lock(&progress.course).committed(Instant::now());
+        assert_eq!(after(10, 20, 0), 20);
+        assert_eq!(after(10, 30, 1), 20);
+        assert_eq!(after(30, 40, 1), 30);
+        assert_eq!(after(5, 40, 1), 5);
     }
 
     #[test]

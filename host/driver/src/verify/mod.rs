@@ -7,7 +7,7 @@
 //! ```
 
 mod parts;
-mod patience;
+mod retry;
 mod target;
 mod view;
 
@@ -30,13 +30,16 @@ use crate::open::{Opened, open, see};
 use crate::sink::Sink;
 use crate::source::Source;
 use parts::{Parts, Sample};
-use view::Reading;
+use view::{Reading, ViewRows};
 
 /// How often the checkpoint is looked at while the worker has to commit more.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// A worker that commits nothing for so long is taken for stopped.
+/// The longest wait for a worker to reach the time at which the view can be read.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How much longer than the commit interval a running worker may take for its next commit.
+const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 
 /// Rows of the first page, which shows the columns that the target gives back.
 const FIRST_ROWS: u32 = 100;
@@ -134,8 +137,8 @@ pub enum VerifyFailure {
     Endless,
     /// There is no time that both sides have.
     #[error(
-        "the view cannot be read any more as it was at the committed frontier {0}, and no worker \
-         commits a later one: run the sink, and try again"
+        "the view cannot be read any more as it was at the committed frontier {0}, and the target \
+         differs from its current rows: start the sink, and try again while it runs"
     )]
     HistoryLost(Frontier),
     /// The disk.
@@ -235,37 +238,63 @@ async fn one<S: Source>(
     opened: &Opened,
     index: usize,
 ) -> Result<Verified, VerifyFailure> {
-    let (view, object) = (&opened.views[index], &opened.objects[index]);
+    let (view, found) = (&opened.views[index], &opened.objects[index]);
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
     let form = Form::new(view, config.envelope, &first.rows)?;
     let mut frontier = committed(sink, config).await?;
-    let key = &config.views[index].key;
-    let mut reading = Reading::begin(source, object, view, config, key, frontier).await?;
-    // The history may begin later than the committed frontier. The worker has to get there first.
-    let started = tokio::time::Instant::now();
-    while frontier <= reading.starts_at() {
-        if started.elapsed() > PATIENCE {
-            return Err(VerifyFailure::HistoryLost(frontier));
-        }
-        tokio::time::sleep(LOOK).await;
-        frontier = committed(sink, config).await?;
-    }
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
-    let (mut of_view, mut of_target) = (parts(), parts());
+    let (mut of_view, of_target) = (parts(), parts());
+    let rows = ViewRows::new(view, config.envelope, &form, &mut of_view);
+    let reading = Reading::begin(source, side, found, rows, config, frontier).await?;
+    // The history may begin later than the committed frontier. A running worker soon gets there.
+    let starts_at = reading.starts_at();
+    let interval = config.idle_interval();
+    let started = tokio::time::Instant::now();
+    let mut timeout = interval.saturating_add(COMMIT_MARGIN).min(PATIENCE);
+    if opened.found.frontier == Some(frontier) {
+        // The time spent on earlier views counts.
+        timeout = timeout.saturating_sub(opened.at.elapsed());
+    }
+    if frontier <= starts_at && !timeout.is_zero() {
+        tracing::info!(
+            view = view.name,
+            "waiting for another commit, because the view is no longer readable at the last one"
+        );
+    }
+    while frontier <= starts_at && started.elapsed() < timeout {
+        tokio::time::sleep(LOOK).await;
+        let latest = committed(sink, config).await?;
+        if std::mem::replace(&mut frontier, latest) != latest {
+            timeout = PATIENCE;
+        }
+    }
+    let (caught_up, mut has_caught_up) = watch::channel(false);
+    let (is_held, view_rows) = (reading.is_held, reading.estimated_rows);
     let (until, end) = watch::channel(None);
     let targets = async {
-        target::read(sink, index as u32, &form, &mut of_target, progress).await?;
+        let of_target =
+            target::read(sink, index as u32, &form, view_rows, of_target, progress).await?;
         // Nothing that the worker has written until now is later than this.
         let end = match options.is_transactional {
             true => committed(sink, config).await?,
-            false => view::written(side, &object.id).await?,
+            false => {
+                if is_held {
+                    // The hold's transaction cannot read the catalog. A stream that has ended needs it no more.
+                    let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
+                    crate::look_up::run(side, "ROLLBACK").await?;
+                }
+                view::written(side, &found.object.id).await?
+            }
         };
-        until.send_replace(Some(end));
-        Ok::<_, VerifyFailure>(())
+        until.send_replace(Some(end.max(starts_at.saturating_add(1))));
+        Ok::<_, VerifyFailure>(of_target)
     };
-    let views = reading.read(source, &form, &mut of_view, end, progress);
-    tokio::try_join!(views, targets)?;
+    let views = reading.read(end, caught_up, progress);
+    let ((), of_target) = tokio::try_join!(views, targets)?;
+    if is_held && options.is_transactional {
+        crate::look_up::run(side, "ROLLBACK").await?;
+    }
     let end = until.borrow().unwrap_or(CLOSED);
     let rejected = crate::disk::blocking(|| (options.rejected)());
     let rejected = rejected.iter().filter(|entry| entry.view == view.name);
@@ -274,6 +303,10 @@ async fn one<S: Source>(
     let (counts, differences) = crate::disk::blocking(|| {
         parts::compare(of_view, of_target, end, &rejected, options.differences)
     })?;
+    // The target was compared with a later state of the view, so only a match is conclusive.
+    if frontier <= starts_at && !counts.is_right() {
+        return Err(VerifyFailure::HistoryLost(frontier));
+    }
     Ok(Verified {
         view: view.clone(),
         frontier,

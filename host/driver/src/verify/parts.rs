@@ -35,6 +35,9 @@ impl Sample {
     }
 
     fn has(&self, key: &[u8]) -> bool {
+        if self.share >= 1.0 {
+            return true;
+        }
         // 53 bits make a number in [0, 1).
         let place = (self.hash.hash_one(("sample", key)) >> 11) as f64 / (1_u64 << 53) as f64;
         place < self.share
@@ -60,20 +63,30 @@ enum Kind {
 impl Parts {
     /// Keeps so many bytes in memory, and the others in `folder`.
     pub(super) fn new(memory: usize, folder: &Path, sample: &Sample) -> Self {
-        Self::at_depth(0, memory, folder, sample)
+        Self::at_depth(0, PARTS, memory, folder, sample)
     }
 
-    fn at_depth(depth: u64, memory: usize, folder: &Path, sample: &Sample) -> Self {
+    fn at_depth(depth: u64, parts: usize, memory: usize, folder: &Path, sample: &Sample) -> Self {
         let file = |_| {
-            let file = tempfile::spooled_tempfile_in(memory / PARTS, folder);
+            let file = tempfile::spooled_tempfile_in(memory / parts, folder);
             BufWriter::with_capacity(BUFFER, file)
         };
         Self {
-            files: (0..PARTS).map(file).collect(),
+            files: (0..parts).map(file).collect(),
             memory,
             folder: folder.to_owned(),
             sample: sample.clone(),
             depth,
+        }
+    }
+
+    /// Takes half of the parts. No rows may be added afterwards.
+    fn split_off(&mut self) -> Self {
+        Self {
+            files: self.files.split_off(self.files.len() / 2),
+            folder: self.folder.clone(),
+            sample: self.sample.clone(),
+            ..*self
         }
     }
 
@@ -91,7 +104,7 @@ impl Parts {
         if !self.sample.has(&row.key) {
             return Ok(());
         }
-        let part = self.sample.hash.hash_one((self.depth, &row.key)) % PARTS as u64;
+        let part = self.sample.hash.hash_one((self.depth, &row.key)) % self.files.len() as u64;
         let file = &mut self.files[part as usize];
         let (kind, count, time) = match kind {
             Kind::Found => (0, 1, 0),
@@ -150,8 +163,30 @@ fn read(
     Ok(())
 }
 
-/// Compares both sides, one part after another. The target has no change of `end` or later.
+/// Compares both sides on two threads. The target has no change of `end` or later.
 pub(super) fn compare(
+    mut of_view: Parts,
+    mut of_target: Parts,
+    end: Frontier,
+    rejected: &HashSet<Vec<u8>>,
+    most: usize,
+) -> io::Result<(Counts, Vec<Difference>)> {
+    let halves = (of_view.split_off(), of_target.split_off());
+    std::thread::scope(|scope| {
+        let other = scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, most));
+        let (mut counts, mut differences) =
+            compare_serially(of_view, of_target, end, rejected, most)?;
+        let other = other
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        counts.add(other.0);
+        differences.extend(other.1);
+        differences.truncate(most);
+        Ok((counts, differences))
+    })
+}
+
+fn compare_serially(
     of_view: Parts,
     of_target: Parts,
     end: Frontier,
@@ -166,18 +201,21 @@ pub(super) fn compare(
         depth,
     } = of_view;
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
-    let deeper = || Parts::at_depth(depth + 1, memory, &folder, &sample);
+
     let pairs: Vec<_> = files.into_iter().zip(of_target.files).collect();
     for (view, target) in pairs {
         let (view, view_bytes) = finished(view)?;
         let (target, target_bytes) = finished(target)?;
         let left = most - differences.len();
+
         let size = (view_bytes + target_bytes) * OVERHEAD;
         let (these, found) = if size > memory as u64 && depth < DEEPEST {
+            let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
+            let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let (mut of_view, mut of_target) = (deeper(), deeper());
             read(view, |row, kind| of_view.put(&row, kind))?;
             read(target, |row, kind| of_target.put(&row, kind))?;
-            compare(of_view, of_target, end, rejected, left)?
+            compare_serially(of_view, of_target, end, rejected, left)?
         } else {
             let mut comparison = Comparison::default();
             let mut take = |row, kind| {

@@ -7,7 +7,7 @@ use mz_sink_core::session::SessionError;
 use mz_sink_core::verify::Form;
 
 use super::parts::Parts;
-use super::patience::Patience;
+use super::retry::PageRetries;
 use super::{Page, ReadBack, VerifyFailure, VerifyProgress};
 use crate::disk::blocking;
 
@@ -24,10 +24,10 @@ pub(super) async fn page(
     after: Option<Vec<u8>>,
     max: u32,
 ) -> Result<Page, VerifyFailure> {
-    let mut patience = Patience::default();
+    let mut retries = PageRetries::default();
     let page = loop {
         match sink.rows(view, after.clone(), max).await {
-            Err(error) if patience.allows(&error).await => {}
+            Err(error) if retries.allows(&error).await => {}
             page => break page,
         }
     };
@@ -51,33 +51,42 @@ pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, Ve
     }
 }
 
-/// Reads all pages of a view.
+/// Reads all pages of a view. Each is parsed on another thread while the next one is fetched.
 pub(super) async fn read(
     sink: &mut impl ReadBack,
     view: u32,
     form: &Form,
-    parts: &mut Parts,
+    view_rows: u64,
+    mut parts: Parts,
     progress: &VerifyProgress,
-) -> Result<(), VerifyFailure> {
+) -> Result<Parts, VerifyFailure> {
     // Where pages began. This also finds a sink that goes in circles.
     let mut begun = HashSet::new();
-    let mut after = None;
+    let mut next_page = Some(page(sink, view, None, ROWS).await?);
     let earlier = progress.of_targets.load(Relaxed);
-    loop {
-        let page = page(sink, view, after, ROWS).await?;
-        let rows = form.of_page(&page.rows)?;
-        let so_far = progress.add_target(rows.len()) - earlier;
-        let (factor, beside) = FAR_MORE;
-        if so_far > progress.of_views.load(Relaxed) * factor + beside && begun.len() > 1000 {
-            return Err(VerifyFailure::Endless);
-        }
-        blocking(|| rows.iter().try_for_each(|row| parts.found(row)))?;
-        let Some(next) = page.next else {
-            return Ok(());
+    while let Some(Page { rows, next }) = next_page.take() {
+        let form = form.clone();
+        let store = move || {
+            let rows = form.of_page(&rows)?;
+            rows.iter().try_for_each(|row| parts.found(row))?;
+            Ok::<_, VerifyFailure>((parts, rows.len()))
         };
-        if !begun.insert(next.clone()) {
+        let stored = tokio::spawn(async move { blocking(store) });
+        let is_repeat = next
+            .as_ref()
+            .is_some_and(|next| !begun.insert(next.clone()));
+        if next.is_some() && !is_repeat {
+            next_page = Some(page(sink, view, next, ROWS).await?);
+        }
+        let count;
+        (parts, count) = stored.await.map_err(std::io::Error::other)??;
+        let so_far = progress.add_target(count) - earlier;
+        let (factor, beside) = FAR_MORE;
+        let is_far_more = so_far > progress.of_views.load(Relaxed).max(view_rows) * factor + beside
+            && begun.len() > 1000;
+        if is_repeat || is_far_more {
             return Err(VerifyFailure::Endless);
         }
-        after = Some(next);
     }
+    Ok(parts)
 }

@@ -1,82 +1,98 @@
 //! Reads a view as it was at the committed frontier, and its changes since.
 
-use std::time::Duration;
-
-use mz_sink_core::catalog::{self, Object};
+use mz_sink_core::catalog::{self, Object, ResolvedObject};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::classify::{ErrorClass, Phase};
-use mz_sink_core::decode::{Decoded, Decoder};
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
 use mz_sink_core::release::{Start, StreamError};
+use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
-use mz_sink_core::verify::{Change, Form};
+use mz_sink_core::verify::{Change, Form, Row};
 use tokio::sync::watch;
 
 use super::parts::Parts;
 use super::{VerifyFailure, VerifyProgress, before};
-use crate::disk::blocking;
+use crate::cursor::{Consumer, Cursor};
 use crate::look_up::{connect, run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
 
-/// How long a FETCH waits for rows.
-const WAIT: Duration = Duration::from_secs(1);
-
-/// If the server sends neither a row nor an end for this long, it counts as dead. This is long
-/// because the first row of a snapshot comes only when its dataflow is ready.
-const SILENCE: Duration = Duration::from_secs(600);
-
 /// The stream of a view, after its first row.
-pub(super) struct Reading<B> {
-    view: View,
-    envelope: Envelope,
-    decoder: Option<(Vec<String>, Decoder)>,
-    /// Rows up to this time were there before the pass.
-    starts_at: Timestamp,
-    /// Everything below it has come.
-    closed: Frontier,
-    /// What came with the first row, until it is read.
-    first: Option<(B, BlockEnd)>,
+pub(super) struct Reading<'a, S: Source> {
+    cursor: Cursor<'a, S>,
+    rows: ViewRows<'a>,
+    /// Whether the side connection holds the snapshot's time readable.
+    pub(super) is_held: bool,
+    pub(super) estimated_rows: u64,
 }
 
-impl<B: RowBlock> Reading<B> {
-    /// Opens the stream just before the committed frontier, or at the first time that can still be
-    /// read.
-    pub(super) async fn begin<S: Source<Block = B>>(
-        source: &mut S,
-        object: &Object,
-        view: &View,
+/// Stores the rows of a view's stream.
+pub(super) struct ViewRows<'a> {
+    view: &'a View,
+    envelope: Envelope,
+    form: &'a Form,
+    parts: &'a mut Parts,
+    decoder: Option<Decoder>,
+    /// Rows up to this time were there before the pass.
+    starts_at: Option<Timestamp>,
+    /// Everything below it has come.
+    closed: Frontier,
+    /// The changes of the current block.
+    chunk: Chunk,
+    scratch: Row,
+}
+
+impl<'a, S: Source> Reading<'a, S> {
+    /// Opens the stream just before the committed frontier, or else at the present.
+    pub(super) async fn begin(
+        source: &'a mut S,
+        side: &mut S,
+        found: &ResolvedObject,
+        rows: ViewRows<'a>,
         config: &SessionConfig,
-        key: &[String],
         committed: Frontier,
     ) -> Result<Self, VerifyFailure> {
-        let mut reading = Self {
-            view: view.clone(),
-            envelope: config.envelope,
-            decoder: None,
-            starts_at: 0,
-            closed: 0,
-            first: None,
-        };
         // This also ends what an earlier view has left.
         connect(source, config.cluster.as_deref()).await?;
-        let subscribe = |start| {
-            let name = &object.full_name;
-            statements::subscribe(&object.id, name, config.envelope, key, start, None)
+        // The subscription works without an estimate, or reports the cause itself.
+        let (estimated_rows, slices) = estimate(source, &found.object).await.unwrap_or((0, 1));
+        let relation = Relation::new(&found.object, rows.view, config);
+        let scan = |start| {
+            let mut scan = Scan::new(relation.clone(), start, None);
+            scan.slice_snapshot(slices);
+            scan
         };
-        let wanted = subscribe(match committed {
-            // Nothing can change any more, so any time will do.
-            CLOSED => Start::Snapshot,
-            _ => Start::SnapshotAt(before(committed)),
-        });
-        match reading.first_rows(source, &wanted).await {
+        let is_sliced = slices > 1;
+
+        // Nothing changes before such a frontier, so any time will do.
+        let is_ahead = committed == CLOSED || found.awaits_refresh_at(committed);
+        // A worker's hold would move on between two slices.
+        let is_fleeting = is_sliced && found.resumable_for() < config.commit_lag();
+        let reads_present = is_ahead || is_fleeting;
+        let start = if reads_present {
+            present(side, &found.object, is_sliced).await?
+        } else {
+            Start::SnapshotAt(before(committed))
+        };
+        let mut reading = Self {
+            cursor: Cursor::open(source, scan(start)).await?,
+            rows,
+            estimated_rows,
+            is_held: is_sliced && reads_present,
+        };
+        match reading.first_row().await {
             Err(VerifyFailure::Session(SessionError::Server {
                 class: ErrorClass::HistoryLost,
                 ..
-            })) => {
-                run(source, "ROLLBACK").await?;
-                let now = subscribe(Start::Snapshot);
-                reading.first_rows(source, &now).await?;
+            })) if !reading.is_held => {
+                reading
+                    .cursor
+                    .reopen(scan(present(side, &found.object, is_sliced).await?))
+                    .await?;
+                reading.is_held = is_sliced;
+                reading.first_row().await?;
             }
             begun => begun?,
         }
@@ -85,142 +101,150 @@ impl<B: RowBlock> Reading<B> {
 
     /// The time at which the snapshot was taken.
     pub(super) fn starts_at(&self) -> Timestamp {
-        self.starts_at
+        self.rows.starts_at.unwrap_or_default()
     }
 
-    async fn first_rows<S: Source<Block = B>>(
-        &mut self,
-        source: &mut S,
-        [begin, declare]: &[String; 2],
-    ) -> Result<(), VerifyFailure> {
-        run(source, begin).await?;
-        let declared = source.run(declare).await;
-        declared.map_err(|error| server_error(Phase::Declare, error))?;
-        // The first row says at which time the stream starts. It waits until that is closed.
-        fetch(source, &statements::fetch_or_end()).await?;
-        let first = loop {
-            let (block, end) = next(source).await?;
-            // The names of the columns can come before any row.
-            if end == BlockEnd::Complete || block.rows().next().is_some() {
-                break (block, end);
+    async fn first_row(&mut self) -> Result<(), VerifyFailure> {
+        while self.rows.starts_at.is_none() {
+            if !self.cursor.step(&mut self.rows).await? {
+                return Err(StreamError::EndedBeforeStart.into());
             }
-        };
-        let row = first.0.rows().next();
-        let row = row.ok_or(StreamError::EndedBeforeStart)?;
-        let mut nothing = Chunk::new(0, self.view.columns.iter().map(|c| &c.ty));
-        let decoder = Decoder::new(&self.view, self.envelope, first.0.names());
-        let decoder = decoder.map_err(StreamError::from)?;
-        match decoder
-            .decode(&row, &mut nothing)
-            .map_err(StreamError::from)?
-        {
-            Decoded::Progress(time) => self.starts_at = time,
-            _ => return Err(StreamError::NoStart.into()),
         }
-        drop(row);
-        self.first = Some(first);
         Ok(())
     }
 
-    /// Reads until everything below `end` has come, once that is known.
-    pub(super) async fn read<S: Source<Block = B>>(
-        &mut self,
-        source: &mut S,
-        form: &Form,
-        parts: &mut Parts,
+    /// Reads until everything below `end` has come, once that is known. Sets `caught_up` when it
+    /// needs no more history.
+    pub(super) async fn read(
+        mut self,
         mut end: watch::Receiver<Option<Frontier>>,
+        caught_up: watch::Sender<bool>,
         progress: &VerifyProgress,
     ) -> Result<(), VerifyFailure> {
-        // Whether an empty answer proves the end of the stream.
-        let mut proves_end = true;
         loop {
-            let mut rows = 0;
-            loop {
-                let (block, is_last) = match self.first.take() {
-                    Some(first) => first,
-                    None => next(source).await?,
-                };
-                rows += blocking(|| self.take(&block, form, parts, progress))?;
-                if is_last == BlockEnd::Complete {
-                    break;
-                }
-                if end.borrow().is_some_and(|end| self.closed >= end) {
-                    // The rest of this FETCH is not needed.
-                    return Ok(());
-                }
-            }
-            let known = *end.borrow_and_update();
-            match known {
-                // A stream that has ended stays where it is.
-                Some(end) if self.closed >= end || (rows == 0 && proves_end) => return Ok(()),
-                Some(_) => fetch(source, &statements::fetch_or_end()).await?,
-                None => {
-                    if rows == 0 {
-                        // A stream that has ended gives an empty answer at once.
-                        tokio::time::sleep(WAIT / 10).await;
-                    }
-                    fetch(source, &statements::fetch(WAIT)).await?;
-                }
-            }
-            proves_end = known.is_some();
-        }
-    }
-
-    /// Keeps the rows of a block, and returns their number.
-    fn take(
-        &mut self,
-        block: &B,
-        form: &Form,
-        parts: &mut Parts,
-        progress: &VerifyProgress,
-    ) -> Result<usize, VerifyFailure> {
-        let (mut all, mut changes) = (0, 0);
-        let mut chunk = Chunk::new(0, self.view.columns.iter().map(|c| &c.ty));
-        for row in block.rows() {
-            all += 1;
-            let decoder = match &self.decoder {
-                Some((names, decoder)) if names == block.names() => decoder,
-                _ => {
-                    let made = Decoder::new(&self.view, self.envelope, block.names());
-                    let made = made.map_err(StreamError::from)?;
-                    &self.decoder.insert((block.names().to_vec(), made)).1
-                }
+            progress.add_view(self.rows.chunk.rows());
+            self.rows.chunk.truncate(0);
+            let (closed, is_last_piece) = (self.rows.closed, self.cursor.is_last_piece());
+            let is_enough = async {
+                end.wait_for(|end| end.is_some_and(|end| closed >= end))
+                    .await
+                    .is_ok()
             };
-            let decoded = decoder
-                .decode(&row, &mut chunk)
-                .map_err(StreamError::from)?;
-            let at = chunk.rows().saturating_sub(1);
-            let change = match decoded {
-                Decoded::Progress(time) => {
-                    self.closed = time;
-                    continue;
-                }
-                Decoded::KeyViolation(_) => Change::Violation,
-                Decoded::Change(time) if time <= self.starts_at => Change::Before(chunk.count(at)),
-                Decoded::Change(_) if chunk.op(at) == Op::Put => match self.envelope {
-                    Envelope::Upsert => Change::Replace,
-                    Envelope::Diff => Change::Put(chunk.count(at)),
-                },
-                Decoded::Change(_) => Change::Delete(chunk.count(at)),
+            let has_more = tokio::select! {
+                biased;
+                true = is_enough => false,
+                has_more = self.cursor.step(&mut self.rows) => has_more?,
             };
-            changes += 1;
-            parts.change(&form.of_chunk(&chunk, at), change, chunk.timestamps[at])?;
+            if !has_more {
+                return Ok(());
+            }
+            if is_last_piece && self.rows.closed > closed {
+                caught_up.send_replace(true);
+            }
         }
-        progress.add_view(changes);
-        Ok(all)
     }
 }
 
-async fn fetch<S: Source>(source: &mut S, sql: &str) -> Result<(), VerifyFailure> {
-    let fetched = source.fetch(sql).await;
-    Ok(fetched.map_err(|error| server_error(Phase::Fetch, error))?)
+impl<'a> ViewRows<'a> {
+    pub(super) fn new(
+        view: &'a View,
+        envelope: Envelope,
+        form: &'a Form,
+        parts: &'a mut Parts,
+    ) -> Self {
+        Self {
+            view,
+            envelope,
+            form,
+            parts,
+            decoder: None,
+            starts_at: None,
+            closed: 0,
+            chunk: Chunk::new(0, view.columns.iter().map(|c| &c.ty)),
+            scratch: Row::default(),
+        }
+    }
 }
 
-async fn next<S: Source>(source: &mut S) -> Result<(S::Block, BlockEnd), VerifyFailure> {
-    let mut block = S::Block::default();
-    let end = source.next_block(&mut block, SILENCE).await;
-    let end = end.map_err(|error| server_error(Phase::Fetch, error))?;
-    Ok((block, end))
+impl Consumer for ViewRows<'_> {
+    type Error = VerifyFailure;
+
+    fn columns(&mut self, names: &[String]) -> Result<(), VerifyFailure> {
+        self.decoder =
+            Some(Decoder::new(self.view, self.envelope, names).map_err(StreamError::from)?);
+        Ok(())
+    }
+
+    fn row(&mut self, row: &impl Fields) -> Result<(), VerifyFailure> {
+        let (Some(decoder), chunk) = (&self.decoder, &mut self.chunk) else {
+            return Err(StreamError::NoStart.into());
+        };
+        let at = chunk.rows();
+        let decoded = decoder
+            .decode(row, chunk)
+            .map_err(|error| SessionError::Stream {
+                object: self.view.name.clone(),
+                error: StreamError::from(error).at(decoder, row),
+            })?;
+        let change = match decoded {
+            Decoded::Progress(time) => {
+                self.starts_at.get_or_insert(time);
+                self.closed = time;
+                return Ok(());
+            }
+            _ if self.starts_at.is_none() => return Err(StreamError::NoStart.into()),
+            Decoded::KeyViolation(_) => Change::Violation,
+            Decoded::Change(time) if Some(time) <= self.starts_at => {
+                Change::Before(chunk.count(at))
+            }
+            Decoded::Change(_) if chunk.op(at) == Op::Put => match self.envelope {
+                Envelope::Upsert => Change::Replace,
+                Envelope::Diff => Change::Put(chunk.count(at)),
+            },
+            Decoded::Change(_) => Change::Delete(chunk.count(at)),
+        };
+        self.form.write_chunk_row(chunk, at, &mut self.scratch);
+        Ok(self
+            .parts
+            .change(&self.scratch, change, chunk.timestamps[at])?)
+    }
+}
+
+/// A snapshot at the present, which `side` keeps readable if it is read in slices.
+async fn present(
+    side: &mut impl Source,
+    object: &Object,
+    is_sliced: bool,
+) -> Result<Start, SessionError> {
+    if !is_sliced {
+        return Ok(Start::Snapshot);
+    }
+    for statement in statements::hold_readable([&object.full_name]) {
+        run(side, &statement).await?;
+    }
+    let held = run(side, &statements::held_timestamp()).await?;
+    Ok(Start::SnapshotAt(catalog::timestamp(&held)?))
+}
+
+/// Estimates the object's rows, and how many slices its snapshot needs.
+async fn estimate<S: Source>(source: &mut S, object: &Object) -> Result<(u64, u64), SessionError> {
+    let limit = slice::result_limit(&run(source, statements::RESULT_LIMIT).await?)?;
+    let failed = |error| server_error(Phase::Declare, error);
+    let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
+    source.fetch(&sql).await.map_err(failed)?;
+    let mut size = None;
+    loop {
+        let mut block = S::Block::default();
+        let end = source
+            .next_block(&mut block, statements::SIZE_TIMEOUT)
+            .await
+            .map_err(failed)?;
+        size = size.or_else(|| Size::parse(&block.rows().next()?));
+        if end == BlockEnd::Complete {
+            let size: Size = size.unwrap_or_default();
+            return Ok((size.rows, size.slices(limit)));
+        }
+    }
 }
 
 /// The frontier up to which an object has been written.

@@ -4,5 +4,6 @@
 
 mod checkpoint;
 mod disk;
+mod lease;
 mod run;
 mod support;

@@ -235,6 +235,8 @@ impl Sink for Target {
             Trouble::Permanent => return Err(SinkError::Permanent(failure("never"))),
             Trouble::None | Trouble::AnswerLost => {}
         }
+        // A pull can block, and tests read the target meanwhile.
+        let chunks: Vec<_> = std::iter::from_fn(|| rows.next(64 << 10).unwrap()).collect();
         let mut held = self.held.lock().unwrap();
         if held.checkpoint != expected {
             return Err(SinkError::Conflict(held.checkpoint.clone()));
@@ -242,7 +244,7 @@ impl Sink for Target {
         if !rows.info().snapshot_of.is_empty() {
             held.rows.clear();
         }
-        while let Some((_, chunk)) = rows.next(64 << 10).unwrap() {
+        for (_, chunk) in chunks {
             held.largest_pull = held.largest_pull.max(chunk.byte_len());
             for row in 0..chunk.rows() {
                 let Value::Uint(id) = chunk.columns[0].get(row) else {

@@ -61,14 +61,16 @@ impl State {
                 };
                 self.objects.iter().filter(has_name).map(names).collect()
             } else if sql.contains("mz_columns") {
-                let columns = objects.flat_map(|object| &object.columns);
-                let columns = columns.map(|column| {
+                let columns = objects
+                    .flat_map(|object| object.columns.iter().map(|column| (object.id, column)));
+                let columns = columns.map(|(id, column)| {
                     let nullable = if column.nullable { "t" } else { "f" };
                     row([
                         &column.name,
                         nullable,
                         &column.ty,
                         &column.type_mod.to_string(),
+                        &format!("u{id}"),
                     ])
                 });
                 columns.collect()
@@ -81,13 +83,13 @@ impl State {
                 objects.map(frontiers).collect()
             } else if sql.contains("mz_storage_shards") {
                 objects
-                    .map(|object| row([&format!("s{}", object.shard)]))
+                    .map(|object| row([&format!("s{}", object.shard), &format!("u{}", object.id)]))
                     .collect()
             } else if sql.contains("mz_history_retention_strategies") {
                 objects.map(|_| row(["FOR", HISTORY])).collect()
             } else if sql.contains("mz_indexes") {
                 vec![vec![None, Some(CLUSTER.into())]]
-            } else if sql.contains("mz_sources") || sql.contains("mz_kafka_source_tables") {
+            } else if sql.contains("mz_sources") || sql.contains("refresh_strategies") {
                 Vec::new()
             } else {
                 let text = format!("the views of a test cannot answer: {sql}");

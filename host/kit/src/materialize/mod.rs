@@ -6,6 +6,11 @@
 //!
 //! It answers exactly the statements that the core sends, and a step of the scenario is one
 //! timestamp, so that every run is the same. There is no SQL: `dev` has a server for that.
+//!
+//! That server, `materialize-sim`, cannot replace this model. It is reached over a socket and shares
+//! no code with the host, whereas the kit needs an in-process `Source` that it advances step by step
+//! to replay and shrink a failure. The model in `conformance/suites/sim` has fixed row shapes and
+//! random outages, and cannot hold a scenario's arbitrary columns.
 
 mod answer;
 mod cursor;
@@ -122,11 +127,12 @@ impl World {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a view without rows.
+    /// Adds a view without rows, in the place of any with this name.
     pub(crate) fn create(&self, name: &str, columns: &[Column], key: &[usize]) {
         let mut state = self.state();
         let (id, clock) = (state.next_id, state.clock);
         state.next_id += 1;
+        state.objects.retain(|object| object.name != name);
         state.objects.push(Object {
             id,
             shard: id,

@@ -4,6 +4,7 @@ use mz_sink_core::batch::Failure;
 use mz_sink_core::session::{FailedCall, SessionError};
 
 use super::{Problem, Run, Target};
+use crate::problem::is_of_scenario;
 
 /// The codes by which the SDKs report a mistake that nobody has handled.
 const CRASHES: [&str; 2] = ["panic", "exception"];
@@ -61,19 +62,6 @@ impl<T: Target> Run<'_, T> {
             "the target cannot be reached: {outage}. Start it, or correct its address in the \
              configuration; `--target` takes a server in memory in its place"
         )))
-    }
-}
-
-/// Whether an error is about what Materialize has sent. Here, that comes from the scenario.
-pub(crate) fn is_of_scenario(error: &SessionError) -> bool {
-    match error {
-        SessionError::RetriesSpent { last, .. } => is_of_scenario(last),
-        SessionError::Catalog(_)
-        | SessionError::Server { .. }
-        | SessionError::Spill(_)
-        | SessionError::Stream { .. }
-        | SessionError::TimestampTooLarge { .. } => true,
-        _ => false,
     }
 }
 

@@ -46,7 +46,7 @@ struct Forged {
 impl<T: Target> Run<'_, T> {
     /// Whether the sink keeps its checkpoint in the target.
     fn stores(&self) -> bool {
-        self.target.facts().guarantee != Guarantee::AtLeastOnce
+        self.target.facts().guarantee != Guarantee::AtLeastOnce && !self.target.is_leased()
     }
 
     /// Opens the instance.

@@ -277,7 +277,7 @@ fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Proble
     }
     lines.truncate(SHOWN);
     if missing > 0 && record.has_read_nothing() {
-        let text = "if the target has these rows, the mistake is in how they are read back";
+        let text = "if the target has these rows, the error is in how they are read back";
         lines.push(text.into());
     }
     Err(Problem::Rows {

@@ -11,25 +11,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::plural::counted;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{
     FailedCall, OnHistoryLoss, Outcome, SessionConfig, SessionError, ViewConfig,
 };
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::Guarantee;
-use mz_sink_driver::{Checkpointed, Keeper};
+use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use tokio::time::timeout;
 
 use crate::events::Sent;
-use crate::fault::Point;
+use crate::fault::{Fault, Point};
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
 use crate::problem::{Problem, When};
-use crate::scenario::{Scenario, Step};
+use crate::scenario::{Scenario, Step, ViewSpec};
 use crate::tap::{Record, Strike};
 use crate::target::Target;
 use crate::watched::Watched;
-pub(crate) use blame::is_of_scenario;
 use stale::Stale;
 use worker::{PATIENCE, Strikes, Worker};
 
@@ -71,7 +71,10 @@ pub(crate) async fn play<T: Target>(
 ) -> Played {
     let started = Instant::now();
     let is_for_events = target.facts().guarantee == Guarantee::AtLeastOnce;
-    let (record, strikes) = Record::new(points, is_for_events);
+    let (mut record, strikes) = Record::new(points, is_for_events);
+    if target.is_leased() {
+        record.exempt = &[Fault::Late, Fault::Stale];
+    }
     let mut notes = Vec::new();
     let problem = match target.place(run).await {
         Err(reason) => Err(Problem::Unusable(reason)),
@@ -98,6 +101,18 @@ pub(crate) async fn play<T: Target>(
         impossible: record.impossible(),
         trace: record.trace(),
         took: started.elapsed(),
+    }
+}
+
+fn view_config<T: Target>(target: &T, place: &T::Place, view: &ViewSpec) -> ViewConfig {
+    ViewConfig {
+        object: format!("materialize.public.{}", identifier(&view.name)),
+        name: Some(target.view_name(place, &view.name)),
+        key: view
+            .key
+            .iter()
+            .map(|at| view.columns[*at].name.clone())
+            .collect(),
     }
 }
 
@@ -144,22 +159,17 @@ impl<'a, T: Target> Run<'a, T> {
             world.create(&view.name, &view.columns, &view.key);
         }
         let sink_id = target.sink_id(&place);
-        let views = scenario.views.iter().map(|view| ViewConfig {
-            object: format!("materialize.public.{}", identifier(&view.name)),
-            name: Some(target.view_name(&place, &view.name)),
-            key: view
-                .key
-                .iter()
-                .map(|at| view.columns[*at].name.clone())
-                .collect(),
-        });
+        let views = scenario
+            .views
+            .iter()
+            .map(|view| view_config(target, &place, view));
         let facts = target.facts();
         let config = SessionConfig {
             netted: facts.netted,
             allow_short_retention: true,
             identity: IdentityPolicy {
                 refollow: true,
-                ignore_new_columns: true,
+                ignore_new_columns: !scenario.changes_schema(),
             },
             on_history_loss: OnHistoryLoss::Resnapshot,
             idle_commit_interval: Duration::ZERO,
@@ -265,6 +275,27 @@ impl<'a, T: Target> Run<'a, T> {
                     .note(format!("-- {view} gets the column {}", column.name));
                 self.world.add_column(view, column.clone());
             }
+            Step::Swap(view) => {
+                self.record.note(format!("-- swapped in: {view}"));
+                self.world.create(&view.name, &view.columns, &view.key);
+                self.anew.push(view.name.clone());
+            }
+            Step::AddView(view) => {
+                self.stop().await?;
+                self.record.note(format!("-- added: {view}"));
+                self.world.create(&view.name, &view.columns, &view.key);
+                self.config
+                    .views
+                    .push(view_config(self.target, &self.place, view));
+                self.anew.push(view.name.clone());
+            }
+            Step::RemoveView(view) => {
+                self.stop().await?;
+                self.record.note(format!("-- removed: {view}"));
+                let name = Some(self.target.view_name(&self.place, view));
+                self.config.views.retain(|view| view.name != name);
+                self.anew.push(view.clone());
+            }
             Step::Maintain => {
                 self.stop().await?;
                 if self.target.facts().has_maintenance {
@@ -292,6 +323,15 @@ impl<'a, T: Target> Run<'a, T> {
             sink_id: self.config.sink_id.clone(),
             views: Vec::new(),
         };
+        if self.target.is_leased() {
+            // Workers of a run never overlap, so the lease need neither delay nor expire.
+            let terms = LeaseTerms {
+                duration: Duration::ZERO,
+                validity: PATIENCE,
+                ..LeaseTerms::default()
+            };
+            return Ok(Checkpointed::leased(sink, self.checkpoint.clone(), terms));
+        }
         Ok(Checkpointed::new(sink, keeper))
     }
 
@@ -302,7 +342,16 @@ impl<'a, T: Target> Run<'a, T> {
         tap.note("starts");
         let config = self.config.clone();
         let letters = self.letters.clone();
-        self.worker = Some(Worker::start(&self.world, sink, config, tap, letters));
+        self.worker = Some(Worker::start(
+            &self.world,
+            sink,
+            config,
+            self.scenario
+                .changes_schema()
+                .then(|| self.target.schema_policy()),
+            tap,
+            letters,
+        ));
         Ok(())
     }
 
@@ -400,8 +449,8 @@ impl<'a, T: Target> Run<'a, T> {
         self.stop().await?;
         let entries = self.letters.entries();
         self.record.note(format!(
-            "-- {} dead letters are written again",
-            entries.len()
+            "-- replaying {}",
+            counted(entries.len(), "dead letter", "dead letters")
         ));
         let (mut feed, mut sink) = (self.world.feed(), self.instance(None)?);
         let replayed =

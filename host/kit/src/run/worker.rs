@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
-use mz_sink_driver::{Options, Sink};
+use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError, SourcePolicy};
+use mz_sink_driver::{Options, Sink, SourceOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -37,6 +38,7 @@ impl Worker {
         world: &World,
         sink: impl Sink,
         config: SessionConfig,
+        schema: Option<SchemaPolicy>,
         tap: Arc<Tap>,
         letters: Arc<HostLetters>,
     ) -> Self {
@@ -59,8 +61,18 @@ impl Worker {
             shutdown: asked,
             sink_threads: None,
         };
+        let mut policy = SourcePolicy::default();
+        if let Some(schema) = schema {
+            policy.schema = schema;
+            policy.schema.on_change = OnSchemaChange::Follow;
+        }
         Self {
-            task: tokio::spawn(mz_sink_driver::run(feeds, sink, options)),
+            task: tokio::spawn(mz_sink_driver::run_with(
+                feeds,
+                sink,
+                options,
+                SourceOptions::new(policy),
+            )),
             tap,
             shutdown,
             news,

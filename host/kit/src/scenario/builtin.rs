@@ -36,6 +36,8 @@ pub(super) fn all() -> Vec<Scenario> {
         "new-column",
         "reread",
         "replaced-view",
+        "schema-change",
+        "view-set",
         "maintenance",
         "conflict",
         "changes",

@@ -34,6 +34,12 @@ pub(crate) enum Step {
     Replace(String),
     /// A view gets a column, which the host leaves out.
     AddColumn(String, Column),
+    /// A view with other columns and no rows takes the name, and the sink follows.
+    Swap(ViewSpec),
+    /// The sink is restarted with another view, which has no rows yet.
+    AddView(ViewSpec),
+    /// The sink is restarted without a view.
+    RemoveView(String),
     /// The dead letters so far are written again.
     Replay,
     /// An instance is opened beside the worker, and stays open.
@@ -80,6 +86,13 @@ impl Scenario {
             steps: vec![Step::Batch(vec![first])],
             ..self.clone()
         }
+    }
+
+    /// Whether it needs a sink that follows schema changes.
+    pub(crate) fn changes_schema(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Swap(_) | Step::AddView(_) | Step::RemoveView(_)))
     }
 
     /// The simplest one.

@@ -121,6 +121,25 @@ impl Scenario {
                 let name = self.view(view)?.name.clone();
                 self.steps.push(Step::AddColumn(name, column(text)?));
             }
+            "swap" => {
+                let view = view(rest)?;
+                self.view(&view.name)?;
+                self.steps.push(Step::Swap(view));
+            }
+            "add-view" => {
+                let view = view(rest)?;
+                if self.view(&view.name).is_ok() {
+                    return Err(format!("there are two views {:?}", view.name));
+                }
+                self.steps.push(Step::AddView(view));
+            }
+            "remove-view" => {
+                let name = self.view(rest)?.name.clone();
+                if self.current_views().len() == 1 {
+                    return Err("the last view cannot be removed".into());
+                }
+                self.steps.push(Step::RemoveView(name));
+            }
             "replay" => self.steps.push(Step::Replay),
             "bystander" => self.steps.push(Step::Bystander),
             "intrude" => self.steps.push(Step::Intrude),
@@ -128,7 +147,8 @@ impl Scenario {
             _ => {
                 return Err(format!(
                     "{word:?} is none of rule, faults, may-reject, view, batch, then, +, =, -, \
-                     restart, reread, replace, add-column, replay, bystander, intrude, maintain"
+                     restart, reread, replace, add-column, replay, bystander, intrude, maintain, \
+                     swap, add-view, remove-view"
                 ));
             }
         }
@@ -142,8 +162,27 @@ impl Scenario {
         }
     }
 
+    /// The views after the steps so far.
+    fn current_views(&self) -> Vec<&ViewSpec> {
+        let mut views: Vec<_> = self.views.iter().collect();
+        for step in &self.steps {
+            match step {
+                Step::Swap(new) | Step::AddView(new) => {
+                    views.retain(|view| view.name != new.name);
+                    views.push(new);
+                }
+                Step::RemoveView(name) => views.retain(|view| view.name != *name),
+                _ => {}
+            }
+        }
+        views
+    }
+
     fn view(&self, name: &str) -> Parsed<&ViewSpec> {
-        let found = self.views.iter().find(|view| view.name == name);
+        let found = self
+            .current_views()
+            .into_iter()
+            .find(|view| view.name == name);
         found.ok_or_else(|| format!("there is no view {name:?} above"))
     }
 
@@ -213,7 +252,7 @@ fn view(text: &str) -> Parsed<ViewSpec> {
     }
     let place = |name: &str| {
         let place = columns.iter().position(|column| column.name == name.trim());
-        place.ok_or_else(|| format!("the key has {name:?}, which is no column"))
+        place.ok_or_else(|| format!("the key has {name:?}, which is not a column"))
     };
     let key = key.split(',').filter(|name| !name.trim().is_empty());
     Ok(ViewSpec {
@@ -266,7 +305,7 @@ fn column(text: &str) -> Parsed<Column> {
 
 /// A JSON array of values.
 fn row(text: &str) -> Parsed<Row> {
-    let wrong = |error: serde_json::Error| format!("the row is no JSON array: {error}");
+    let wrong = |error: serde_json::Error| format!("the row is not a JSON array: {error}");
     let values: Vec<&RawValue> = serde_json::from_str(text).map_err(wrong)?;
     let value = |value: &&RawValue| match value.get() {
         "null" => Ok(None),
@@ -276,7 +315,7 @@ fn row(text: &str) -> Parsed<Row> {
             let text: String = serde_json::from_str(text).map_err(wrong)?;
             long(&text).map(Some)
         }
-        text if text.starts_with(['[', '{']) => Err("write a nested value as a text".into()),
+        text if text.starts_with(['[', '{']) => Err("write a nested value as a string".into()),
         number => Ok(Some(number.into())),
     };
     values.iter().map(value).collect()
@@ -325,10 +364,10 @@ mod tests {
             ("+ v [1, 2]", "no `batch`"),
             ("batch\n+ w [1, 2]", "no view \"w\""),
             ("batch\n+ v [1]", "1 values, and not 2"),
-            ("batch\n+ v [1, 2", "no JSON array"),
+            ("batch\n+ v [1, 2", "not a JSON array"),
             ("batch\n+ v [{n}, 2] for 1..9999999", "`for` needs"),
             ("rule nice", "there is no rule nice"),
-            ("view w (id bigint) key (x)", "no column"),
+            ("view w (id bigint) key (x)", "not a column"),
             ("view v (id bigint) key (id)", "two views"),
             ("view w (a text, a text) key (a)", "two columns"),
             ("view w (id int) key (id)", "write integer in place of int"),

@@ -16,7 +16,7 @@ impl fmt::Display for Scenario {
             writeln!(f, "may-reject")?;
         }
         for view in &self.views {
-            view.fmt(f)?;
+            writeln!(f, "view {view}")?;
         }
         for step in &self.steps {
             match step {
@@ -30,6 +30,9 @@ impl fmt::Display for Scenario {
                 Step::Reread(view) => writeln!(f, "reread {view}")?,
                 Step::Replace(view) => writeln!(f, "replace {view}")?,
                 Step::AddColumn(view, column) => writeln!(f, "add-column {view} {column}")?,
+                Step::Swap(view) => writeln!(f, "swap {view}")?,
+                Step::AddView(view) => writeln!(f, "add-view {view}")?,
+                Step::RemoveView(view) => writeln!(f, "remove-view {view}")?,
                 Step::Replay => writeln!(f, "replay")?,
                 Step::Bystander => writeln!(f, "bystander")?,
                 Step::Intrude => writeln!(f, "intrude")?,
@@ -45,7 +48,7 @@ impl fmt::Display for ViewSpec {
         let columns: Vec<_> = self.columns.iter().map(Column::to_string).collect();
         let key = self.key.iter().map(|at| self.columns[*at].name.as_str());
         let (columns, key) = (columns.join(", "), key.collect::<Vec<_>>().join(", "));
-        writeln!(f, "view {} ({columns}) key ({key})", self.name)
+        write!(f, "{} ({columns}) key ({key})", self.name)
     }
 }
 

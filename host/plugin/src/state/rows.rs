@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchRows, PullError};
+use mz_sink_core::batch::{Access, BatchRows, PullError};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::json;
 use sha2::{Digest, Sha256};
@@ -10,11 +10,11 @@ use wasmtime::component::Resource;
 
 use super::refused::Refused;
 use super::{State, Stop};
+use crate::bindings::BatchHandle;
 use crate::bindings::materialize::sink::{changes, types};
 use crate::budget::Held;
 use crate::convert;
 use crate::limits::{Exceeded, Limit};
-use crate::resources::BatchHandle;
 use crate::text::clean;
 
 /// Rows that a guest reads again after a rewind count as progress, but only for this many rewinds
@@ -67,11 +67,11 @@ impl State {
         &mut self,
         rows: Box<dyn BatchRows>,
     ) -> Result<Resource<BatchHandle>, Exceeded> {
-        let handle = self.handles.give()?;
+        let handle = self.host.handles.give()?;
         self.batch = Some(Lent {
             rows,
             handle,
-            refused: Refused::new(self.account.budget.nothing()),
+            refused: Refused::new(self.host.account.budget.nothing()),
             furthest: 0,
             rewinds: 0,
             has_gap: false,
@@ -88,16 +88,30 @@ impl State {
         }
     }
 
+    /// Waits for the source of a streamed snapshot.
+    async fn wait_for_rows(&mut self, handle: &Resource<BatchHandle>, access: Access) {
+        let clocks = self.clocks.clone();
+        if let Ok(lent) = self.open(handle) {
+            let is_excused = lent.rewinds <= REWINDS;
+            std::future::poll_fn(|context| {
+                let ready = lent.rows.poll_ready(context, access);
+                clocks.set_starved(is_excused && ready.is_pending());
+                ready
+            })
+            .await;
+        }
+    }
+
     pub(super) fn pull(
         &mut self,
         handle: &Resource<BatchHandle>,
         max_bytes: usize,
     ) -> Result<Option<Pulled>, PullError> {
-        let max = max_bytes.clamp(1, self.account.limits.pull_bytes.max(1));
-        self.on_its_way = self.account.budget.nothing();
+        let max = max_bytes.clamp(1, self.host.account.limits.pull_bytes.max(1));
+        self.host.result_permit = self.host.account.budget.nothing();
         // The permit comes before the rows are read. A single row that is longer than `max` is only
         // known afterwards.
-        let mut permit = self.account.budget.take(max).map_err(over)?;
+        let mut permit = self.host.account.budget.take(max).map_err(over)?;
         let lent = self.open(handle)?;
         if lent.has_gap {
             return Err(PullError::Limit(
@@ -117,6 +131,9 @@ impl State {
         let end = first_row + chunk.rows() as u64;
         let is_further = end > lent.furthest || lent.rewinds <= REWINDS;
         lent.furthest = lent.furthest.max(end);
+        if is_further && !lent.rows.info().snapshot_of.is_empty() {
+            self.clocks.renew();
+        }
         if is_further {
             self.clocks.progress();
         }
@@ -128,7 +145,7 @@ impl State {
         handle: &Resource<BatchHandle>,
         max_bytes: usize,
     ) -> Result<Option<String>, PullError> {
-        let max_bytes = max_bytes.min(self.account.limits.pull_bytes);
+        let max_bytes = max_bytes.min(self.host.account.limits.pull_bytes);
         let Some((first_row, chunk)) = self.pull(handle, max_bytes / self.json_factor)? else {
             return Ok(None);
         };
@@ -136,7 +153,7 @@ impl State {
         if text.is_err() {
             self.open(handle)?.has_gap = true;
         }
-        Ok(Some(self.hand_over(text?)))
+        Ok(Some(self.host.hand_over(text?)))
     }
 
     fn json(&mut self, first_row: u64, chunk: &Chunk) -> Result<Held<String>, PullError> {
@@ -149,7 +166,12 @@ impl State {
             })?;
         let mut out = Vec::new();
         json::write_rows(chunk, view, first_row, 0..chunk.rows(), &mut out);
-        let permit = self.account.budget.take(out.capacity()).map_err(over)?;
+        let permit = self
+            .host
+            .account
+            .budget
+            .take(out.capacity())
+            .map_err(over)?;
         self.json_factor = out.len().div_ceil(chunk.byte_len().max(1)).max(1);
         // The rows do not change, so pulling them again cannot help.
         let text = String::from_utf8(out).map_err(|_| {
@@ -168,7 +190,7 @@ impl State {
         category: &str,
         message: &str,
     ) -> Result<(), RefuseError> {
-        let account = self.account.clone();
+        let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(handle).map_err(RefuseError::Told)?;
         // A guest may reject the same row again after a rewind. The row is already durable.
@@ -208,23 +230,28 @@ impl changes::HostBatch for State {
         }
     }
 
-    fn next(
+    async fn next(
         &mut self,
         batch: Resource<BatchHandle>,
         max_bytes: u32,
     ) -> wasmtime::Result<Result<Option<types::Chunk>, changes::PullError>> {
+        let max = (max_bytes as usize).min(self.host.account.limits.pull_bytes);
+        self.wait_for_rows(&batch, Access::Next(max)).await;
         let pulled = self.pull(&batch, max_bytes as usize).and_then(|next| {
-            next.map(|(first_row, chunk)| convert::chunk(first_row, self.hand_over(chunk)))
+            next.map(|(first_row, chunk)| convert::chunk(first_row, self.host.hand_over(chunk)))
                 .transpose()
         });
         Ok(pulled.map_err(convert::pull_error))
     }
 
-    fn next_json(
+    async fn next_json(
         &mut self,
         batch: Resource<BatchHandle>,
         max_bytes: u32,
     ) -> wasmtime::Result<Result<Option<String>, changes::PullError>> {
+        let max = (max_bytes as usize).min(self.host.account.limits.pull_bytes);
+        self.wait_for_rows(&batch, Access::Next(max / self.json_factor))
+            .await;
         Ok(self
             .pull_json(&batch, max_bytes as usize)
             .map_err(convert::pull_error))
@@ -232,7 +259,7 @@ impl changes::HostBatch for State {
 
     fn hash_lines(&mut self, _: Resource<BatchHandle>, text: String) -> wasmtime::Result<String> {
         let size = text.split('\n').count() * HASHED_LINE;
-        self.on_its_way = self.account.budget.take(text.len() + size)?;
+        self.host.result_permit = self.host.account.budget.take(text.len() + size)?;
         let mut hashes = String::with_capacity(size);
         for line in text.split('\n') {
             hashes += &hex::encode(Sha256::digest(line));
@@ -251,13 +278,19 @@ impl changes::HostBatch for State {
         Ok(())
     }
 
-    fn reject(
+    async fn reject(
         &mut self,
         batch: Resource<BatchHandle>,
         row: u64,
         category: String,
         message: String,
     ) -> wasmtime::Result<Result<(), changes::PullError>> {
+        if self
+            .open(&batch)
+            .is_ok_and(|lent| !lent.refused.contains(row))
+        {
+            self.wait_for_rows(&batch, Access::Reject(row)).await;
+        }
         match self.refuse(&batch, row, &category, &message) {
             Ok(()) => Ok(Ok(())),
             Err(RefuseError::Told(error)) => Ok(Err(convert::pull_error(error))),
@@ -269,7 +302,7 @@ impl changes::HostBatch for State {
         if self.open(&batch).is_ok() {
             self.batch = None;
         }
-        self.handles.dropped();
+        self.host.handles.dropped();
         Ok(())
     }
 }

@@ -13,10 +13,10 @@ impl log::Host for State {
         message: String,
         fields: Vec<(String, String)>,
     ) -> wasmtime::Result<()> {
-        if let Some(interposer) = self.http.interposer() {
+        if let Some(interposer) = self.host.interposer() {
             interposer.logged(&message);
         }
-        let mut log = self.account.log();
+        let mut log = self.host.account.log();
         log.emit(Instant::now(), level, &message, &fields);
         Ok(())
     }
@@ -43,9 +43,10 @@ impl clock::Host for State {
 impl random::Host for State {
     fn bytes(&mut self, len: u32) -> wasmtime::Result<Vec<u8>> {
         let wanted = self.random.saturating_add(len.into());
-        self.check(Limit::Random, wanted, self.account.limits.random)?;
+        self.host
+            .check(Limit::Random, wanted, self.host.account.limits.random)?;
         self.random = wanted;
-        self.on_its_way = self.account.budget.take(len as usize)?;
+        self.host.result_permit = self.host.account.budget.take(len as usize)?;
         let mut bytes = vec![0; len as usize];
         getrandom::fill(&mut bytes)
             .map_err(|e| wasmtime::Error::msg(format!("no random bytes from the system: {e}")))?;

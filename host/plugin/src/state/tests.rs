@@ -7,15 +7,12 @@ use std::sync::Mutex;
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
 use mz_sink_core::chunk::{Chunk, Values};
 use mz_sink_core::types::{Column, ColumnType};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use wasmtime::component::Resource;
 
 use super::*;
-use crate::bindings::materialize::sink::{changes, http, random};
-use crate::http::{HttpGrant, HttpOptions, HttpPolicy};
-use crate::postgres::PostgresClient;
-use crate::resources::{BatchHandle, ExchangeHandle};
+use crate::bindings::BatchHandle;
+use crate::bindings::materialize::sink::{changes, random};
+use crate::limits::Limit;
 
 /// One chunk, handed out in parts of at most `max_bytes`.
 struct Parts {
@@ -59,12 +56,7 @@ impl BatchRows for Parts {
 
 /// The state of a guest that may do nothing but this.
 fn state(limits: Limits) -> State {
-    State::new(
-        &Account::new(limits, 0, "test"),
-        HttpClient::deny_all(),
-        PostgresClient::deny_all(),
-    )
-    .expect("memory")
+    State::new(&Account::new(limits, 0, "test"), Capabilities::default()).expect("memory")
 }
 
 /// A write of `rows` rows whose columns have these names and all this type and these values.
@@ -199,7 +191,13 @@ fn refuse(
     state.clocks.has_progressed();
     let category = "category".to_owned();
     let message = message.to_owned();
-    let done = changes::HostBatch::reject(state, batch(handle), row, category, message)?;
+    let done = ready(changes::HostBatch::reject(
+        state,
+        batch(handle),
+        row,
+        category,
+        message,
+    ))?;
     Ok((done.is_ok(), state.clocks.has_progressed()))
 }
 
@@ -273,9 +271,7 @@ fn rows_refused_by_a_former_instance_count() {
         ..Limits::default()
     };
     let account = Account::new(limits, 0, "test");
-    let instance = || {
-        State::new(&account, HttpClient::deny_all(), PostgresClient::deny_all()).expect("memory")
-    };
+    let instance = || State::new(&account, Capabilities::default()).expect("memory");
     let mut first = instance();
     let handle = lend(&mut first, two_rows(), Refusals::default());
     refuse(&mut first, handle, 0, "one").expect("allowed");
@@ -307,10 +303,10 @@ fn random_bytes_are_limited_for_each_call() {
 fn what_the_guest_got_is_held_until_the_next_and_everything_is_given_back_at_the_end() {
     let names = ["id".to_owned()];
     let (mut state, handle) = lent(&names, ColumnType::Int64, Values::Ints(vec![7; 1000]), 1000);
-    let budget = state.account.budget.clone();
+    let budget = state.host.account.budget.clone();
     let before = budget.held();
     for _pull in 0..3 {
-        let pulled = changes::HostBatch::next(&mut state, batch(handle), 1 << 20);
+        let pulled = ready(changes::HostBatch::next(&mut state, batch(handle), 1 << 20));
         assert!(pulled.expect("no trap").expect("rows").is_some());
         assert!(budget.held() >= before + 8000);
         assert!(budget.held() < before + 2 * 30_000);
@@ -327,8 +323,8 @@ fn what_the_guest_got_is_held_until_the_next_and_everything_is_given_back_at_the
 fn rows_for_which_there_is_no_memory_can_be_pulled_later() {
     let names = ["id".to_owned()];
     let (mut state, handle) = lent(&names, ColumnType::Int64, Values::Ints(vec![7]), 1);
-    let budget = state.account.budget.clone();
-    let rest = budget.take(state.account.limits.host_memory - budget.held());
+    let budget = state.host.account.budget.clone();
+    let rest = budget.take(state.host.account.limits.host_memory - budget.held());
     match state.pull(&batch(handle), 1000) {
         Err(PullError::Limit(text)) => assert!(text.contains("limits.host_memory"), "{text}"),
         other => panic!("{:?}", other.map(|rows| rows.is_some())),
@@ -345,7 +341,7 @@ fn rows_that_were_read_and_not_handed_over_are_not_passed_by() {
     texts.push(&[b'x'; 2000]);
     texts.push(b"short");
     let (mut state, handle) = lent(&names, ColumnType::Text, Values::Texts(texts), 2);
-    let budget = state.account.budget.clone();
+    let budget = state.host.account.budget.clone();
     let limit = |pulled: Result<(), PullError>, says: &str| match pulled {
         Err(PullError::Limit(text)) => assert!(text.contains(says), "{text}"),
         other => panic!("{other:?}"),
@@ -356,7 +352,7 @@ fn rows_that_were_read_and_not_handed_over_are_not_passed_by() {
             false => state.pull(&batch(handle), 1).map(drop),
         };
         let left = if is_json { 3000 } else { 1000 };
-        let rest = budget.take(state.account.limits.host_memory - budget.held() - left);
+        let rest = budget.take(state.host.account.limits.host_memory - budget.held() - left);
         limit(pull(&mut state), "limits.host_memory");
         drop(rest.expect("memory"));
         limit(pull(&mut state), "`rewind`");
@@ -367,105 +363,27 @@ fn rows_that_were_read_and_not_handed_over_are_not_passed_by() {
     }
 }
 
-/// What a request comes to when the server says `answer` and closes the connection, and whether
-/// it was progress.
-async fn exchange(answer: &'static str) -> (Result<u16, http::HttpError>, bool) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    let server = tokio::spawn(async move {
-        let (mut socket, _) = listener.accept().await.expect("a connection");
-        let _ = socket.read(&mut [0; 4096]).await.expect("a request");
-        socket
-            .write_all(answer.as_bytes())
-            .await
-            .expect("an answer");
-    });
-    let client = HttpClient::new(HttpOptions {
-        policy: HttpPolicy::parse(&[HttpGrant::to(&url)], &[]).expect("a policy"),
-        ..HttpOptions::default()
-    })
-    .expect("a client");
-    let account = Account::new(Limits::default(), 0, "test");
-    let mut state = State::new(&account, client, PostgresClient::deny_all()).expect("memory");
-    state.clocks.has_progressed();
-    let result = http::Host::send(&mut state, request(url)).await;
-    server.await.expect("the server");
-    let status = result.expect("no trap").map(|response| response.status);
-    (status, state.clocks.has_progressed())
-}
-
-fn request(url: String) -> http::Request {
-    http::Request {
-        method: "GET".to_owned(),
-        url,
-        headers: Vec::new(),
-        body: Vec::new(),
-        timeout_ms: None,
-    }
-}
-
-/// A server that answers for ever would otherwise keep a call for ever.
-#[tokio::test]
-async fn no_answer_is_progress() {
-    let ok = exchange("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
-    assert!(matches!(ok, (Ok(200), false)), "{ok:?}");
-    let none = exchange("").await;
-    assert!(
-        matches!(none, (Err(http::HttpError::MaybeSent(_)), false)),
-        "{none:?}"
-    );
-}
-
-#[tokio::test]
-async fn an_exchange_that_was_waited_for_makes_room_although_its_handle_is_kept() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    drop(listener);
-    let client = HttpClient::new(HttpOptions {
-        policy: HttpPolicy::parse(&[HttpGrant::to(&url)], &[]).expect("a policy"),
-        ..HttpOptions::default()
-    });
-    let limits = Limits {
-        http_exchanges: 2,
-        handles: 10,
+#[test]
+fn an_instance_that_leaks_handles_is_replaced() {
+    let mut state = state(Limits {
+        handles: 2,
         ..Limits::default()
-    };
-    let account = Account::new(limits, 0, "test");
-    let mut state = State::new(
-        &account,
-        client.expect("a client"),
-        PostgresClient::deny_all(),
-    )
-    .expect("memory");
-    let start =
-        |state: &mut State| http::Host::start(state, request(url.clone())).expect("no trap");
-    let refused =
-        |result: Result<Resource<ExchangeHandle>, http::HttpError>, name: &str| match result
-            .map(|exchange| exchange.rep())
-        {
-            Err(http::HttpError::Limit(text)) => assert!(text.contains(name), "{text}"),
-            other => panic!("{other:?}"),
-        };
-    let open = [0, 1].map(|_| start(&mut state).expect("started"));
-    refused(start(&mut state), "limits.http_exchanges");
-    for exchange in open {
-        let answer = http::HostExchange::wait(&mut state, exchange).await;
-        assert!(matches!(
-            answer.expect("no trap"),
-            Err(http::HttpError::NotSent(_))
-        ));
-    }
-    for _ in 2..10 {
-        let exchange = start(&mut state).expect("started");
-        let _ = http::HostExchange::wait(&mut state, exchange).await;
-    }
-    refused(start(&mut state), "limits.handles");
+    });
+    state.host.new_handle().expect("a handle");
+    assert_eq!(state.is_worn(), None);
+    state.host.new_handle().expect("a handle");
     assert!(
         state
             .is_worn()
             .is_some_and(|why| why.contains("limits.handles"))
     );
-    let kept = Resource::new_own(1);
-    http::HostExchange::drop(&mut state, kept).expect("dropped");
-    start(&mut state).expect("started");
+}
+
+/// The result of a call whose rows are in memory.
+fn ready<T>(call: impl Future<Output = T>) -> T {
+    use std::task::{Context, Poll, Waker};
+    match std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("the call waits"),
+    }
 }

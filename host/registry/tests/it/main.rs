@@ -348,3 +348,68 @@ async fn with_a_key_only_what_it_has_signed_is_fetched() {
     };
     fetch(listed).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_signature_that_is_listed_without_its_type_is_verified() {
+    for listed in [Some("application/vnd.oci.empty.v1+json"), None] {
+        let (registry, options) = pushed().await;
+        let (owner, other) = (Signer::new().unwrap(), Signer::new().unwrap());
+        let list = registry.sign(NAME, &options.digest, &owner).await.unwrap();
+        let mut list: serde_json::Value = serde_json::from_str(&list).unwrap();
+        let entry = list["manifests"][0].as_object_mut().unwrap();
+        entry.remove("artifactType");
+        entry.extend(listed.map(|kind| ("artifactType".to_owned(), kind.into())));
+        let with = |signer: &Signer| {
+            registry
+                .front
+                .add_fault("/manifests/sha256-", Fault::Answer(list.to_string()));
+            Options {
+                public_key: Some(PublicKey::from_pem(signer.public_key().as_bytes()).unwrap()),
+                ..options.clone()
+            }
+        };
+        refused(&registry, &with(&other), &["another key has signed it"]).await;
+        fetch(with(&owner)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_registry_is_reached_through_the_proxy() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let (registry, options) = pushed().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = mz_sink_registry::Proxy {
+        url: format!("http://u:p@{}", listener.local_addr().unwrap())
+            .parse()
+            .unwrap(),
+        applies_to: Arc::new(|_| true),
+    };
+    let (heads, seen) = std::sync::mpsc::channel();
+    let port = registry.front.port();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(client.read_u8().await.unwrap().into());
+            }
+            heads.send(head).unwrap();
+            let mut server = tokio::net::TcpStream::connect(("127.0.0.1", port))
+                .await
+                .unwrap();
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
+        }
+    });
+    mz_sink_registry::fetch_via(options, Some(proxy))
+        .await
+        .unwrap();
+    let head = seen.try_recv().unwrap();
+    assert!(
+        head.starts_with(&format!("CONNECT localhost:{port} ")),
+        "{head}"
+    );
+    assert!(head.contains("Basic dTpw"), "{head}");
+}

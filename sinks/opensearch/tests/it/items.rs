@@ -235,7 +235,8 @@ fn a_snapshot_that_fails_again_and_again_leaves_no_indices() {
     };
     let before = indices();
     for _ in 0..3 {
-        for _ in 0..4 {
+        // More than fit into the time for retries.
+        for _ in 0..100 {
             let lost = Fault {
                 drop_after_apply: true,
                 ..Fault::default()
@@ -246,7 +247,63 @@ fn a_snapshot_that_fails_again_and_again_leaves_no_indices() {
         let error = worker.write(Some(100), &[0], [chunk]);
         assert_eq!(told(error.expect_err("no answer")).0, "retryable");
         assert_eq!(indices(), before);
+        search.server.clear_faults();
     }
     worker.load(100, &CHANGED);
     assert_eq!(indices(), before + 1);
+}
+
+#[test]
+fn a_long_outage_does_not_restart_a_snapshot() {
+    let search = Search::emulated();
+    let mut worker = Worker::start(&search, json!({}));
+    for status in [429, 503].repeat(10) {
+        search.fault(
+            "POST",
+            "/docs-",
+            Fault {
+                status: Some(status),
+                retry_after_s: Some(10),
+                ..Fault::default()
+            },
+        );
+    }
+    worker.load(100, &CHANGED);
+    all_changed(&search);
+    assert_eq!(search.bulk_requests(), 21);
+}
+
+#[test]
+fn a_failed_commit_does_not_restart_a_long_snapshot() {
+    let search = Search::emulated();
+    let mut worker = Worker::start(&search, json!({}));
+    search.fault(
+        "PUT",
+        "/docs-control",
+        Fault {
+            status: Some(429),
+            ..Fault::default()
+        },
+    );
+    search.fault(
+        "PUT",
+        "/docs-control",
+        Fault {
+            drop_after_apply: true,
+            ..Fault::default()
+        },
+    );
+    let keys: Vec<_> = (0..1001).map(|key| key.to_string()).collect();
+    let rows: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
+    worker.load(100, &rows);
+    assert_eq!(
+        search
+            .server
+            .requests()
+            .iter()
+            .filter(|request| request.faulted)
+            .count(),
+        2
+    );
+    assert_eq!(search.bulk_requests(), 1);
 }

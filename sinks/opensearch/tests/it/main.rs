@@ -3,6 +3,7 @@
 mod bad_input;
 mod items;
 mod maintenance;
+mod mappings;
 mod operators;
 mod stale_workers;
 mod support;

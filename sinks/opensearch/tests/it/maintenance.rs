@@ -59,6 +59,22 @@ fn replaced_and_abandoned_indices_are_deleted_after_their_time() {
 }
 
 #[test]
+fn a_snapshot_deletes_what_killed_workers_left() {
+    let search = Search::start();
+    Worker::start(&search, json!({})).load(100, &[("a", Some("1"))]);
+    let replaced = search.index("docs");
+    let (abandoned, newer) = (
+        replaced.replace("-g2-", "-g9-"),
+        replaced.replace("-e1-", "-e9-"),
+    );
+    for index in [&abandoned, &newer] {
+        search.ask("PUT", &format!("/{index}"), json!({}));
+    }
+    Worker::start(&search, json!({})).load(200, &[("a", Some("2"))]);
+    assert_eq!(indices(&search), [replaced, search.index("docs"), newer]);
+}
+
+#[test]
 fn only_old_tombstones_are_swept() {
     let search = Search::start();
     let mut worker = Worker::start(&search, json!({ "tombstone_grace": "1h" }));

@@ -2,6 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod changes;
+mod collisions;
+mod conversions;
+mod drift;
+mod foreign_keys;
+mod random_graphs;
 mod rows;
 mod server;
 mod snapshots;

@@ -12,7 +12,7 @@ use mz_sink_guest::{
 pub struct Row {
     pub view: usize,
     pub time: u64,
-    /// How many come or go. With a key, only the sign counts.
+    /// How many come or go. With a key, -2 is a key violation.
     pub diff: i64,
     pub values: Vec<Option<String>>,
 }
@@ -81,11 +81,17 @@ impl Batch for TestBatch {
     }
 }
 
-/// The row as the contract has it in JSON.
-pub fn json(view: &core::View, row: &Row) -> serde_json::Value {
+/// A chunk with only this row.
+pub fn chunk(view: &core::View, row: &Row) -> CoreChunk {
     let types = view.columns.iter().map(|column| &column.ty);
     let mut chunk = CoreChunk::new(0, types);
     decode(view, row, &mut chunk);
+    chunk
+}
+
+/// The row as the contract has it in JSON.
+pub fn json(view: &core::View, row: &Row) -> serde_json::Value {
+    let chunk = chunk(view, row);
     let mut out = Vec::new();
     mz_sink_core::json::write_rows(&chunk, view, 0, 0..1, &mut out);
     let rows: serde_json::Value = serde_json::from_slice(&out).unwrap();
@@ -119,6 +125,10 @@ fn decode(view: &core::View, row: &Row, chunk: &mut CoreChunk) {
     values.resize(names.len(), None);
     let decoder = Decoder::new(view, envelope, &names).unwrap();
     decoder.decode(values.as_slice(), chunk).unwrap();
+    if envelope == Envelope::Upsert && (row.diff == -2 || !chunk.counts.is_empty()) {
+        chunk.counts.resize(chunk.rows() - 1, 1);
+        chunk.counts.push(row.diff.unsigned_abs());
+    }
 }
 
 fn of_guest(first_row: u64, chunk: &CoreChunk) -> Chunk {

@@ -99,3 +99,40 @@ fn a_refused_row_of_a_snapshot_is_found_and_all_others_are_there() {
         assert_eq!(world.query(ALL), ["1|Ada", "3|Cy"]);
     }
 }
+
+/// A savepoint that is left open holds a lock, and some thousands of them fill the server's table.
+#[test]
+fn a_snapshot_with_every_second_row_refused_takes_linear_work_and_few_locks() {
+    let count: usize = std::env::var("POSTGRES_ROWS").map_or(2000, |rows| rows.parse().unwrap());
+    let rows = (0..count).map(|id| format!("0 + {id}|{}", if id % 2 == 0 { id } else { 0 }));
+    let rows: Vec<_> = rows.collect();
+    for (key, rule) in [
+        (&["id"][..], "CHECK (id % 2 = 0)"),
+        (
+            &["id"],
+            "UNIQUE (name), ALTER name SET NOT NULL, ADD mine text",
+        ),
+        (&[], "CHECK (id % 2 = 0)"),
+    ] {
+        let views = vec![view("people", "id integer, name text", key)];
+        let mut world = World::open(views, json!({ "on_violation": "reject" }), "");
+        world.run(&format!(
+            "ALTER TABLE people ADD {rule};
+             CREATE TABLE locks (held bigint);
+             CREATE FUNCTION count_locks() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               INSERT INTO locks SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid();
+               RETURN NULL; END $$;
+             CREATE TRIGGER t AFTER INSERT ON people FOR EACH ROW WHEN (NEW.id % 500 = 0)
+               EXECUTE FUNCTION count_locks()"
+        ));
+        world.in_chunk = count;
+        world
+            .snapshot(&rows.iter().map(String::as_str).collect::<Vec<_>>())
+            .unwrap();
+        let rejected = world.rejected.iter().map(|(at, ..)| *at as usize);
+        assert!(rejected.eq((1..count).step_by(2)), "{rule}");
+        assert_eq!(world.query(ALL).len(), count / 2);
+        assert_eq!(world.query("SELECT max(held) < 50 FROM locks"), ["t"]);
+        assert!(world.server.calls.lock().unwrap().len() < 3 * count);
+    }
+}

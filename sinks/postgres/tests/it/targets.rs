@@ -33,16 +33,8 @@ fn a_table_that_cannot_hold_the_view_is_refused_with_the_reason_and_the_remedy()
             "checked at once",
         ),
         (
-            "CREATE TABLE orders (id smallint PRIMARY KEY, total numeric, at timestamp)",
-            "be integer",
-        ),
-        (
-            "CREATE TABLE orders (id int PRIMARY KEY, total numeric(9,2), at timestamp)",
-            "numeric(9,2)",
-        ),
-        (
-            "CREATE TABLE orders (id int PRIMARY KEY, total numeric, at timestamp(3))",
-            "timestamp(3)",
+            "CREATE TABLE orders (id int PRIMARY KEY, total uuid, at timestamp)",
+            "uuid, into which PostgreSQL cannot read a value of the type numeric",
         ),
         (
             "CREATE TABLE orders (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, total numeric, \
@@ -205,6 +197,7 @@ fn a_column_that_the_host_may_leave_out_is_missed_only_by_a_write() {
     world.start().unwrap();
     let (_, text) = permanent(world.write(&["0 + 1|2|NULL"]));
     assert!(text.contains("ADD COLUMN \"at\""), "{text}");
+    assert!(text.contains("resnapshot"), "{text}");
     world.views[0].columns.pop();
     world.start().unwrap();
     world.write(&["0 + 1|3"]).unwrap();

@@ -11,7 +11,7 @@ use crate::world::{World, defaults, permanent};
 
 /// The recorded table, and its rows with a unique number in front.
 fn recorded() -> (View, Vec<Row>) {
-    let file = "../../conformance/recordings/wire/type_formats.jsonl";
+    let file = "../../conformance/fixtures/recordings/wire/type_formats.jsonl";
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     let mut found = view("types", "n0 integer", &["n0"]);
     let mut rows = Vec::new();

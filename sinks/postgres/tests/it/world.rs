@@ -3,7 +3,7 @@
 use mz_sink_core::types as core;
 use mz_sink_guest::{Context, Error, Info, ReadBack, Sink};
 use postgres_server::Database;
-use postgres_sink::{Config, PostgresSink};
+use postgres_sink::{Settings, TableSink};
 use serde_json::{Value, json};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -19,7 +19,7 @@ pub struct World {
     pub server: Server,
     pub views: Vec<core::View>,
     pub config: Value,
-    pub sink: Option<PostgresSink<Server>>,
+    pub sink: Option<TableSink<Server>>,
     /// The frontier of the last commit, or the time before the first one.
     pub frontier: u64,
     pub checkpoint: Option<String>,
@@ -61,8 +61,8 @@ impl World {
 
     /// Opens the sink, as after a restart.
     pub fn start(&mut self) -> Outcome {
-        let config: Config = serde_json::from_value(self.config.clone()).unwrap();
-        let (sink, stored) = PostgresSink::open(
+        let config: Settings = serde_json::from_value(self.config.clone()).unwrap();
+        let (sink, stored) = TableSink::open(
             self.server.clone(),
             Context {
                 sink_id: "test".into(),
@@ -86,18 +86,21 @@ impl World {
     }
 
     pub fn commit(&mut self, rows: &[Row], is_snapshot: bool) -> Outcome {
+        let snapshot_of = (0..self.views.len() as u32).filter(|_| is_snapshot);
+        self.commit_with(rows, snapshot_of.collect(), 10)
+    }
+
+    /// Commits a batch that advances the frontier by `step`. A repair does not advance it.
+    pub fn commit_with(&mut self, rows: &[Row], snapshot_of: Vec<u32>, step: u64) -> Outcome {
         let info = Info {
             lower: self.frontier,
-            upper: self.frontier + 10,
+            upper: self.frontier + step,
             committed: self.checkpoint.as_ref().map(|_| self.frontier),
             generation: 1,
             epoch: 1,
             rows: rows.len() as u64,
             bytes: 0,
-            snapshot_of: match is_snapshot {
-                true => (0..self.views.len() as u32).collect(),
-                false => Vec::new(),
-            },
+            snapshot_of,
         };
         let next = format!("checkpoint {}", info.upper);
         let mut batch = TestBatch::new(&self.views, info, rows, self.in_chunk);
@@ -105,12 +108,12 @@ impl World {
         let outcome = sink.write(&mut batch, self.checkpoint.as_deref(), &next);
         self.rejected = batch.rejected;
         outcome?;
-        self.frontier += 10;
+        self.frontier += step;
         self.checkpoint = Some(next);
         Ok(())
     }
 
-    fn rows(&self, changes: &[&str]) -> Vec<Row> {
+    pub fn rows(&self, changes: &[&str]) -> Vec<Row> {
         let row = |change: &&str| {
             let mut parts = change.splitn(3, ' ');
             let (view, op) = (parts.next().unwrap(), parts.next().unwrap());

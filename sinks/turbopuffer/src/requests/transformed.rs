@@ -3,31 +3,48 @@
 use std::collections::HashSet;
 
 use mz_sink_guest::convergent::{Parts, Unsent};
-use mz_sink_guest::{Batch, Chunk, Http, Op};
+use mz_sink_guest::{Batch, Chunk, Clock, Http, Log, Op};
 use serde_json::Value;
 
+use super::reuse;
 use super::writes::Writes;
-use crate::client::Writing;
 use crate::embeddings::{Embedded, Embeddings};
 use crate::encode::{self, Made};
 use crate::schema::Table;
 
 /// Sends rows with the vectors that are computed from them. A document whose source columns
 /// have not changed keeps its vectors, and no request to the embeddings service is made for it.
-pub(super) fn send<'a, H: Http, B: Batch>(
+pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
     writes: &mut Writes<'a, H>,
     table: &'a Table,
     chunk: &Chunk,
     rows: &[u32],
+    sources: &[String],
     batch: &mut B,
 ) -> Result<(), Unsent> {
     let is_delete = |row: &&u32| chunk.op(**row as usize) == Op::Delete;
     let deletes: Vec<u32> = rows.iter().filter(is_delete).copied().collect();
     writes.send(table, chunk, &deletes, &Made::new(), batch)?;
     let mut puts: Vec<u32> = rows.iter().filter(|row| !is_delete(row)).copied().collect();
-    if !writes.place(chunk)?.is_new {
+    let place = writes.place(chunk)?;
+    let native = table
+        .transforms
+        .iter()
+        .filter(|transform| transform.is_native());
+    let native_batch = native.map(|transform| transform.batch_texts).min();
+    let sources = if place.is_new {
+        sources
+    } else if native_batch.is_some() {
+        // A patch of an embedded attribute would have to embed it again.
+        std::slice::from_ref(&place.name)
+    } else {
         puts = keep_vectors(writes, table, chunk, &puts, batch)?;
-    }
+        &[]
+    };
+    let stored = reuse::stored_vectors(writes.client, table, chunk, &puts, sources)?;
+    let (reused, mut puts): (Vec<u32>, Vec<u32>) =
+        puts.into_iter().partition(|row| stored.contains_key(row));
+    writes.send(table, chunk, &reused, &stored, batch)?;
     let mut made = Made::new();
     for transform in &table.transforms {
         let text = |&row: &u32| (row, transform.text(chunk, row as usize));
@@ -42,11 +59,19 @@ pub(super) fn send<'a, H: Http, B: Batch>(
         };
         let placeholder = table.placeholder(&transform.attribute);
         for (row, _) in empty {
-            made.entry(row).or_default().push(placeholder.to_owned());
+            made.entry(row)
+                .or_default()
+                .push(Some(placeholder.to_owned()));
+        }
+        if transform.is_native() {
+            for (row, _) in full {
+                made.entry(row).or_default().push(None);
+            }
+            continue;
         }
         for ((row, _), embedded) in full.into_iter().zip(service.embed(&texts)?) {
             match embedded {
-                Embedded::Vector(vector) => made.entry(row).or_default().push(vector),
+                Embedded::Vector(vector) => made.entry(row).or_default().push(Some(vector)),
                 Embedded::Refused { status } => {
                     let message = format!(
                         "the embeddings service answers {status} for `{}`",
@@ -59,11 +84,12 @@ pub(super) fn send<'a, H: Http, B: Batch>(
             }
         }
     }
-    writes.send(table, chunk, &puts, &made, batch)
+    puts.chunks(native_batch.unwrap_or(usize::MAX))
+        .try_for_each(|part| writes.send(table, chunk, part, &made, batch))
 }
 
 /// Patches the documents that keep their vectors, and returns the other rows.
-fn keep_vectors<'a, H: Http, B: Batch>(
+fn keep_vectors<'a, H: Http + Clock + Log, B: Batch>(
     writes: &mut Writes<'a, H>,
     table: &'a Table,
     chunk: &Chunk,
@@ -81,8 +107,12 @@ fn keep_vectors<'a, H: Http, B: Batch>(
             }
             continue;
         }
-        let writing = writes.client.start_write_of_rows(&place.name, body);
-        let written = writing.and_then(Writing::wait);
+        let client = writes.client;
+        let written = client.retrying(|| {
+            client
+                .start_write_of_rows(&place.name, body.clone())?
+                .wait()
+        });
         let explained = |trouble| writes.explained(trouble, table, chunk.view(), place);
         let written = written.map_err(explained)?;
         let ids = written.patched_ids().iter().map(Value::to_string);

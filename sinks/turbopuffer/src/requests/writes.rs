@@ -1,13 +1,14 @@
 //! Writes of rows. They are split by size, and several are in flight.
 
 use mz_sink_guest::convergent::{Parts, Place, Unsent, Window};
-use mz_sink_guest::{Batch, Chunk, Error, Failure, Http};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Failure, Http, Log};
 
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble, Writing};
 use crate::config::Config;
-use crate::encode::{self, Made, Mode, Stamp};
+use crate::encode::{self, Made, Stamp};
 use crate::schema::Table;
+use crate::vector::ColumnVectors;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
@@ -23,9 +24,12 @@ pub(crate) struct Writes<'a, H: Http> {
     places: &'a [Option<Place>],
     pub(super) stamp: Stamp,
     pub(super) limits: Limits,
+    /// Those of the current chunk.
+    pub(super) vectors: ColumnVectors,
     in_flight: Window<InFlight<'a, H::Exchange>>,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
+    started: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -37,14 +41,16 @@ pub(super) struct Limits {
 }
 
 struct InFlight<'a, E> {
-    writing: Writing<E>,
+    writing: Result<Writing<E>, Trouble>,
+    /// Kept for a retry, if repeating the batch could restart a snapshot or compute embeddings again.
+    body: Option<Vec<u8>>,
     rows: u64,
     table: &'a Table,
     view: usize,
     place: &'a Place,
 }
 
-impl<'a, H: Http> Writes<'a, H> {
+impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(crate) fn new(
         client: &'a Client<H>,
         document: &'a ControlDocument,
@@ -68,6 +74,8 @@ impl<'a, H: Http> Writes<'a, H> {
             },
             in_flight: Window::new(config.requests_in_flight as usize),
             bytes_per_row: 0,
+            started: 0,
+            vectors: ColumnVectors::new(),
         }
     }
 
@@ -85,8 +93,15 @@ impl<'a, H: Http> Writes<'a, H> {
         while let Some(part) = parts.next() {
             let place = self.place(chunk)?;
             let capacity = self.bytes_per_row * part.len() * 9 / 8 + 1024;
-            let mode = mode(place);
-            let body = encode::body(table, chunk, part, self.stamp, mode, made, capacity)?;
+            let body = encode::body(
+                table,
+                chunk,
+                part,
+                self.stamp,
+                &self.vectors,
+                made,
+                capacity,
+            )?;
             let bytes = body.len();
             if bytes <= self.limits.bytes {
                 self.bytes_per_row = bytes / part.len().max(1);
@@ -156,12 +171,15 @@ impl<'a, H: Http> Writes<'a, H> {
         body: Vec<u8>,
         rows: usize,
     ) -> Result<(), Unsent> {
+        self.started += 1;
         while let Some(oldest) = self.in_flight.excess() {
             self.settle(oldest)?;
         }
+        let kept = (self.is_snapshot() || !table.transforms.is_empty()).then(|| body.clone());
         let writing = self.client.start_write_of_rows(&place.name, body);
         self.in_flight.push(InFlight {
-            writing: writing.map_err(Trouble::of_idempotent)?,
+            writing,
+            body: kept,
             rows: rows as u64,
             table,
             view: chunk.view(),
@@ -171,21 +189,45 @@ impl<'a, H: Http> Writes<'a, H> {
     }
 
     /// Waits for all requests.
-    pub(super) fn finish(mut self) -> Result<(), Unsent> {
+    pub(super) fn finish(&mut self) -> Result<(), Unsent> {
         while let Some(oldest) = self.in_flight.pop() {
             self.settle(oldest)?;
         }
         Ok(())
     }
 
-    fn settle(&self, request: InFlight<'a, H::Exchange>) -> Result<(), Unsent> {
+    fn is_snapshot(&self) -> bool {
+        self.places.iter().flatten().any(|place| place.is_new)
+    }
+
+    /// Whether restarting the snapshot would repeat more than one request. Otherwise the host retries the
+    /// batch, by the operator's policy.
+    pub(super) fn is_long_snapshot(&self) -> bool {
+        self.started > 1 && self.is_snapshot()
+    }
+
+    fn settle(&mut self, request: InFlight<'a, H::Exchange>) -> Result<(), Unsent> {
         let InFlight { table, place, .. } = request;
-        let written = request.writing.wait();
+        let mut written = request.writing.and_then(Writing::wait);
+        let is_first_attempt = written.is_ok();
+        if is_first_attempt {
+            self.in_flight.succeeded();
+        } else if let Some(body) = request.body
+            && (self.is_long_snapshot() || !table.transforms.is_empty())
+        {
+            self.in_flight.shrink();
+            let mut first = Some(written);
+            let again = || {
+                self.client
+                    .start_write_of_rows(&place.name, body.clone())?
+                    .wait()
+            };
+            written = self.client.retrying(|| first.take().unwrap_or_else(again));
+        }
         let written =
             written.map_err(|trouble| self.explained(trouble, table, request.view, place))?;
-        // A load has no condition that could skip rows, so the server must report as many rows as
-        // were sent.
-        if place.is_new && written.rows_upserted() != request.rows {
+        // In a new namespace, only a repeated request finds documents that its condition skips.
+        if place.is_new && is_first_attempt && written.rows_upserted() != request.rows {
             return Err(Unsent::Error(Error::retryable(
                 "incomplete-load",
                 format!(
@@ -229,13 +271,5 @@ impl<'a, H: Http> Writes<'a, H> {
                 self.document.start_again()
             ),
         )
-    }
-}
-
-/// No reader sees a namespace that is being loaded, and nothing older is in it.
-pub(super) fn mode(place: &Place) -> Mode {
-    match place.is_new {
-        true => Mode::Load,
-        false => Mode::NewerWins,
     }
 }

@@ -45,7 +45,7 @@ fn a_snapshot_goes_into_a_new_namespace_and_the_checkpoint_patch_switches_to_it(
         )
     );
     assert_eq!(requests[1].0, fresh());
-    assert_eq!(requests[1].1.get("upsert_condition"), None);
+    assert!(requests[1].1.get("upsert_condition").is_some());
     assert_eq!(requests[1].1["create_namespace"], false);
     let row = &requests[2].1["patch_rows"][0];
     assert_eq!(row["active"], json!(fresh()));
@@ -90,7 +90,9 @@ fn an_empty_snapshot_still_makes_its_namespace() {
 fn another_attempt_never_meets_the_namespace_of_the_first() {
     let host = FakeHost::default();
     let mut sink = opened(&host, json!({}), keyed("v"), "A");
-    host.answers(created()).answers(raw(503, "", &[]));
+    host.answers(created())
+        .answers(raw(403, "", &[]))
+        .answers(created());
     sink.write(&mut snapshot(1), Some("A"), "B").unwrap_err();
     let first = host.requests()[0].0.clone();
     host.answers(created())
@@ -109,7 +111,9 @@ fn another_attempt_never_meets_the_namespace_of_the_first() {
 fn a_snapshot_that_was_not_written_whole_is_not_switched_to() {
     let host = FakeHost::default();
     let mut sink = opened(&host, json!({}), keyed("v"), "A");
-    host.answers(created()).answers(upserted(1));
+    host.answers(created())
+        .answers(upserted(1))
+        .answers(created());
     let error = sink.write(&mut snapshot(2), Some("A"), "B");
     assert!(matches!(error, Err(Error::Retryable(failure)) if failure.code == "incomplete-load"));
     host.finished();
@@ -126,7 +130,7 @@ fn a_snapshot_of_one_of_two_views_leaves_the_other_where_it_is() {
     .answers(found());
     let (mut sink, _) = open(&host, json!({}), vec![keyed("a/x"), keyed("b")]).unwrap();
     host.requests();
-    host.answers(upserted(1)).answers(upserted(1));
+    host.answers(created()).answers(upserted(1));
     host.answers(upserted(1)).answers(patched(1));
     let one_row = || vec![full(Values::Uints(vec![1]))];
     let mut batch = changes(one_row(), 1);
@@ -140,7 +144,7 @@ fn a_snapshot_of_one_of_two_views_leaves_the_other_where_it_is() {
         namespaces,
         [fresh.as_str(), &fresh, "docs-b-old", "docs-control"]
     );
-    assert_eq!(requests[1].1.get("upsert_condition"), None);
+    assert!(requests[1].1.get("upsert_condition").is_some());
     assert!(requests[2].1.get("upsert_condition").is_some());
     let row = &requests[3].1["patch_rows"][0];
     assert_eq!(row["active-a-x"], json!(fresh));

@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod incarnation;
+mod large_loads;
 mod maintenance;
 mod names;
 mod namespaces;

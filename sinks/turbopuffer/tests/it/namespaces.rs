@@ -81,7 +81,9 @@ fn a_namespace_deleted_before_the_checkpoint_could_be_read_is_looked_at_again() 
 fn a_namespace_deleted_while_it_is_loaded_is_made_and_loaded_again() {
     let host = FakeHost::default();
     let mut sink = opened(&host, json!({}), keyed(), "A");
-    host.answers(created()).answers(no_namespace());
+    host.answers(created())
+        .answers(no_namespace())
+        .answers(no_namespace());
     let error = sink.write(&mut snapshot(), Some("A"), "B");
     assert!(matches!(error, Err(Error::Retryable(_))), "{error:?}");
     let first = host.requests();
@@ -89,7 +91,7 @@ fn a_namespace_deleted_while_it_is_loaded_is_made_and_loaded_again() {
         .answers(upserted(1))
         .answers(patched(1));
     sink.write(&mut snapshot(), Some("A"), "B").unwrap();
-    assert_eq!(host.requests()[..2], first);
+    assert_eq!(host.requests()[..2], first[..2]);
 }
 
 #[test]

@@ -456,11 +456,29 @@ fn a_configuration_that_cannot_work_is_refused_with_the_fix() {
         (json!({}), &keyless, "unique key"),
     ];
     for (extra, view, expected) in cases {
-        let error = open(&FakeHost::default(), extra, vec![view.clone()]).map(drop);
+        let host = FakeHost::default();
+        host.answers(crate::support::no_namespace());
+        let error = open(&host, extra, vec![view.clone()]).map(drop);
         let Err(Error::Permanent(failure)) = error else {
             panic!("accepted: {expected}");
         };
         assert_eq!(failure.code, "invalid-config");
         assert!(failure.message.contains(expected), "{}", failure.message);
+    }
+}
+
+#[test]
+fn a_filterable_number_in_a_string_is_warned_about() {
+    let columns = [
+        ("k", ColumnType::Text),
+        ("price", ColumnType::Numeric(None)),
+    ];
+    for (settings, warns) in [
+        (json!({}), true),
+        (json!({"types": {"price": "float"}}), false),
+    ] {
+        let host = FakeHost::default();
+        opened(&host, settings, view("v", 1, &columns), "A");
+        assert_eq!(host.logged().concat().contains("price"), warns);
     }
 }

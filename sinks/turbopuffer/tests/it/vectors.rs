@@ -22,7 +22,7 @@ fn documents() -> View {
     )
 }
 
-fn texts(values: &[&str]) -> Values {
+pub fn texts(values: &[&str]) -> Values {
     let mut offsets = vec![0];
     let mut data = Vec::new();
     for value in values {
@@ -153,7 +153,7 @@ fn vectors_are_made_for_rows_whose_sources_changed_and_for_no_others() {
     assert_eq!(
         patch["patch_condition"],
         json!(["And", [
-            ["mz_timestamp", "Lt", {"$ref_new": "mz_timestamp"}],
+            ["mz_timestamp", "Lte", {"$ref_new": "mz_timestamp"}],
             ["source_hash", "Eq", {"$ref_new": "source_hash"}],
             ["deleted", "Eq", false],
         ]])
@@ -208,7 +208,9 @@ fn a_snapshot_is_embedded_without_a_patch() {
     let mut sink = made(&host);
     let mut batch = changes(rows(&["one"], &["{}"]), 1);
     batch.info.snapshot_of = vec![0];
-    host.answers(created()).answers(embedded(&[[0.0, 1.0]]));
+    host.answers(created())
+        .answers(found())
+        .answers(embedded(&[[0.0, 1.0]]));
     host.answers(upserted(1)).answers(patched(1));
     sink.write(&mut batch, Some("A"), "B").unwrap();
     host.finished();
@@ -242,12 +244,12 @@ fn one_text_that_is_refused_costs_only_its_own_row() {
 fn a_service_that_fails_is_an_error_and_commits_nothing() {
     for (response, code, text) in [
         (
-            raw(429, "", &[("retry-after", "7")]),
+            raw(429, "", &[("retry-after", "700")]),
             "embeddings-unavailable",
             "429",
         ),
         (
-            raw(503, "title: canary", &[]),
+            raw(503, "title: canary", &[("retry-after", "700")]),
             "embeddings-unavailable",
             "503",
         ),
@@ -275,7 +277,11 @@ fn a_service_that_fails_is_an_error_and_commits_nothing() {
     ] {
         let host = FakeHost::default();
         let mut sink = made(&host);
-        host.answers(kept(&[])).answers(response);
+        host.answers(kept(&[])).answers(response.clone());
+        if code == "embedding-dimensions" {
+            // The service also ignores the `dimensions` parameter.
+            host.answers(response);
+        }
         let error = sink.write(&mut changes(rows(&["one"], &["{}"]), 1), Some("A"), "B");
         let Err(Error::Retryable(failure) | Error::Permanent(failure)) = error else {
             panic!("{error:?}");
@@ -283,9 +289,67 @@ fn a_service_that_fails_is_an_error_and_commits_nothing() {
         assert_eq!(failure.code, code);
         assert!(failure.message.contains(text), "{}", failure.message);
         assert!(!failure.message.contains("canary"), "{}", failure.message);
-        assert_eq!(failure.retry_after_ms, (text == "429").then_some(7000));
+        assert_eq!(
+            failure.retry_after_ms,
+            (code == "embeddings-unavailable").then_some(700_000)
+        );
         host.finished();
     }
+}
+
+#[test]
+fn dimensions_are_requested_once_the_model_returns_another_size() {
+    let host = FakeHost::default();
+    let mut sink = made(&host);
+    host.answers(kept(&[])).answers(answer(
+        200,
+        json!({"data": [{"index": 0, "embedding": [1, 2, 3]}]}),
+    ));
+    host.answers(embedded(&[[0.0, 1.0]]))
+        .answers(upserted(1))
+        .answers(patched(1));
+    host.answers(kept(&[]))
+        .answers(embedded(&[[0.0, 1.0]]))
+        .answers(upserted(1))
+        .answers(patched(1));
+    for (expected, next) in [("A", "B"), ("B", "C")] {
+        sink.write(
+            &mut changes(rows(&[next], &["{}"]), 1),
+            Some(expected),
+            next,
+        )
+        .unwrap();
+    }
+    let requests = host
+        .requests()
+        .into_iter()
+        .filter(|(url, _)| url.contains(SERVICE));
+    let sent: Vec<_> = requests
+        .map(|(_, body)| body["dimensions"].as_u64())
+        .collect();
+    assert_eq!(sent, [None, Some(2), Some(2)]);
+}
+
+#[test]
+fn a_rejected_dimensions_parameter_causes_no_dead_letters() {
+    let (host, mut settings) = (FakeHost::default(), transform());
+    settings["transforms"][0]["model"] = json!("text-embedding-3-small");
+    let mut sink = opened(&host, settings, documents(), "A");
+    host.answers(kept(&[]))
+        .answers(raw(400, "{}", &[]))
+        .answers(embedded(&[[0.0, 1.0]]));
+    host.answers(upserted(1)).answers(patched(1));
+    let mut batch = changes(rows(&["one"], &["{}"]), 1);
+    sink.write(&mut batch, Some("A"), "B").unwrap();
+    assert_eq!(batch.rejected, []);
+    let requests = host.requests();
+    assert_eq!(
+        (
+            requests[1].1["dimensions"].as_u64(),
+            requests[2].1.get("dimensions")
+        ),
+        (Some(2), None)
+    );
 }
 
 #[test]
@@ -328,6 +392,14 @@ fn settings_that_cannot_be_are_refused() {
             with(json!({"api_key_secret": "sk-{x}"})),
             "not the key itself",
         ),
+        (
+            with(json!({"endpoint": "turbopuffer", "sources": ["n"]})),
+            "single text column",
+        ),
+        (
+            with(json!({"endpoint": "turbopuffer", "sources": ["title", "place"]})),
+            "single text column",
+        ),
         (with(json!({"batch_texts": 0})), "from 1 to 2048"),
         (with(json!({"dimensions": 20000})), "1 to 10752"),
     ] {
@@ -336,6 +408,7 @@ fn settings_that_cannot_be_are_refused() {
         view.columns
             .extend(crate::support::view("v", 0, &[("n", ColumnType::Int64)]).columns);
         let host = FakeHost::default();
+        host.answers(crate::support::no_namespace());
         let error = open(&host, extra.clone(), vec![view])
             .err()
             .expect("an error");

@@ -1,32 +1,22 @@
 //! `mz-wasm-sink check`: what can be known before a run.
 
-mod local;
-mod postgres;
 mod report;
-mod source;
-mod target;
-
-use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
+use mz_sink_runtime::check::{self, CheckOptions, Report};
+use mz_sink_runtime::{Deployment, Failure};
 
-use crate::commands::deployment::Deployment;
-use crate::commands::{fetch, load};
-use crate::config::ComponentPlace;
-use crate::exit::Failure;
+use crate::commands::chosen::ChosenSink;
+use crate::commands::runtime::block_on;
+use crate::config::{ComponentPlace, Config};
 use crate::telemetry::{self, LogFormat};
-use report::Report;
+use report::Printer;
 
 /// Arguments of `check`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The sink component: a .wasm file, or oci://REGISTRY/NAME@sha256:DIGEST.
-    #[arg(value_parser = fetch::argument())]
-    component: ComponentPlace,
-    /// The configuration; by default `mz-wasm-sink.toml` beside the component.
-    #[arg(long, short)]
-    config: Option<PathBuf>,
+    #[command(flatten)]
+    sink: ChosenSink,
     /// Do not read the objects. This skips the check that keys are unique.
     #[arg(long)]
     no_data: bool,
@@ -45,42 +35,26 @@ pub struct Arguments {
 /// when an error was found.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let config = load::config(&arguments.component, arguments.config.as_deref())?;
-    let runtime = tokio::runtime::Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
-    let mut report = Report::new(arguments.json);
-    let looked = runtime.block_on(async {
-        let deployment = Deployment::load(&arguments.component, config, None).await?;
-        look(&deployment, arguments, &mut report).await
-    });
-    // A blocking task that never ends must not keep the process alive.
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    looked?;
-    report.finish()
+    let (component, config) = arguments.sink.find()?;
+    let options = CheckOptions {
+        skip_data: arguments.no_data,
+        skip_target: arguments.no_target,
+    };
+    print(&component, config, options, arguments.json)
 }
 
-async fn look(
-    deployment: &Deployment,
-    arguments: &Arguments,
-    report: &mut Report,
+/// Runs the checks and prints their findings.
+pub(super) fn print(
+    component: &ComponentPlace,
+    config: Config,
+    options: CheckOptions,
+    json: bool,
 ) -> Result<(), Failure> {
-    local::look(deployment, report)?;
-    postgres::look(deployment, report).await?;
-    let session = deployment.session();
-    let mut source = deployment.source();
-    let seen = source::look(&mut source, &session, arguments.no_data, report).await?;
-    let resumes = match (&seen, arguments.no_target) {
-        (_, true) => {
-            report.skipped(&["target", "checkpoint"], "not asked for")?;
-            None
-        }
-        (None, _) => {
-            report.skipped(&["target", "checkpoint"], "the views are not known")?;
-            None
-        }
-        (Some(seen), false) => target::look(deployment, &session, seen, report).await?,
-    };
-    match &seen {
-        Some(seen) => source::try_out(&mut source, &session, seen, resumes, report).await,
-        None => report.skipped(&["subscribe"], "the views are not known"),
-    }
+    let printer = Printer::new(json);
+    let mut report = Report::new(move |finding| printer.print(finding));
+    block_on(async {
+        let deployment = Deployment::load(component, config, None).await?;
+        check::run(&deployment, options, &mut report).await
+    })?;
+    printer.finish(report.findings())
 }

@@ -3,51 +3,38 @@
 use std::io::IsTerminal;
 
 use mz_sink_core::check::{Finding, Level};
+use mz_sink_runtime::Failure;
 use serde_json::json;
 
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// The format of the JSON object, raised when its meaning changes.
 const FORMAT: u32 = 1;
 
-/// All findings so far.
-pub struct Report {
+/// Formats findings for standard output.
+#[derive(Clone, Copy)]
+pub struct Printer {
     is_json: bool,
     has_colours: bool,
-    findings: Vec<Finding>,
 }
 
-impl Report {
-    /// No findings yet.
+impl Printer {
+    /// Uses colours if standard output is a terminal.
     pub fn new(is_json: bool) -> Self {
         let is_terminal = std::io::stdout().is_terminal();
         Self {
             is_json,
             has_colours: is_terminal && std::env::var_os("NO_COLOR").is_none(),
-            findings: Vec::new(),
         }
     }
 
-    /// Adds a finding, and prints it unless the output is JSON.
+    /// Prints a finding unless the output is JSON.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn add(&mut self, finding: Finding) -> Result<(), Failure> {
+    pub fn print(&self, finding: &Finding) -> Result<(), Failure> {
         if !self.is_json {
-            output::print(&self.line(&finding))?;
-        }
-        self.findings.push(finding);
-        Ok(())
-    }
-
-    /// Reports checks that were skipped.
-    ///
-    /// # Errors
-    /// As [`Self::add`].
-    pub fn skipped(&mut self, checks: &[&'static str], why: &str) -> Result<(), Failure> {
-        for check in checks {
-            self.add(Finding::skipped(check, "", why))?;
+            output::print(&self.line(finding))?;
         }
         Ok(())
     }
@@ -82,8 +69,8 @@ impl Report {
     ///
     /// # Errors
     /// When there is an error among the findings.
-    pub fn finish(self) -> Result<(), Failure> {
-        let count = |level| self.findings.iter().filter(|f| f.level == level).count();
+    pub fn finish(self, findings: &[Finding]) -> Result<(), Failure> {
+        let count = |level| findings.iter().filter(|f| f.level == level).count();
         let (errors, warnings) = (count(Level::Error), count(Level::Warning));
         let words = |n: usize, word: &str| match n {
             1 => format!("1 {word}"),
@@ -96,7 +83,7 @@ impl Report {
                 "ok": errors == 0,
                 "errors": errors,
                 "warnings": warnings,
-                "findings": self.findings,
+                "findings": findings,
             });
             output::print(&output::json(&format!("{told}\n")))?;
         } else {

@@ -1,14 +1,11 @@
 //! `dlq discard`.
 
-use std::collections::BTreeSet;
-
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::LetterFile;
+use mz_sink_runtime::Failure;
+use mz_sink_runtime::dead_letters::{counted, file_failure, remove};
 
-use super::{Chosen, Place, counted, file_failure, of_sink, path_in, warn_of_cut};
+use super::{Chosen, Place, warn_of_cut};
 use crate::commands::confirm::confirm;
-use crate::config::Config;
-use crate::exit::Failure;
 use crate::output;
 
 /// Arguments of `dlq discard`.
@@ -27,35 +24,21 @@ pub struct Arguments {
 ///
 /// # Errors
 /// When the file cannot be rewritten: nothing is taken out then.
-pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let mut file = LetterFile::lock(&arguments.place.path()?).map_err(file_failure)?;
+pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
+    let place = &arguments.place;
+    let sink = arguments
+        .chosen
+        .take_sink(place.file.is_some() || place.scope.names_sink())?;
+    let mut file = LetterFile::lock(&place.path(sink.as_ref())?).map_err(file_failure)?;
     warn_of_cut(&file);
     let chosen = arguments.chosen.of(&file)?;
     if chosen.is_empty() {
         return output::print("no dead letters\n");
     }
-    let question = format!("give up {} for good?", counted(chosen.len()));
+    let question = format!("discard {} permanently?", counted(chosen.len()));
     if !confirm(&question, arguments.yes)? {
         return output::print("nothing was taken out\n");
     }
-    let text = take_out(&mut file, &chosen)?;
+    let text = remove(&mut file, &chosen)?;
     output::print(&format!("{text}\n"))
-}
-
-/// Gives up the rows of some dead letters, or of all if no id is given. The sink must not run. Returns
-/// what has happened.
-///
-/// # Errors
-/// As [`run`].
-pub fn chosen(config: &Config, ids: &[String]) -> Result<String, Failure> {
-    let mut file = LetterFile::lock(&path_in(config)?).map_err(file_failure)?;
-    let chosen = of_sink(&file, config, ids)?;
-    take_out(&mut file, &chosen)
-}
-
-fn take_out(file: &mut LetterFile, chosen: &[Entry]) -> Result<String, Failure> {
-    let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
-    file.keep_only(|entry| !ids.contains(&entry.id))
-        .map_err(file_failure)?;
-    Ok(format!("{} taken out", counted(chosen.len())))
 }

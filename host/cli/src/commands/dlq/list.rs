@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use clap::Args;
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
+use mz_sink_runtime::Failure;
+use mz_sink_runtime::dead_letters::{counted, entries, file_failure};
 use serde_json::json;
 
-use super::{Filters, Place, counted, entries, file_failure, warn_of_cut};
-use crate::exit::Failure;
+use super::{Filters, Place, warn_of_cut};
+use crate::commands::component;
+use crate::config::ComponentPlace;
+use crate::format;
 use crate::output::{self, one_line};
 
 /// As much of an id as is shown.
@@ -19,6 +23,8 @@ const NONE: &str = "no dead letters\n";
 /// Arguments of `dlq list`.
 #[derive(Args)]
 pub struct ListArguments {
+    #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
+    component: Option<ComponentPlace>,
     #[command(flatten)]
     place: Place,
     #[command(flatten)]
@@ -30,7 +36,10 @@ pub struct ListArguments {
 
 /// Arguments of `dlq show`.
 #[derive(Args)]
+#[command(allow_missing_positional = true)]
 pub struct ShowArguments {
+    #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
+    component: Option<ComponentPlace>,
     /// The id, or enough of its beginning.
     id: String,
     #[command(flatten)]
@@ -42,7 +51,7 @@ pub struct ShowArguments {
 /// # Errors
 /// When the file cannot be read.
 pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let path = arguments.place.path()?;
+    let path = arguments.place.path(arguments.component.as_ref())?;
     // A sink makes its file when it starts. One that somebody names should be there.
     if arguments.place.file.is_none() && !path.exists() {
         return output::print(if arguments.json { "" } else { NONE });
@@ -60,23 +69,18 @@ pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
     if chosen.is_empty() {
         return output::print(NONE);
     }
-    let view = width(&chosen, |entry| &entry.view, "view");
-    let category = width(&chosen, |entry| &entry.category, "category");
-    text += &format!(
-        "{:SHORT$}  {:24}  {:view$}  {:6}  {:category$}  why\n",
-        "id", "time", "view", "change", "category"
-    );
+    let mut table = format::table([["id", "time", "view", "change", "category", "why"]]);
     for entry in &chosen {
-        text += &format!(
-            "{:SHORT$}  {:24}  {:view$}  {:6}  {:category$}  {}\n",
-            entry.id.get(..SHORT).unwrap_or(&entry.id),
+        table.add_row([
+            entry.id.get(..SHORT).unwrap_or(&entry.id).to_owned(),
             output::time(entry.change.time),
             one_line(&entry.view),
-            entry.change.op,
+            entry.change.op.to_string(),
             one_line(&entry.category),
             one_line(&entry.message),
-        );
+        ]);
     }
+    text += &(table.trim_fmt() + "\n");
     let mut categories = BTreeMap::new();
     for entry in &chosen {
         *categories.entry(one_line(&entry.category)).or_insert(0) += 1;
@@ -94,7 +98,8 @@ pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
 /// # Errors
 /// When the file cannot be read, or has no such entry.
 pub fn show(arguments: &ShowArguments) -> Result<(), Failure> {
-    let file = LetterFile::read(&arguments.place.path()?).map_err(file_failure)?;
+    let file = LetterFile::read(&arguments.place.path(arguments.component.as_ref())?)
+        .map_err(file_failure)?;
     let selection = Selection {
         ids: vec![arguments.id.clone()],
         ..Selection::default()
@@ -104,13 +109,6 @@ pub fn show(arguments: &ShowArguments) -> Result<(), Failure> {
         output::print(&output::json(&format!("{value:#}\n")))?;
     }
     Ok(())
-}
-
-fn width(entries: &[Entry], of: impl Fn(&Entry) -> &String, heading: &str) -> usize {
-    let lengths = entries
-        .iter()
-        .map(|entry| one_line(of(entry)).chars().count());
-    lengths.max().unwrap_or(0).max(heading.len())
 }
 
 fn without_values(entry: &Entry) -> serde_json::Value {

@@ -4,18 +4,18 @@ mod discard;
 mod list;
 mod replay;
 
-pub use discard::chosen as discard_chosen;
-pub use replay::{chosen as replay_chosen, entries as entries_of, failure as replay_failure};
-
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_driver::{LetterFile, LetterFileError};
+use mz_sink_driver::LetterFile;
+use mz_sink_runtime::dead_letters::{configured_path, entries};
+use mz_sink_runtime::{Builtin, Failure};
+use mz_sink_supervisor::locate;
 
-use crate::commands::chosen::Served;
-use crate::config::Config;
-use crate::exit::Failure;
+use crate::commands::chosen::Scope;
+use crate::commands::component;
+use crate::config::ComponentPlace;
 use crate::output;
 
 /// Arguments of `dlq`.
@@ -51,7 +51,7 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::List(arguments) => list::list(&arguments),
         Command::Show(arguments) => list::show(&arguments),
         Command::Replay(arguments) => replay::run(arguments),
-        Command::Discard(arguments) => discard::run(&arguments),
+        Command::Discard(arguments) => discard::run(arguments),
     }
 }
 
@@ -61,53 +61,28 @@ struct Place {
     /// The file of dead letters; otherwise `dead_letter.path` of the configuration.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// The configuration of the sink.
-    #[arg(long, short, value_name = "FILE", default_value = "mz-wasm-sink.toml")]
-    config: PathBuf,
     #[command(flatten)]
-    served: Served,
+    scope: Scope,
 }
 
 impl Place {
-    fn path(&self) -> Result<PathBuf, Failure> {
-        if let Some(file) = &self.file {
-            return Ok(file.clone());
-        }
-        match self.served.find()? {
-            Some(sink) => path_in(&sink.config),
-            None => path_in(&config(&self.config)?),
+    fn path(&self, sink: Option<&ComponentPlace>) -> Result<PathBuf, Failure> {
+        match &self.file {
+            Some(file) => Ok(file.clone()),
+            None => {
+                let found = self.scope.find(sink)?;
+                // The component is not loaded here, so a mistyped name or id would go unnoticed.
+                if let Some(name) = sink.and_then(locate::as_name)
+                    && Builtin::named(name).is_none()
+                    && found.component().ok().as_ref() == sink
+                {
+                    let text = format!("{name} is neither this sink nor the id of a dead letter");
+                    return Err(Failure::usage("arguments", text));
+                }
+                configured_path(&found.config)
+            }
         }
     }
-}
-
-fn config(path: &std::path::Path) -> Result<Config, Failure> {
-    let config = Config::load(path, |name| std::env::var(name).ok());
-    config.map_err(|e| Failure::usage("config", e))
-}
-
-/// The file that a configuration names.
-fn path_in(config: &Config) -> Result<PathBuf, Failure> {
-    config.dead_letter.path.clone().ok_or_else(|| {
-        let missing = "is not set, so that rows were only named in the log; set it to keep them";
-        Failure::usage("config", config.wrong("dead_letter.path", missing))
-    })
-}
-
-/// The dead letters of a sink; `None` if its configuration keeps none.
-///
-/// # Errors
-/// When the file cannot be read.
-pub fn kept(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
-    let Some(path) = &config.dead_letter.path else {
-        return Ok(None);
-    };
-    if !path.exists() {
-        return Ok(Some(Vec::new()));
-    }
-    let file = LetterFile::read(path).map_err(file_failure)?;
-    let entries = file.letters.entries.into_iter();
-    let own = entries.filter(|entry| entry.sink_id == config.sink_id);
-    Ok(Some(own.collect()))
 }
 
 /// Which dead letters are meant.
@@ -138,6 +113,8 @@ impl Filters {
 /// Dead letters that something is done with: some must be named in some way.
 #[derive(Args)]
 struct Chosen {
+    #[arg(value_name = "SINK", help = component::HELP, value_parser = component::argument())]
+    first: Option<ComponentPlace>,
     /// Ids, or enough of their beginnings.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
@@ -149,6 +126,27 @@ struct Chosen {
 }
 
 impl Chosen {
+    /// Takes the first argument if it names a sink. It is an id if it is hexadecimal and not a file,
+    /// or if an option has named the sink already.
+    fn take_sink(&mut self, is_named: bool) -> Result<Option<ComponentPlace>, Failure> {
+        let Some(first) = self.first.take() else {
+            return Ok(None);
+        };
+        let is_id =
+            locate::as_name(&first).is_some_and(|name| name.chars().all(|c| c.is_ascii_hexdigit()));
+        if !is_named && !is_id {
+            return Ok(Some(first));
+        }
+        if self.all {
+            let text = format!(
+                "the id {first} cannot be used with --all; if it is a sink, pass it with --sink"
+            );
+            return Err(Failure::usage("arguments", text));
+        }
+        self.ids.insert(0, first.to_string());
+        Ok(None)
+    }
+
     fn of(&self, letters: &LetterFile) -> Result<Vec<Entry>, Failure> {
         let filters = &self.filters;
         let given = [&filters.view, &filters.category, &filters.sink_id];
@@ -162,41 +160,12 @@ impl Chosen {
     }
 }
 
-/// Some dead letters of a sink, or all of them if no id is given. Other sinks may use the same file.
-fn of_sink(letters: &LetterFile, config: &Config, ids: &[String]) -> Result<Vec<Entry>, Failure> {
-    let selection = Selection {
-        ids: ids.to_vec(),
-        sink_id: Some(config.sink_id.clone()),
-        ..Selection::default()
-    };
-    entries(letters, &selection)
-}
-
-fn entries(letters: &LetterFile, selection: &Selection) -> Result<Vec<Entry>, Failure> {
-    let chosen = selection.of(&letters.letters.entries);
-    let chosen = chosen.map_err(|e| Failure::usage("arguments", e))?;
-    Ok(chosen.into_iter().cloned().collect())
-}
-
-fn file_failure(error: LetterFileError) -> Failure {
-    Failure::failed("dead-letter", error)
-}
-
 /// What a worker that was killed has left of a line.
 fn warn_of_cut(letters: &LetterFile) {
     if letters.letters.fragment.is_some() {
         // Without a reader nothing is lost.
         drop(output::tell(
-            "the last line was cut off while it was written, and is left out: its row was not \
-             given up and comes again",
+            "the last line was cut off while it was written, and is left out: its row will be delivered again",
         ));
-    }
-}
-
-/// `1 dead letter`, `2 dead letters`.
-fn counted(count: usize) -> String {
-    match count {
-        1 => "1 dead letter".into(),
-        _ => format!("{count} dead letters"),
     }
 }

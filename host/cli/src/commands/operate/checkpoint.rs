@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use mz_sink_core::checkpoint::{Checkpoint, MAX_BYTES, ViewIdentity};
 use mz_sink_core::steer;
 use mz_sink_core::types::Guarantee;
+use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 
 use super::{table, time};
-use crate::commands::chosen::ChosenSink;
+use crate::commands::chosen::{ChosenSink, NamedSink};
 use crate::commands::confirm::confirm;
-use crate::commands::deployment::Deployment;
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -41,7 +40,7 @@ enum Command {
     /// Go on from a text that was exported before. The sink repeats the changes since then.
     Import {
         #[command(flatten)]
-        sink: ChosenSink,
+        sink: NamedSink,
         /// The file with the text; `-` is standard input.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
@@ -82,7 +81,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         Command::Import { sink, from, yes } => {
             let given = read(from)?;
-            import(sink, &given, *yes)
+            import(&sink.clone().into(), &given, *yes)
         }
         Command::Reset { sink, yes } => reset(sink, *yes),
     }
@@ -93,7 +92,7 @@ async fn stored(sink: &ChosenSink) -> Result<(Deployment, String), Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let session = deployment.session();
     let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-    let standing = standing.map_err(|error| super::of_session(&error))?;
+    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
     match standing.stored {
         Some(text) => Ok((deployment, text)),
         None => Err(Failure::failed(
@@ -148,7 +147,7 @@ fn read(from: &Path) -> Result<String, Failure> {
 }
 
 fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> {
-    let question = "go on from this checkpoint? The sink repeats the changes since then, and the \
+    let question = "resume from this checkpoint? The sink repeats the changes since then, and the \
                     target is right again when it has caught up.";
     if !confirm(question, is_sure)? {
         return output::print("nothing was changed\n");
@@ -158,12 +157,19 @@ fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> 
         let sink_id = &deployment.config.sink_id;
         let counts = deployment.inspection.guarantee != Guarantee::AtLeastOnce;
         let decide = |stored: Option<&str>, views: Vec<_>| {
-            steer::import(stored, given, sink_id, &views, counts, super::operator())
+            steer::import(
+                stored,
+                given,
+                sink_id,
+                &views,
+                counts,
+                checkpoint_ops::operator(),
+            )
         };
-        super::steer(&deployment, decide).await
+        checkpoint_ops::update(&deployment, decide).await
     })?;
     output::print(&format!(
-        "the sink goes on from {}\n",
+        "the sink resumes from {}\n",
         written.frontier.map_or("the beginning".into(), time)
     ))
 }
@@ -171,7 +177,7 @@ fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> 
 fn reset(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
     let text = block_on(async {
         let deployment = super::load(sink).await?;
-        let about = super::about_snapshot(&deployment);
+        let about = checkpoint_ops::snapshot_effect(&deployment);
         let question = format!(
             "forget how far the sink has got? It begins with a snapshot of every view. {about}"
         );
@@ -185,10 +191,10 @@ fn reset(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
                 sink_id,
                 digest,
                 views,
-                super::operator(),
+                checkpoint_ops::operator(),
             ))
         };
-        super::steer(&deployment, decide).await?;
+        checkpoint_ops::update(&deployment, decide).await?;
         Ok(format!("the sink begins again with a snapshot. {about}\n"))
     })?;
     output::print(&text)

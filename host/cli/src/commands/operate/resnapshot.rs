@@ -1,15 +1,12 @@
 //! `mz-wasm-sink resnapshot`.
 
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::steer::{SteerError, ask_for_snapshot};
+use mz_sink_runtime::{Failure, checkpoint_ops};
 use serde_json::json;
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
-use crate::commands::deployment::Deployment;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
 use crate::output;
 use crate::telemetry::{self, LogFormat};
 
@@ -48,35 +45,17 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let asked = block_on(async {
         let deployment = super::load(&arguments.sink).await?;
-        let about = super::about_snapshot(&deployment);
+        let about = checkpoint_ops::snapshot_effect(&deployment);
         if !confirm(
             &format!("take a new snapshot of {what}? {about}"),
             arguments.yes,
         )? {
             return Ok(None);
         }
-        ask(&deployment, &arguments.view).await.map(Some)
+        checkpoint_ops::request_snapshot(&deployment, &arguments.view)
+            .await
+            .map(Some)
     })?;
     let text = asked.unwrap_or_else(|| "nothing was changed".into());
     output::print(&format!("{text}\n"))
-}
-
-/// Asks for a new snapshot of some views, or of all if none is named. Returns what happens next.
-///
-/// # Errors
-/// As [`run`].
-pub async fn ask(deployment: &Deployment, views: &[String]) -> Result<String, Failure> {
-    let asked = super::steer(deployment, |stored, _| {
-        let found = stored.ok_or(SteerError::NothingCommitted)?;
-        let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
-        ask_for_snapshot(&found, views, super::operator())
-    });
-    let asked = asked.await?;
-    let views = asked.views.iter().filter(|view| view.needs_snapshot);
-    let views: Vec<_> = views.map(|view| view.name.as_str()).collect();
-    Ok(format!(
-        "a new snapshot of {} comes at once if the sink is running, and otherwise when it starts. {}",
-        output::one_line(&views.join(", ")),
-        super::about_snapshot(deployment)
-    ))
 }

@@ -1,12 +1,11 @@
 //! `mz-wasm-sink retire`.
 
 use mz_sink_driver::{Belongings, SteerFailure};
+use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
-use crate::commands::deployment::Deployment;
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -35,7 +34,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let session = deployment.session();
         let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
         let found = mz_sink_driver::belongings(&mut source, &mut sink, &session).await;
-        let found = found.map_err(|error| super::of_session(&error))?;
+        let found = found.map_err(|error| checkpoint_ops::session_failure(&error))?;
         let Some(Belongings {
             things: mut found,
             has_checkpoint,
@@ -87,15 +86,15 @@ async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure>
         &mut source,
         &mut sink,
         &session,
-        super::operator(),
+        checkpoint_ops::operator(),
         keep_data,
     )
     .await;
     match retired {
         Ok(true) => Ok(()),
         Ok(false) => Err(unable()),
-        Err(SteerFailure::Session(cause)) => Err(super::of_session(&cause)),
-        Err(SteerFailure::Write(cause)) => Err(super::of_write(&cause)),
+        Err(SteerFailure::Session(cause)) => Err(checkpoint_ops::session_failure(&cause)),
+        Err(SteerFailure::Write(cause)) => Err(checkpoint_ops::write_failure(&cause)),
         Err(error) => Err(Failure::failed("checkpoint", error)),
     }
 }

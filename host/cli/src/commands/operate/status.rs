@@ -7,15 +7,14 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
+use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
 
 use super::{table, time};
 use crate::commands::chosen::ChosenSink;
-use crate::commands::deployment::Deployment;
-use crate::commands::dlq::kept;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
+use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -51,13 +50,19 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
             let session = deployment.session();
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-            let standing = standing.map_err(|error| super::of_session(&error))?;
+            let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
             let mut status = Status::new(&deployment, &standing)?;
-            status.worker = remote::running(&status.sink_id).await;
+            status.set_worker(remote::running(&status.sink_id).await);
+            let committed = status.found.as_ref().and_then(|found| found.frontier);
+            if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
+                let left = checkpoint_ops::history_left(&deployment, &standing, committed).await;
+                status.history_left_ms =
+                    left.map_err(|error| checkpoint_ops::session_failure(&error))?;
+            }
             if arguments.rows {
                 let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
                 let rows = mz_sink_driver::count_rows(&mut source, &mut sink, &session).await;
-                status.rows = rows.map_err(crate::commands::verify::failure)?;
+                status.rows = rows.map_err(mz_sink_runtime::verify::failure)?;
             }
             output::print(&match arguments.json {
                 true => output::json(&format!("{}\n", status.json())),
@@ -79,9 +84,12 @@ struct Status {
     is_same_component: bool,
     /// How far the objects are ahead of the target. `None` before the first commit.
     lag: Option<Duration>,
-    /// For how long the sink could still be stopped and resume, from the last commit. Negative: the
-    /// history is lost.
+    /// Whether `lag` comes from the worker. The checkpoint of an idle sink overstates it.
+    is_lag_exact: bool,
+    /// How far the history reaches back before the last commit. Negative: it is lost.
     margin_ms: Option<i128>,
+    /// How long the sink could be stopped and still resume, as in `sinks`.
+    history_left_ms: Option<i128>,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
     /// The rows in the target by view, if they were counted.
@@ -101,6 +109,12 @@ impl Status {
         let committed = found.as_ref().and_then(|found| found.frontier);
         let written = standing.frontiers.iter().map(|found| found.write);
         let written = written.filter(|write| *write != CLOSED).max();
+        // The frontier of a view with a refresh schedule lies in the future.
+        let now = std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis() as u64;
+        let written = written.map(|written| written.min(now));
         let lag = committed.map(|committed| {
             let behind = written.map_or(0, |written| written.saturating_sub(committed));
             Duration::from_millis(behind)
@@ -117,10 +131,24 @@ impl Status {
             margin_ms: margin.filter(|_| committed != Some(CLOSED)),
             found,
             lag,
-            letters: kept(&deployment.config)?,
+            is_lag_exact: false,
+            history_left_ms: None,
+            letters: dead_letters::list(&deployment.config)?,
             rows: Vec::new(),
             worker: None,
         })
+    }
+
+    fn set_worker(&mut self, worker: Option<mz_sink_admin::Status>) {
+        let epoch = self.found.as_ref().map(|found| found.epoch);
+        let writer = worker
+            .as_ref()
+            .filter(|worker| worker.is_ready && worker.epoch == epoch);
+        if let Some(lag_ms) = writer.and_then(|writer| writer.lag_ms) {
+            self.lag = self.lag.min(Some(Duration::from_millis(lag_ms)));
+            self.is_lag_exact = true;
+        }
+        self.worker = worker;
     }
 
     fn text(&self) -> String {
@@ -132,7 +160,11 @@ impl Status {
         let frontier = found.frontier.map_or("nothing is committed".into(), time);
         rows.push(("frontier", frontier));
         if let Some(lag) = self.lag {
-            rows.push(("behind by", humantime::format_duration(lag).to_string()));
+            let bound = if self.is_lag_exact { "" } else { "at most " };
+            rows.push((
+                "behind by",
+                format!("{bound}{}", duration(lag, DurationStyle::Column)),
+            ));
         }
         rows.push(("history", self.margin()));
         rows.push(("epoch", found.epoch.to_string()));
@@ -141,12 +173,15 @@ impl Status {
             "component",
             match self.is_same_component {
                 true => one_line(&found.component),
-                false => format!("{}, and not the given one", one_line(&found.component)),
+                false => format!(
+                    "{} (differs from the given one)",
+                    one_line(&found.component)
+                ),
             },
         ));
         if let Some(worker) = &self.worker {
             let commit = worker.last_commit_ago_ms.map(|ago| {
-                let ago = humantime::format_duration(Duration::from_millis(ago));
+                let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
                 format!(", last commit {ago} ago")
             });
             let text = format!("{}{}", worker.state, commit.unwrap_or_default());
@@ -181,14 +216,17 @@ impl Status {
 
     /// What the history means for a stop.
     fn margin(&self) -> String {
-        match self.margin_ms {
+        match self.history_left_ms {
+            None if self.margin_ms.is_some() => "held only while a worker runs".into(),
             None => "not needed".into(),
-            Some(..0) => "LOST: the sink cannot resume; see `resnapshot`".into(),
+            Some(..0) => {
+                "LOST: the next start needs a new snapshot; if it stalls, run `resnapshot`".into()
+            }
             Some(margin) => {
                 let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));
                 format!(
-                    "reaches back {} before the last commit",
-                    humantime::format_duration(margin)
+                    "{} left to resume from the last commit",
+                    duration(margin, DurationStyle::Column)
                 )
             }
         }
@@ -201,6 +239,7 @@ impl Status {
             "frontier": found.and_then(|f| f.frontier).map(|frontier| frontier.to_string()),
             "lag_ms": self.lag.map(|lag| lag.as_millis() as u64),
             "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
+            "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
             "epoch": found.map(|f| f.epoch),
             "generation": found.map(|f| f.generation),
             "component": found.map(|f| &f.component),

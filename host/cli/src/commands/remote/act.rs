@@ -1,20 +1,24 @@
 //! `mz-wasm-sink pause`, `resume` and `restart`.
 
+use std::path::PathBuf;
+
+use mz_sink_runtime::{Failure, random_seed};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::client::part;
-use super::{Place, here, name};
+use super::{Place, here, name, resolve_name};
 use crate::commands::runtime::block_on;
-use crate::commands::worker::random_seed;
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// Arguments of these commands.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The sink: TENANT/NAME, or only its name.
-    sink: String,
+    /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Default: ./mz-wasm-sink.toml.
+    sink: Option<String>,
+    /// The configuration of the sink, instead of the argument.
+    #[arg(long, short, value_name = "FILE", conflicts_with = "sink")]
+    config: Option<PathBuf>,
     #[command(flatten)]
     place: Place,
 }
@@ -24,8 +28,13 @@ pub struct Arguments {
 /// # Errors
 /// When one cannot be reached, or refuses.
 pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
-    let Arguments { sink, place } = arguments;
-    let done = block_on(ask(place, sink, action, &json!({})))?;
+    let Arguments {
+        sink,
+        config,
+        place,
+    } = arguments;
+    let sink = resolve_name(sink.as_deref(), config.as_deref())?;
+    let done = block_on(ask(place, &sink, action, &json!({})))?;
     output::print(&done)
 }
 

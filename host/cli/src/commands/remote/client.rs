@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use mz_sink_admin::Problem;
+use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 
-use crate::exit::Failure;
 use crate::output::one_line;
 
 /// A process that is there answers quickly.
@@ -34,7 +34,7 @@ impl Process {
     /// When the system refuses.
     pub fn at(url: &str, token: Option<String>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            let text = format!("{url} is no address; write it as http://127.0.0.1:6880");
+            let text = format!("{url} is not a URL; write it as http://127.0.0.1:6880");
             return Err(Failure::usage("arguments", text));
         }
         let tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;

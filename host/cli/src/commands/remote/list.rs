@@ -1,10 +1,14 @@
 //! `mz-wasm-sink sinks`.
 
+use std::time::Duration;
+
+use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
+use mz_sink_runtime::Failure;
 
 use super::{Place, name};
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
+use crate::format::{self, DurationStyle};
 use crate::output::{self, one_line};
 
 /// A name takes at most so many columns, so that the table fits 80. `--json` has all of it.
@@ -36,7 +40,22 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if sinks.is_empty() {
         return output::print("no sink is running\n");
     }
-    output::print(&table(&sinks))
+    let flagged = block_on(with_dead_letters(&arguments.place))?;
+    output::print(&table(&sinks, &flagged))
+}
+
+async fn with_dead_letters(place: &Place) -> Result<Vec<String>, Failure> {
+    let mut names = Vec::new();
+    for process in place.processes()? {
+        // An older process lacks this route, and an unreachable one was already reported.
+        names.extend(
+            process
+                .get::<Vec<String>>("/api/v1/dead-letters")
+                .await
+                .unwrap_or_default(),
+        );
+    }
+    Ok(names)
 }
 
 /// A time in at most seven columns.
@@ -44,13 +63,7 @@ fn short(millis: Option<u64>) -> String {
     let Some(millis) = millis else {
         return "-".into();
     };
-    let seconds = millis / 1000;
-    match seconds {
-        0..60 => format!("{:.1}s", millis as f64 / 1000.0),
-        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        3600..360_000 => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-        _ => format!("{}days", seconds / 86400),
-    }
+    format::duration(Duration::from_millis(millis), DurationStyle::Column)
 }
 
 /// The beginning of a text that is too long.
@@ -81,28 +94,33 @@ fn wrapped(text: &str) -> String {
     lines
 }
 
-fn table(sinks: &[Status]) -> String {
-    let names = sinks
-        .iter()
-        .map(|sink| one_line(&name(sink)).chars().count());
-    let width = names.max().unwrap_or(0).clamp(4, NAME);
-    let mut text = format!(
-        "{:width$}  {:11}  {:>7}  {:>12}  {:>7}\n",
-        "SINK", "STATE", "BEHIND", "COMMITTED", "HISTORY"
-    );
+fn table(sinks: &[Status], with_dead_letters: &[String]) -> String {
+    // The padding sets minimum widths, so that columns stay put between invocations.
+    let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
+    for column in table.column_iter_mut().skip(2) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
     for sink in sinks {
         let history = match sink.history_left_ms {
             Some(..0) => "gone".into(),
             left => short(left.map(i64::unsigned_abs)),
         };
-        text += &format!(
-            "{:width$}  {:11}  {:>7}  {:>12}  {:>7}\n",
-            cut(&one_line(&name(sink)), width),
+        table.add_row([
+            cut(&one_line(&name(sink)), NAME),
             one_line(&sink.state),
             short(sink.lag_ms),
-            sink.changes_committed,
-            history
-        );
+            sink.changes_committed.to_string(),
+            history,
+        ]);
+    }
+    let mut lines = table.lines().map(|line| format!("{}\n", line.trim_end()));
+    let mut text = lines.next().unwrap_or_default();
+    for (sink, line) in sinks.iter().zip(lines) {
+        text += &line;
+        if with_dead_letters.contains(&name(sink)) {
+            text +=
+                &wrapped("has dead letters: some rows did not reach the target; see `dlq list`");
+        }
         if let Some(trouble) = &sink.stuck {
             let code = one_line(&trouble.code);
             text += &wrapped(&format!("{code}: {}", one_line(&trouble.text)));
@@ -124,6 +142,16 @@ mod tests {
     use mz_sink_admin::Record;
 
     #[test]
+    fn columns_are_aligned() {
+        let sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
+        assert_eq!(
+            table(&[sink], &[]),
+            "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
+             acme/a  waiting            -             0        -\n"
+        );
+    }
+
+    #[test]
     fn the_table_fits_a_terminal_with_80_columns() {
         let long = format!("{}/{}", "t".repeat(63), "s".repeat(63));
         let mut sink = Status::of(&Record::new(long.parse().unwrap(), "i".into(), false));
@@ -134,11 +162,11 @@ mod tests {
             text: "the server says again and again that it cannot ".repeat(5),
             ago_ms: 1,
         });
-        sink.stuck = Some(mz_sink_core::health::Stuck::Silent.into());
+        sink.stuck = Some(mz_sink_health::StuckReason::Silent.into());
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);
-            for line in table(std::slice::from_ref(&sink)).lines() {
+            for line in table(std::slice::from_ref(&sink), &[name(&sink)]).lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }
         }

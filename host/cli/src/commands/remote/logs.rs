@@ -1,18 +1,18 @@
 //! `mz-wasm-sink logs`.
 
 use mz_sink_admin::Line;
+use mz_sink_runtime::Failure;
 use reqwest::Method;
 
 use super::client::{Process, part};
-use super::{Place, name};
+use super::{Place, name, resolve_name};
 use crate::commands::runtime::block_on;
-use crate::exit::Failure;
 use crate::output::{self, one_line};
 
 /// Arguments of `logs`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The sink: TENANT/NAME, or only its name. Without it, the whole log of the process.
+    /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Without it, the whole log of the process.
     sink: Option<String>,
     #[command(flatten)]
     place: Place,
@@ -39,7 +39,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         );
         let process = match &arguments.sink {
             Some(wanted) => {
-                let mut found = arguments.place.find(wanted).await?;
+                let mut found = arguments
+                    .place
+                    .find(&resolve_name(Some(wanted), None)?)
+                    .await?;
                 let (process, sink) = found.swap_remove(0);
                 path += &format!("&sink={}", part(&name(&sink)));
                 process
@@ -93,7 +96,7 @@ fn show(line: &str, is_json: bool) -> Result<(), Failure> {
             line.sink.map(|sink| sink + ": ").unwrap_or_default(),
             line.text
         ),
-        Err(_) => format!("{} lines were missed", data.trim()),
+        Err(_) => format!("lines skipped: {}", data.trim()),
     };
     output::print(&format!("{}\n", one_line(&text)))
 }

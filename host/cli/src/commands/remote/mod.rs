@@ -9,12 +9,14 @@ pub use act::{Arguments as ActArguments, ask_running, run as act};
 pub use list::{Arguments as ListArguments, run as list};
 pub use logs::{Arguments as LogsArguments, run as logs};
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mz_sink_admin::Status;
+use mz_sink_runtime::{ComponentPlace, Failure};
+use mz_sink_supervisor::locate;
 
-use crate::exit::Failure;
+use crate::commands::runtime::block_on;
 use crate::output;
 use client::Process;
 
@@ -46,6 +48,7 @@ impl Place {
     fn processes(&self) -> Result<Vec<Process>, Failure> {
         if let Some(url) = &self.url {
             let token = std::env::var(&self.token_env).ok();
+            let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
             return Ok(vec![Process::at(url, token)?]);
         }
         let sockets = match &self.socket {
@@ -113,6 +116,29 @@ pub async fn running(sink_id: &str) -> Option<Status> {
     let sinks = sinks.into_iter().map(|(_, status)| status);
     let own = sinks.filter(|status| status.sink_id == sink_id);
     own.min_by_key(|status| status.state == STANDING_BY)
+}
+
+/// Whether a process on this machine runs a sink of this name.
+pub fn is_running(name: &str) -> bool {
+    block_on(here().find(name)).is_ok()
+}
+
+/// The name that an argument stands for: itself, or the sink id in the files that it names.
+fn resolve_name(argument: Option<&str>, config: Option<&Path>) -> Result<String, Failure> {
+    let is_file = |name: &str| {
+        (name.ends_with(".toml") || name.ends_with(".wasm")) && Path::new(name).is_file()
+    };
+    match argument {
+        Some(name) if config.is_none() && !is_file(name) => Ok(name.into()),
+        _ => {
+            let file = argument.map(|name| ComponentPlace::File(name.into()));
+            // With its tenant, so that a sink of `serve` with the same name is not affected.
+            Ok(format!(
+                "run/{}",
+                locate::in_files(file.as_ref(), config)?.config.sink_id
+            ))
+        }
+    }
 }
 
 /// The full name of a sink.

@@ -1,23 +1,19 @@
 //! `mz-wasm-sink test`: attacks a sink, and judges its target.
 
-mod place;
-mod program;
-mod reading;
 mod report;
-mod watch;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::quoted;
+use mz_sink_runtime::{Failure, load, random_seed};
 
+use crate::commands::emulated;
 use crate::commands::runtime::block_on;
-use crate::commands::worker::random_seed;
-use crate::commands::{emulated, load};
 use crate::config::{ComponentPlace, Emulator};
-use crate::exit::Failure;
-use place::Bench;
+use crate::output;
 
 /// Arguments of `test`.
 #[derive(clap::Args)]
@@ -41,10 +37,10 @@ pub struct Arguments {
     /// Only this recorded stream, in place of scenarios; `record` writes one.
     #[arg(long, value_name = "FILE", conflicts_with = "scenarios")]
     stream: Option<PathBuf>,
-    /// Make faults at so many calls of a scenario, at most.
+    /// Inject faults at no more than this many calls of a scenario.
     #[arg(long, value_name = "N", default_value_t = 60)]
     calls: u64,
-    /// So many random scenarios with random faults.
+    /// The number of random scenarios with random faults.
     #[arg(long, value_name = "N", default_value_t = 50)]
     random: u64,
     /// The seed of the first random scenario.
@@ -53,7 +49,7 @@ pub struct Arguments {
     /// Runs at the same time; by default twice the number of processors.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
-    /// End with the first mistake.
+    /// Stop at the first failure.
     #[arg(long)]
     fail_fast: bool,
     /// Print one JSON object.
@@ -97,19 +93,26 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.list {
         return report::list(&scenarios(arguments, None)?);
     }
-    match arguments.watch {
-        true => watch::forever(&arguments.sink, || once(arguments)),
-        false => once(arguments),
+    if !arguments.watch {
+        return once(arguments);
     }
+    watch(&arguments.sink, || {
+        if let Err(error) = once(arguments) {
+            // Without a reader, the next result is lost, too.
+            let _ = output::tell(&format!("error[{}]: {}", error.code(), error.text()));
+        }
+        let _ = output::tell("waiting for a change of the project; Ctrl-C ends this");
+    })
 }
 
 /// Tests once.
 fn once(arguments: &Arguments) -> Result<(), Failure> {
-    let component = built(&arguments.sink)?;
-    let place = ComponentPlace::File(component.clone());
-    let config = arguments.config.clone();
-    let config = config.unwrap_or_else(|| load::config_of(&place));
-    let bench = block_on(Bench::prepare(&component, &config, arguments.target))?;
+    let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
+    let bench = block_on(SinkUnderTest::prepare(
+        &component,
+        &config,
+        arguments.target,
+    ))?;
     let scenarios = scenarios(arguments, bench.scenarios())?;
     let name = bench.name();
     let jobs = std::thread::available_parallelism().map_or(2, |it| 2 * it.get());
@@ -146,47 +149,35 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
     shown.end(&arguments.command(), &tests)
 }
 
-/// A recorded stream as a scenario.
-fn recorded(path: &Path) -> Result<Scenario, Failure> {
-    let failed = |error| Failure::usage("stream", format!("{}: {error}", path.display()));
-    let file = std::fs::File::open(path).map_err(failed)?;
-    let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let read = Scenario::of_stream(&name, std::io::BufReader::new(file));
-    read.map_err(|error| Failure::usage("stream", error))
-}
-
-/// The component, which is built first if this is the folder of a project.
-pub(super) fn built(sink: &Path) -> Result<PathBuf, Failure> {
-    if !sink.is_dir() {
-        return Ok(sink.to_owned());
-    }
-    let built = mz_sink_project::build(sink, None);
-    Ok(built
-        .map_err(|error| Failure::usage("build", error))?
-        .component)
+/// The component and its configuration file. A project is built first; in any other folder, the
+/// configuration names the component.
+pub(super) fn locate(
+    sink: &Path,
+    config: Option<&Path>,
+) -> Result<(ComponentPlace, PathBuf), Failure> {
+    let component = match sink.is_dir().then(|| mz_sink_project::build(sink, None)) {
+        None => sink.to_owned(),
+        Some(Ok(built)) => built.component,
+        Some(Err(error)) => {
+            let file = config.map_or_else(|| sink.join(load::CONFIG_FILE), Path::to_owned);
+            if matches!(error, mz_sink_project::Error::NoProject { .. })
+                && file.exists()
+                && let Some(named) = Emulation::named_component(&file)?
+            {
+                return Ok((named, file));
+            }
+            return Err(Failure::usage("build", error));
+        }
+    };
+    let component = ComponentPlace::File(component);
+    let file = config.map_or_else(|| load::config_of(&component), Path::to_owned);
+    Ok((component, file))
 }
 
 /// The scenarios of this program, and those of the author.
 fn scenarios(arguments: &Arguments, own: Option<&Path>) -> Result<Vec<Scenario>, Failure> {
     if let Some(path) = &arguments.stream {
-        return Ok(vec![recorded(path)?]);
+        return Ok(vec![scenarios::recorded(path)?]);
     }
-    let mut scenarios = Scenario::all();
-    for folder in arguments.scenarios.as_deref().into_iter().chain(own) {
-        let failed = |error: std::io::Error| {
-            Failure::usage("scenario", format!("{}: {error}", folder.display()))
-        };
-        let files = std::fs::read_dir(folder).map_err(failed)?;
-        let files = files.map(|entry| Ok(entry?.path()));
-        let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
-        files.retain(|path| path.extension().is_some_and(|it| it == "txt"));
-        files.sort();
-        for path in files {
-            let text = std::fs::read_to_string(&path).map_err(failed)?;
-            let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            let scenario = Scenario::parse(&name, &text);
-            scenarios.push(scenario.map_err(|error| Failure::usage("scenario", error))?);
-        }
-    }
-    Ok(scenarios)
+    scenarios::load(arguments.scenarios.as_deref().into_iter().chain(own))
 }

@@ -8,9 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use mz_sink_core::plural::counted;
 use mz_sink_kit::{Finding, Progress, Scenario, Test};
+use mz_sink_runtime::Failure;
 
-use crate::exit::Failure;
 use crate::output::{self, LiveLine, one_line};
 
 /// How often the line at the bottom is written again.
@@ -70,7 +71,7 @@ impl Shown {
             }
             let live = LiveLine::new(bar);
             loop {
-                live.set(format!("{} runs", progress.runs.load(Relaxed)));
+                live.set(counted(progress.runs.load(Relaxed), "run", "runs"));
                 tokio::time::sleep(TICK).await;
             }
         }))
@@ -123,7 +124,16 @@ impl Shown {
             for note in notes {
                 let _ = write!(text, "\nnote: {}\n", one_line(note));
             }
-            let _ = writeln!(text, "\n{} tests, {runs} runs, {took:.1} s", tests.len());
+            let total = counted(tests.len(), "test", "tests");
+            let verdict = match findings.len() {
+                0 => format!("{total} passed"),
+                failed => format!("{failed} of {total} failed"),
+            };
+            let _ = writeln!(
+                text,
+                "\n{verdict} ({}, {took:.1} s)",
+                counted(runs, "run", "runs")
+            );
             output::print(&text)?;
         }
         let rules: BTreeSet<_> = findings.iter().map(|finding| finding.rule.id).collect();
@@ -164,12 +174,12 @@ fn explained(command: &str, finding: &Finding) -> String {
     }
     let hidden = lines.count().saturating_sub(SCENARIO);
     if hidden > 0 {
-        add("    ", &format!("({hidden} more lines; --json has all)"));
+        add("    ", &format!("({hidden} more; --json has all lines)"));
     }
     add("", "  this happened:");
     let hidden = finding.trace.len().saturating_sub(TRACE);
     if hidden > 0 {
-        add("    ", &format!("({hidden} lines before; --json has all)"));
+        add("    ", &format!("({hidden} earlier; --json has all lines)"));
     }
     for line in &finding.trace[hidden..] {
         add("    ", line);

@@ -1,6 +1,7 @@
 //! What `verify` has found, for people and for scripts.
 
 use indicatif::HumanCount;
+use mz_sink_core::plural::counted;
 use mz_sink_core::verify::{Difference, Fault, Form};
 use mz_sink_driver::Verified;
 use serde_json::{Map, Value, json};
@@ -28,18 +29,28 @@ pub(super) fn text(verified: &[Verified], most: usize, with_values: bool) -> Str
 fn summary(view: &Verified) -> String {
     let counts = &view.counts;
     let verdict = match counts.is_right() {
+        true if counts.rejected > 0 => "is right apart from dead letters",
         true => "is right",
         false => "DIFFERS",
     };
-    let mut parts = vec![format!("{} rows are equal", HumanCount(counts.equal))];
-    for (count, what) in [
-        (counts.missing, "are missing in the target"),
-        (counts.extra, "are only in the target"),
-        (counts.different, "have other values there"),
-        (counts.rejected, "differ because of dead letters"),
+    let mut parts = vec![counted(
+        HumanCount(counts.equal),
+        "row is equal",
+        "rows are equal",
+    )];
+    for (count, one, many, what) in [
+        (counts.missing, "is", "are", "missing in the target"),
+        (counts.extra, "is", "are", "only in the target"),
+        (counts.different, "has", "have", "other values there"),
+        (
+            counts.rejected,
+            "differs",
+            "differ",
+            "because of dead letters",
+        ),
     ] {
         if count > 0 {
-            parts.push(format!("{} {what}", HumanCount(count)));
+            parts.push(format!("{} {what}", counted(HumanCount(count), one, many)));
         }
     }
     let mut text = format!(
@@ -51,7 +62,7 @@ fn summary(view: &Verified) -> String {
     if !view.form.left_out().is_empty() {
         let names = view.form.left_out().join(", ");
         text += &format!(
-            "  not compared, because the target does not give them back: {}\n",
+            "  not compared, because the target does not return them exactly: {}\n",
             one_line(&names)
         );
     }

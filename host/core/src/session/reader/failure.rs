@@ -4,28 +4,54 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
-use crate::classify::{self, ErrorClass, classify};
+use crate::classify::{self, ErrorClass, classify, is_login_rejected};
+use crate::server_error::ServerError;
 use crate::session::command::{Command, Notice};
-use crate::session::member::Trouble;
-use crate::session::{Now, OnHistoryLoss, SessionConfig, SessionError};
+use crate::session::connection::SourceError;
+use crate::session::{Now, OnHistoryLoss, OnViewError, SessionConfig, SessionError};
 
 impl Reader {
+    /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
+    pub(super) fn recovered(&mut self) {
+        self.retries.reset();
+        self.renewed_credentials = false;
+        self.looked_up_again = false;
+        self.view_errors = 0;
+    }
+
     pub(super) fn failed(
         &mut self,
         now: Now,
         view: usize,
-        trouble: Trouble,
+        failure: SourceError,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let (phase, error) = match trouble {
-            Trouble::Server(phase, error) => (phase, error),
-            Trouble::Final(error) => return Outcome::Failed(error),
+        let (phase, error) = match failure {
+            SourceError::Server(phase, error) => (phase, error),
+            SourceError::Temporary(error) => return self.again(now, true, error, config, out),
+            SourceError::Final(error) => return Outcome::Failed(error),
         };
         let class = classify(phase, error.code.as_deref(), &error.message);
         let again = match class {
+            ErrorClass::StreamPoisoned if self.policy.on_view_error == OnViewError::Wait => {
+                if let Some(found) = self.objects.get(view)
+                    && self.expired.insert(view)
+                {
+                    let object = found.object.name();
+                    out.push_back(Command::Tell(Notice::ViewFailed { object }));
+                }
+                return self.wait_until_healthy(now, error, config, out);
+            }
+            ErrorClass::HistoryLost if self.resnapshots_held(view, config) => {
+                if self.expire_held(config, out) {
+                    self.look_up_again(out);
+                    return Outcome::Nothing;
+                }
+                true
+            }
             ErrorClass::HistoryLost if self.looked_up_again => self.history_lost(view, config, out),
-            class => self.may_pass(class, phase),
+            class => self.may_pass(class, phase, &error),
         };
         let failure = match class {
             ErrorClass::Transient if !self.was_connected => SessionError::Unreachable(error),
@@ -34,12 +60,55 @@ impl Reader {
         self.again(now, again, failure, config, out)
     }
 
+    /// Starts over after a backoff that does not count against the retry budget.
+    fn wait_until_healthy(
+        &mut self,
+        now: Now,
+        error: ServerError,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        let wait = config.retry.backoff(self.view_errors, self.entropy.unit());
+        self.view_errors = self.view_errors.saturating_add(1);
+        // The server has responded, so earlier connection failures are over.
+        self.retries.reset();
+        let class = ErrorClass::StreamPoisoned;
+        self.wait(now, wait, SessionError::Server { class, error }, out);
+        Outcome::Nothing
+    }
+
+    fn resnapshots_held(&self, view: usize, config: &SessionConfig) -> bool {
+        self.objects.get(view).is_some_and(|found| {
+            self.policy.holds(found, config)
+                && self.policy.on_history_loss(found, config) == OnHistoryLoss::Resnapshot
+        })
+    }
+
+    /// Held views lose their history together, so all get a snapshot at once. Returns false if they
+    /// were already going to.
+    fn expire_held(&mut self, config: &SessionConfig, out: &mut VecDeque<Command>) -> bool {
+        let before = self.expired.len();
+        for (view, found) in self.objects.iter().enumerate() {
+            if self.lower.is_some()
+                && self.resnapshots_held(view, config)
+                && self.expired.insert(view)
+            {
+                out.push_back(Command::Tell(Notice::HistoryLost {
+                    object: found.object.name(),
+                    policy: OnHistoryLoss::Resnapshot,
+                }));
+            }
+        }
+        self.expired.len() > before
+    }
+
     /// Whether a new start from the beginning may succeed.
-    fn may_pass(&mut self, class: ErrorClass, phase: classify::Phase) -> bool {
+    fn may_pass(&mut self, class: ErrorClass, phase: classify::Phase, error: &ServerError) -> bool {
         match class {
             // Before the first connection nothing is retried, so that a wrong URL is reported at
             // once. A supervisor can restart the process.
             ErrorClass::Transient => self.was_connected,
+            ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
             ErrorClass::FellBehind => true,
             ErrorClass::CredentialsExpired => {
                 !std::mem::replace(&mut self.renewed_credentials, true)
@@ -73,7 +142,7 @@ impl Reader {
             OnHistoryLoss::SkipToNow => self.skipping.insert(view),
             _ => self.expired.insert(view),
         };
-        let object = self.members[view].object().map(|object| object.name());
+        let object = self.objects.get(view).map(|found| found.object.name());
         out.push_back(Command::Tell(Notice::HistoryLost {
             object: object.unwrap_or_default(),
             policy: config.on_history_loss,
@@ -85,32 +154,38 @@ impl Reader {
     pub(super) fn side_failed(
         &mut self,
         now: Now,
-        trouble: Trouble,
+        failure: SourceError,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let is_needless = self.side.only_looks() || !matches!(self.phase, Phase::Holding(_));
-        match trouble {
+        let is_needless = !matches!(self.phase, Phase::Holding(_));
+        match failure {
             // The session can do without this connection: the frontiers are only for information,
             // and a view that has begun to read keeps its own history.
-            Trouble::Server(_, error) if is_needless => {
+            SourceError::Server(_, error) if is_needless => {
                 self.side.disconnect(out);
                 out.push_back(Command::Tell(Notice::MarginUnknown { error }));
                 Outcome::Nothing
             }
-            Trouble::Final(_) if is_needless => {
+            _ if is_needless => {
                 self.side.disconnect(out);
                 Outcome::Nothing
             }
-            Trouble::Final(error) => Outcome::Failed(error),
-            Trouble::Server(phase, error) => {
+            SourceError::Final(error) => Outcome::Failed(error),
+            SourceError::Temporary(error) => self.again(now, true, error, config, out),
+            SourceError::Server(phase, error) => {
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
                     // The transaction waited until its own time was over. The next one gets a new
                     // time. The streams say whether the history since the last commit is there.
                     ErrorClass::HistoryLost => ErrorClass::Transient,
+                    ErrorClass::StreamPoisoned
+                        if self.policy.on_view_error == OnViewError::Wait =>
+                    {
+                        return self.wait_until_healthy(now, error, config, out);
+                    }
                     class => class,
                 };
-                let again = self.may_pass(class, phase);
+                let again = self.may_pass(class, phase, &error);
                 self.again(
                     now,
                     again,

@@ -4,14 +4,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LOOK_INTERVAL, Outcome, Phase, Plan, Reader};
+use super::{Outcome, Phase, Plan, Reader};
 use crate::catalog::CatalogError;
 use crate::chunk::Chunk;
 use crate::planted::{self, Planted};
-use crate::release::{Held, Start};
+use crate::release::{Held, Start, resume_as_of};
+use crate::scan::Scan;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig};
-use crate::types::{Frontier, Guarantee, Timestamp, View};
+use crate::session::key_watch::KeyWatch;
+use crate::session::{KeyCheck, Now, SessionConfig};
+use crate::slice::Relation;
+use crate::types::{Envelope, Frontier, Guarantee, Timestamp, View};
 
 /// How often the times of a source advance by default.
 const TICK: Duration = Duration::from_secs(1);
@@ -27,16 +30,12 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        if let Some(from) = from {
-            for object in self.members.iter().filter_map(super::Member::object) {
-                if let Some(frontiers) = object.frontiers {
-                    self.tell_margin(object, frontiers, Some(from), config, out);
-                }
-            }
+        for found in &self.objects {
+            self.report_margin(found, found.object.frontiers, from, config, out);
         }
         self.views = views;
         self.lower = from;
-        let all = 0..self.members.len();
+        let all = 0..self.streams.len();
         let plan = Plan {
             from,
             snapshots: match from {
@@ -47,18 +46,40 @@ impl Reader {
                 None => BTreeSet::new(),
                 Some(_) => std::mem::take(&mut self.skipping),
             },
+            ..Plan::default()
         };
-        // The server may choose the time if no other view has to start at the same time.
-        let is_one_snapshot = self.members.len() == 1 && from.is_none();
+        let can_hold = self
+            .objects
+            .iter()
+            .all(|found| !found.object.has_own_timeline);
+        if self.policy.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
+            self.drop_held(out);
+            self.size(plan, None, out);
+        } else {
+            self.hold_or_start(now, plan, config, out);
+        }
+    }
+
+    pub(super) fn hold_or_start(
+        &mut self,
+        now: Now,
+        plan: Plan,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        // The server may choose the time if no other stream has to start at the same time.
+        let is_one_snapshot = self.streams.len() == 1
+            && plan.from.is_none()
+            && !plan.is_streamed
+            && !self.watches_key(0, config);
         let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan, config);
         if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
             self.start(now, &plan, None, config, out);
         } else {
-            let names = self.members.iter().filter_map(super::Member::object);
-            let names = names.map(|object| object.full_name.clone()).collect();
             // Changes from the earlier streams must not be committed any more, because the new
             // streams begin at `from` and send them again.
             self.drop_held(out);
+            let names = self.objects.iter().map(|found| &found.object.full_name);
             self.side.hold(names, out);
             self.phase = Phase::Holding(plan);
         }
@@ -66,7 +87,7 @@ impl Reader {
 
     /// Refuses a committed frontier that an object has not reached.
     pub(in crate::session) fn check_not_ahead(&self, from: Frontier) -> Result<(), CatalogError> {
-        let mut objects = self.members.iter().filter_map(super::Member::object);
+        let mut objects = self.objects.iter().map(|found| &found.object);
         objects.try_for_each(|object| object.check_reached(from))
     }
 
@@ -75,7 +96,7 @@ impl Reader {
         &self,
         up_to: Option<Frontier>,
     ) -> Result<(), CatalogError> {
-        let mut objects = self.members.iter().filter_map(super::Member::object);
+        let mut objects = self.objects.iter().map(|found| &found.object);
         up_to.map_or(Ok(()), |up_to| {
             objects.try_for_each(|object| object.check_not_over(up_to))
         })
@@ -94,6 +115,7 @@ impl Reader {
         };
         if let Some(from) = plan.from
             && as_of.saturating_add(1) < from
+            && !self.is_scheduled()
         {
             // A new object may need a moment to reach the time of the others.
             let error = CatalogError::CheckpointAhead {
@@ -115,12 +137,17 @@ impl Reader {
                     frontier: earliest,
                 };
                 // This is no failure, and ends when the source goes on.
-                self.wait(now, TICK, error.into(), out);
+                let wait = Duration::from_millis(earliest - as_of).clamp(TICK, 60 * TICK);
+                self.wait(now, wait, error.into(), out);
                 return Outcome::Nothing;
             }
             self.first_held = None;
         }
-        self.start(now, &plan, Some(as_of), config, out);
+        if plan.is_streamed {
+            self.size(plan, Some(as_of), out);
+        } else {
+            self.start(now, &plan, Some(as_of), config, out);
+        }
         Outcome::Nothing
     }
 
@@ -132,15 +159,22 @@ impl Reader {
     }
 
     /// Subscribes. Views that resume start at once, and snapshots start one after another.
-    fn start(
+    pub(super) fn start(
         &mut self,
         now: Now,
         plan: &Plan,
-        as_of: Option<Timestamp>,
+        read_at: Option<Timestamp>,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        let starts: Vec<_> = (0..self.members.len())
+        // The committed frontier of scheduled views is their next refresh. Their present contents
+        // stand for the time just before it, so that the frontier does not move back.
+        let earliest = plan
+            .from
+            .filter(|_| self.is_scheduled())
+            .map_or(0, resume_as_of);
+        let as_of = read_at.map(|time| time.max(earliest));
+        let starts: Vec<_> = (0..self.streams.len())
             .map(|view| match (as_of, plan.from) {
                 (None, Some(from)) if !plan.snapshots.contains(&view) => Start::Resume(from),
                 (None, _) => Start::Snapshot,
@@ -153,6 +187,14 @@ impl Reader {
             .collect();
         let snapshot_at = as_of.filter(|_| !plan.snapshots.is_empty());
         self.restart(&starts, snapshot_at, config.end(), out);
+        if let Some(read_at) = read_at.filter(|time| *time < earliest) {
+            for view in &plan.snapshots {
+                self.held[*view].read_early(read_at, earliest);
+            }
+        }
+        if let Some((read_at, as_of)) = read_at.zip(as_of).filter(|_| plan.is_streamed) {
+            self.start_load(&plan.sizes, read_at, as_of, config);
+        }
         let mut waiting = VecDeque::new();
         for (view, start) in starts.into_iter().enumerate() {
             match start {
@@ -162,16 +204,16 @@ impl Reader {
         }
         let loading = waiting.pop_front();
         if let Some(view) = loading {
-            let as_of = as_of.filter(|_| !planted::is(Planted::SnapshotsApart));
+            let as_of = read_at.filter(|_| !planted::is(Planted::SnapshotsApart));
             let start = as_of.map_or(Start::Snapshot, Start::SnapshotAt);
             self.subscribe(view, start, config, out);
         }
         self.phase = Phase::Streaming {
             loading,
             waiting,
-            as_of: as_of.unwrap_or_default(),
+            as_of: read_at.unwrap_or_default(),
         };
-        self.next_look = Some(now.saturating_add(LOOK_INTERVAL));
+        self.schedule_poll(now, out);
     }
 
     fn subscribe(
@@ -181,10 +223,39 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        let member = &mut self.members[view];
-        let object = member.object().map(|o| o.name()).unwrap_or_default();
-        out.push_back(Command::Tell(Notice::Subscribing { object, start }));
-        member.subscribe(start, config, out);
+        let object = &self.objects[view].object;
+        out.push_back(Command::Tell(Notice::Subscribing {
+            object: object.name(),
+            start,
+        }));
+        let key = self.views[view].key_names();
+        let rows_from = match start {
+            // The load reads the snapshot, which looks empty in this stream.
+            Start::SnapshotAt(as_of) if self.load.is_some() => {
+                Start::Resume(as_of.saturating_add(1))
+            }
+            start => start,
+        };
+        let scan = Scan::new(
+            Relation::new(object, &self.views[view], config),
+            rows_from,
+            config.up_to,
+        );
+        let subscribe = self.streams[view].scan.insert(scan).statements();
+        let watch_from = start.as_of().filter(|_| self.watches_key(view, config));
+        let connection = self.watch_connection(view);
+        let stream = &mut self.streams[view];
+        stream.watch = watch_from.map(|as_of| KeyWatch::start(object, key, as_of, connection, out));
+        match &mut stream.watch {
+            Some(watch) if start.is_snapshot() => watch.defer(subscribe),
+            _ => stream.connection.subscribe(subscribe, out),
+        }
+    }
+
+    fn watches_key(&self, view: usize, config: &SessionConfig) -> bool {
+        self.policy.key_check == KeyCheck::Watch
+            && config.envelope == Envelope::Upsert
+            && !self.objects[view].proves(&self.views[view].key_names())
     }
 
     /// A view's frontier has advanced. If its snapshot is now whole, the next one may begin.
@@ -210,7 +281,7 @@ impl Reader {
             }
         }
         // All views have read the common time, so it need not be kept readable any longer.
-        if self.side.is_holding() && self.closed().is_some() {
+        if self.side.is_holding() && self.load.is_none() && self.closed().is_some() {
             self.side.disconnect(out);
         }
     }
@@ -259,7 +330,10 @@ impl Reader {
         self.held.clear();
     }
 
-    fn drop_held(&mut self, out: &mut VecDeque<Command>) {
+    pub(super) fn drop_held(&mut self, out: &mut VecDeque<Command>) {
+        if !self.is_writing_load {
+            self.end_load(out);
+        }
         let held = self.held.iter_mut();
         let dropped = held
             .flat_map(|held| held.restart(Start::Snapshot))

@@ -4,9 +4,11 @@ mod claim;
 mod command;
 mod disk;
 mod end;
+mod large;
 mod maintain;
 mod model;
 mod objects;
+mod stock;
 mod stream;
 mod write;
 
@@ -170,6 +172,9 @@ struct Catalog {
     retention: &'static str,
     index: Option<&'static str>,
     exists: bool,
+    /// As EXPLAIN prints them.
+    keys: &'static str,
+    is_scheduled: bool,
     /// Read and write frontier, where they are known.
     frontiers: Option<[&'static str; 2]>,
     /// The time at which objects can be read.
@@ -193,7 +198,11 @@ struct Script {
 
 impl Script {
     fn new(config: SessionConfig) -> Self {
-        let mut session = Session::new(config, 7);
+        Self::with_policy(config, SourcePolicy::default())
+    }
+
+    fn with_policy(config: SessionConfig, policy: SourcePolicy) -> Self {
+        let mut session = Session::with_policy(config, policy, 7);
         session.start(Duration::ZERO);
         Self {
             session,
@@ -204,6 +213,8 @@ impl Script {
                 retention: "3600000",
                 index: None,
                 exists: true,
+                keys: "([0])",
+                is_scheduled: false,
                 frontiers: None,
                 time: Ok("100"),
             },
@@ -339,6 +350,8 @@ impl Script {
                 SourceCommand::Fetch { .. } => "fetch to the end".into(),
                 SourceCommand::Disconnect => "disconnect".into(),
             },
+            Command::HoldHistory(targets) => format!("hold {}", targets.len()),
+            Command::Catalog { .. } => "catalog".into(),
             Command::OpenSink { .. } => "open".into(),
             Command::Write(write) => {
                 let info = &write.info;
@@ -359,6 +372,11 @@ impl Script {
                 self.write = Some(*write);
                 note
             }
+            Command::Rows(Ok(segments)) => format!(
+                "{} rows",
+                segments.iter().map(|(_, s)| s.rows).sum::<usize>()
+            ),
+            Command::Rows(Err(_)) => "rows lost".into(),
             Command::ReadCheckpoint => "read back".into(),
             Command::Maintain { committed } => format!("maintain {committed}"),
             Command::Spill { .. } => "spill".into(),
@@ -375,12 +393,20 @@ impl Script {
                     Change::Replaced { from, to } => format!("replaced {from} by {to}"),
                     Change::Refollowed { from, to } => format!("refollowed {from} to {to}"),
                     Change::SnapshotAsked => "snapshot asked".into(),
+                    Change::Added | Change::Removed | Change::Followed { .. } => {
+                        format!("{change:?}")
+                    }
                     Change::NewColumns { names } => format!("new columns {}", names.join(", ")),
                 },
                 Notice::HistoryLost { policy, .. } => format!("history lost: {policy:?}"),
                 Notice::Skipped { rows, upper, .. } => format!("skipped {rows} rows to {upper}"),
                 Notice::Margin { .. } | Notice::MarginUnknown { .. } => String::new(),
                 Notice::ComponentChanged { from, to } => format!("component {from} now {to}"),
+                Notice::KeyInferred { key, .. } => format!("inferred {}", key.join(", ")),
+                Notice::KeyNotProved { .. } => "key not proved".into(),
+                Notice::HoldingHistory { .. } => String::new(),
+                Notice::AwaitingRefresh { frontier } => format!("awaiting {frontier}"),
+                Notice::ViewFailed { .. } => "view failed".into(),
                 Notice::NotAwaited => "not awaited".into(),
                 Notice::ClaimLost { epoch } => format!("claim lost to {epoch}"),
                 Notice::StandingBy { epoch, .. } => format!("standing by for {epoch}"),
@@ -419,7 +445,7 @@ impl Script {
                 row(&["id", "f", "integer", "-1"]),
                 row(&["name", "t", "text", "-1"]),
             ]
-        } else if sql.contains("mz_storage_shards") {
+        } else if sql.contains("mz_storage_shards") && !catalog.shard.is_empty() {
             vec![row(&[catalog.shard])]
         } else if sql.contains("mz_history_retention_strategies") {
             vec![row(&["FOR", catalog.retention])]
@@ -430,6 +456,13 @@ impl Script {
             (sql.contains("mz_frontiers"), catalog.frontiers)
         {
             vec![row(&[catalog.id, catalog.id, read, write])]
+        } else if sql.starts_with("EXPLAIN") {
+            let keys = catalog.keys;
+            vec![row(&[&format!(
+                "Explained Query:\n  ReadStorage t // {{ arity: 2, keys: \"{keys}\" }}\n"
+            )])]
+        } else if sql.contains("refresh_strategies") && catalog.is_scheduled {
+            vec![row(&["every", "24:00:00", catalog.id])]
         } else if sql == "SHOW cluster" {
             vec![row(&["quickstart"])]
         } else {

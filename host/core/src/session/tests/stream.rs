@@ -350,11 +350,6 @@ fn errors_that_a_retry_repeats_stop_at_once() {
         ),
         (
             "XX000",
-            "result exceeds max size of 1.0 MiB",
-            "result-too-large",
-        ),
-        (
-            "XX000",
             "Evaluation error: division by zero",
             "stream-poisoned",
         ),

@@ -1,11 +1,12 @@
 //! One attempt at a write: what is sent, and with which text.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{InFlight, Outcome, Purpose, State, Writer};
 use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, FORMAT};
 use crate::cut::Taken;
+use crate::evolution::Annotations;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::session::command::{Command, Write};
@@ -48,6 +49,11 @@ impl Writer {
     ) -> Result<(), SessionError> {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
         self.generation = found.as_ref().map_or(0, |found| found.generation);
+        self.annotations = found.as_ref().map(Annotations::of).unwrap_or_default();
+        // The claim records the current settings, which only a snapshot makes true of these views.
+        for former in self.former.values_mut().flatten() {
+            former.needs_snapshot = true;
+        }
         self.committed = found.and_then(|found| found.frontier);
         if self.committed.is_none() && !planted::is(Planted::GenerationNotRaised) {
             // A snapshot will follow. Its generation is durable before its first row: a worker
@@ -60,11 +66,22 @@ impl Writer {
     /// Raises the generation with an empty write, before the first row of another snapshot.
     pub(in crate::session) fn raise_generation(
         &mut self,
+        views: &BTreeSet<usize>,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
+        self.announced.extend(views);
         self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
         self.write_nothing(Purpose::Generation, config, out)
+    }
+
+    /// Rewrites the checkpoint with the same frontier.
+    pub(in crate::session) fn heartbeat(
+        &mut self,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SessionError> {
+        self.write_nothing(Purpose::Heartbeat, config, out)
     }
 
     fn write_nothing(
@@ -101,13 +118,16 @@ impl Writer {
         frontier: Option<Frontier>,
         config: &SessionConfig,
     ) -> InFlight {
-        let is_replaced = |view: &u32| self.committed.is_none() || info.snapshot_of.contains(view);
-        let views = self.identities.iter().zip(0..).map(|(now, view)| {
-            let former = self.former.get(&view);
-            former
-                .filter(|_| !is_replaced(&view) && !planted::is(Planted::FormerForgotten))
-                .unwrap_or(now)
-                .clone()
+        let views = self.identities.iter().zip(0..).filter_map(|(now, view)| {
+            if info.snapshot_of.contains(&view) {
+                return Some(now.clone());
+            }
+            let mut identity = match self.former.get(&view) {
+                Some(former) if !planted::is(Planted::FormerForgotten) => former.clone()?,
+                _ => now.clone(),
+            };
+            identity.needs_snapshot |= self.announced.contains(&(view as usize));
+            Some(identity)
         });
         InFlight {
             next: Checkpoint {
@@ -141,7 +161,10 @@ impl Writer {
         };
         self.attempt += 1;
         in_flight.unknown = None;
-        in_flight.next.nonce = format!("{}-{}", self.worker, self.attempt);
+        self.annotations = self.annotations.next(&self.settings, &in_flight.next.views);
+        in_flight.next.nonce = self
+            .annotations
+            .append_to(format!("{}-{}", self.worker, self.attempt));
         if planted::is(Planted::NoNonce) {
             in_flight.next.nonce.clear();
         }

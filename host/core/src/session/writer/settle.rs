@@ -120,6 +120,38 @@ impl Writer {
         }
     }
 
+    /// Gives up a failed write whose rows are gone. A new claim fences its attempts that could still
+    /// land, and the next snapshot gets a new generation.
+    pub(in crate::session) fn abandon(&mut self) -> Outcome {
+        match std::mem::replace(&mut self.state, State::Unopened) {
+            State::Writing(in_flight) => self.done_segments.extend(in_flight.segments),
+            other => return self.unexpected("Written", other),
+        }
+        self.has_abandoned = true;
+        Outcome::Taken
+    }
+
+    /// Opens the sink again after the next lookup, and takes a new epoch unless a successor has one.
+    pub(in crate::session) fn reclaim(&mut self) {
+        self.state = State::Unopened;
+        self.has_abandoned = true;
+    }
+
+    /// After an abandoned write, refuses to take the sink back from another worker.
+    pub(super) fn check_reclaim(&self, found: Option<&Checkpoint>) -> Result<(), SessionError> {
+        if !self.has_abandoned {
+            return Ok(());
+        }
+        let found = found.ok_or(SessionError::CheckpointLost)?;
+        if found.nonce.starts_with(&self.worker) || found.is_held() || found.is_released() {
+            return Ok(());
+        }
+        Err(SessionError::Fenced {
+            found: found.epoch,
+            epoch: self.epoch,
+        })
+    }
+
     /// Compares whole texts first, and reads their content only if they differ.
     fn compare(&self, stored: Option<&str>, in_flight: &InFlight, config: &SessionConfig) -> Found {
         if stored == Some(&in_flight.next_text) {
@@ -193,11 +225,13 @@ impl Writer {
                 // snapshot.
                 self.has_raised_generation = false;
                 self.watched = None;
+                self.has_abandoned = false;
                 out.push_back(Command::Tell(Notice::Claimed {
                     epoch: self.epoch,
                     frontier: self.committed,
                 }));
             }
+            Purpose::Heartbeat => {}
             Purpose::Generation => self.has_raised_generation = true,
             Purpose::Batch | Purpose::Skip => {
                 let info = in_flight.info;
@@ -222,9 +256,11 @@ impl Writer {
     fn replaced(&mut self, views: &[u32], written: &[ViewIdentity]) {
         for view in views {
             let index = *view as usize;
-            match (written.get(index), self.identities.get(index)) {
-                (Some(written), Some(now)) if written != now => {
-                    self.former.insert(*view, written.clone());
+            self.announced.remove(&index);
+            let now = &self.identities[index];
+            match written.iter().find(|written| written.name == now.name) {
+                Some(written) if written != now => {
+                    self.former.insert(*view, Some(written.clone()));
                 }
                 _ => drop(self.former.remove(view)),
             }

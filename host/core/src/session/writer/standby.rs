@@ -33,7 +33,7 @@ impl Writer {
     ) -> bool {
         let (patience, look) = match config.patience() {
             _ if found.is_held() => (COMMAND_PATIENCE, COMMAND_LOOK),
-            Some(patience) if !found.is_released() => (patience, patience),
+            Some(patience) if !found.is_released() && !self.has_abandoned => (patience, patience),
             _ => return false,
         };
         let Some(text) = &self.expected else {

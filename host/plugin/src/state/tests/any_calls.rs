@@ -1,7 +1,6 @@
 //! A guest may call the host in any order with anything: it gets an answer or an error, or it is
 //! stopped for a reason that has a name. The host never holds more for it than it may.
 
-use futures::FutureExt;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -33,9 +32,6 @@ enum Call {
     Log(String, Vec<(String, String)>),
     Random(u32),
     Time,
-    Start(String, String, usize),
-    Wait(u32),
-    DropExchange(u32),
     Return,
 }
 
@@ -54,9 +50,6 @@ fn call() -> impl Strategy<Value = Call> {
         (text(), vec((text(), text()), 0..4)).prop_map(|(text, more)| Call::Log(text, more)),
         number().prop_map(Call::Random),
         Just(Call::Time),
-        (text(), text(), 0..200_000_usize).prop_map(|(m, url, body)| Call::Start(m, url, body)),
-        number().prop_map(Call::Wait),
-        number().prop_map(Call::DropExchange),
         Just(Call::Return),
     ]
 }
@@ -64,15 +57,14 @@ fn call() -> impl Strategy<Value = Call> {
 /// Makes a call; the error is that of a trap.
 fn make(state: &mut State, call: Call) -> wasmtime::Result<()> {
     use changes::HostBatch as Batch;
-    let exchange = |handle| Resource::<ExchangeHandle>::new_own(handle);
     match call {
         Call::Info(handle) => Batch::info(state, batch(handle)).map(drop),
-        Call::Next(handle, max) => Batch::next(state, batch(handle), max).map(drop),
-        Call::NextJson(handle, max) => Batch::next_json(state, batch(handle), max).map(drop),
+        Call::Next(handle, max) => ready(Batch::next(state, batch(handle), max)).map(drop),
+        Call::NextJson(handle, max) => ready(Batch::next_json(state, batch(handle), max)).map(drop),
         Call::HashLines(handle, text) => Batch::hash_lines(state, batch(handle), text).map(drop),
         Call::Rewind(handle) => Batch::rewind(state, batch(handle)),
         Call::Reject(handle, row, category, message) => {
-            Batch::reject(state, batch(handle), row, category, message).map(drop)
+            ready(Batch::reject(state, batch(handle), row, category, message)).map(drop)
         }
         Call::DropBatch(handle) => Batch::drop(state, batch(handle)),
         Call::Log(text, fields) => log::Host::emit(state, log::Level::Info, text, fields),
@@ -81,20 +73,6 @@ fn make(state: &mut State, call: Call) -> wasmtime::Result<()> {
             clock::Host::now(state)?;
             clock::Host::monotonic(state).map(drop)
         }
-        Call::Start(method, url, body) => {
-            let request = http::Request {
-                method,
-                body: vec![0; body],
-                ..request(url)
-            };
-            http::Host::start(state, request).map(drop)
-        }
-        // Nothing is granted, so there is nothing to wait for.
-        Call::Wait(handle) => http::HostExchange::wait(state, exchange(handle))
-            .now_or_never()
-            .unwrap_or_else(|| Err(wasmtime::Error::msg("it waits")))
-            .map(drop),
-        Call::DropExchange(handle) => http::HostExchange::drop(state, exchange(handle)),
         Call::Return => {
             state.end_call();
             Ok(())
@@ -112,7 +90,7 @@ proptest! {
             ..Limits::default()
         };
         let mut state = state(limits);
-        let budget = state.account.budget.clone();
+        let budget = state.host.account.budget.clone();
         lend(&mut state, two_rows(), Refusals::default());
         for call in calls {
             let told = format!("{call:?}");

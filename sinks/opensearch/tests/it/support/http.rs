@@ -16,6 +16,8 @@ pub struct Net {
     passed_ms: Rc<Cell<u64>>,
     /// What the sink has logged.
     pub logged: Rc<RefCell<Vec<String>>>,
+    /// Responses to URLs that end with this report a failed shard.
+    pub failed_shard: Rc<Cell<Option<&'static str>>>,
 }
 
 impl Net {
@@ -24,6 +26,7 @@ impl Net {
             url: url.to_owned(),
             passed_ms: Rc::default(),
             logged: Rc::default(),
+            failed_shard: Rc::default(),
         }
     }
 
@@ -94,7 +97,13 @@ impl Http for Net {
     type Exchange = Answered;
 
     fn start(&self, request: Request) -> Result<Answered, HttpError> {
-        let answer = send(&request);
+        let mut answer = send(&request);
+        if let (Ok(response), Some(part)) = (&mut answer, self.failed_shard.get())
+            && request.url.ends_with(part)
+        {
+            let body = String::from_utf8_lossy(&response.body);
+            response.body = body.replace(r#""failed":0"#, r#""failed":1"#).into();
+        }
         Ok(Answered(
             answer.map_err(|error| HttpError::MaybeSent(error.to_string())),
         ))

@@ -29,6 +29,7 @@ struct State {
     in_flight: usize,
     most_in_flight: usize,
     passed_ms: u64,
+    logged: Vec<String>,
 }
 
 pub struct Pending(FakeHost, Answer);
@@ -44,6 +45,10 @@ impl FakeHost {
     /// body.
     pub fn requests(&self) -> Vec<(String, Value)> {
         std::mem::take(&mut self.0.borrow_mut().requests)
+    }
+
+    pub fn logged(&self) -> Vec<String> {
+        self.0.borrow().logged.clone()
     }
 
     /// Lets time pass.
@@ -94,8 +99,17 @@ impl Http for FakeHost {
             body => serde_json::from_slice(body).expect("a JSON body"),
         };
         let mut state = self.0.borrow_mut();
-        state.requests.push((place, body));
-        let answer = state.script.pop_front().expect("an answer in the script");
+        // `large_loads` tests the requests before and after a snapshot, against the emulator.
+        let answer = if place.ends_with("/metadata") {
+            answer(200, json!({"index": {"status": "up-to-date"}}))
+        } else if place.starts_with("GET /v1/namespaces?")
+            && state.script.front() == Some(&created())
+        {
+            answer(200, json!({"namespaces": []}))
+        } else {
+            state.requests.push((place, body));
+            state.script.pop_front().expect("an answer in the script")
+        };
         state.in_flight += 1;
         state.most_in_flight = state.most_in_flight.max(state.in_flight);
         Ok(Pending(self.clone(), answer))
@@ -115,7 +129,12 @@ impl Drop for Pending {
 }
 
 impl Log for FakeHost {
-    fn log(&self, _: Level, _: &str, _: &[(&str, &str)]) {}
+    fn log(&self, _: Level, message: &str, fields: &[(&str, &str)]) {
+        self.0
+            .borrow_mut()
+            .logged
+            .push(format!("{message} {fields:?}"));
+    }
 }
 
 impl Clock for FakeHost {

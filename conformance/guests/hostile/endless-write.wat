@@ -1,3 +1,0 @@
-(func $write (param $batch i32) (param i32 i32 i32 i32 i32) (result i32)
-  (loop $again (br $again))
-  (unreachable))

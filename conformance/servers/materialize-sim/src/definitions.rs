@@ -1,0 +1,444 @@
+//! CREATE, ALTER and DROP of objects, indexes, schemas and clusters, and ALTER SYSTEM.
+
+use std::sync::{Arc, Mutex};
+
+use crate::backend::DEFAULT_MAX_CONNECTIONS;
+use crate::changes::{position, positions, value};
+use crate::derived::{Outputs, Scalar};
+use crate::error::{SqlError, quoted};
+use crate::ledger::{Ledger, Updates};
+use crate::lexer::written;
+use crate::object::{Content, Derivation, Kind, Name, Object, Parts};
+use crate::parser::bytes;
+use crate::reduce::Reduce;
+use crate::row::Row;
+use crate::session::Session;
+use crate::statement::{
+    DropKind, Expression, Grouping, Literal, Output, Relation, ViewOptions, ViewQuery,
+};
+use crate::types::{Column, INT8};
+use crate::variables::is_known_to_the_system;
+use crate::world::DEFAULT_MAX_RESULT_SIZE;
+
+impl Session {
+    pub(crate) fn create_table(
+        &self,
+        name: &[String],
+        columns: Vec<Column>,
+        retention_ms: Option<u64>,
+    ) -> Result<String, SqlError> {
+        self.create(name, Parts::writable(Kind::Table, columns, retention_ms))?;
+        Ok("CREATE TABLE".to_owned())
+    }
+
+    /// Returns the full name of a new object, whose schema must exist.
+    pub(crate) fn new_name(&self, name: &[String]) -> Result<Name, SqlError> {
+        let name = self.full_name(name);
+        let known = (name.database.clone(), name.schema.clone());
+        if !self.world.inner().schemas.contains(&known) {
+            let text = format!("unknown schema '{}'", name.schema);
+            return Err(SqlError::new("3F000", text));
+        }
+        Ok(name)
+    }
+
+    fn create(&self, name: &[String], parts: Parts) -> Result<(), SqlError> {
+        let name = self.new_name(name)?;
+        let (kind, item) = (parts.kind.as_str(), name.item.clone());
+        self.world
+            .create(name, parts)
+            .map(|_| ())
+            .map_err(|_| SqlError::new("42710", format!("{kind} {} already exists", quoted(&item))))
+    }
+
+    pub(crate) fn create_view(
+        &self,
+        kind: Kind,
+        name: &[String],
+        query: ViewQuery,
+        options: ViewOptions,
+        replaces: Option<Vec<String>>,
+    ) -> Result<String, SqlError> {
+        let replaced = replaces.map(|name| self.resolve(&name)).transpose()?;
+        let view = self.view(query)?;
+        let unlike = |replaced: &Arc<Object>| {
+            replaced.kind != Kind::MaterializedView || replaced.columns != view.columns
+        };
+        if replaced.as_ref().is_some_and(unlike) {
+            let text = "replacement schema differs from that of the replaced view";
+            return Err(SqlError::new("XX000", text));
+        }
+        let parts = Parts {
+            kind,
+            replaces: replaced,
+            retention_ms: options.retention_ms,
+            refresh: options.refresh,
+            ..view
+        };
+        self.create(name, parts)?;
+        Ok(format!("CREATE {}", kind.keyword()))
+    }
+
+    /// Makes a view from a query.
+    fn view(&self, query: ViewQuery) -> Result<Parts, SqlError> {
+        let (columns, content, derivation) = match query {
+            ViewQuery::Values(rows) => {
+                let (columns, content) = constant(&rows)?;
+                (columns, Some(content), None)
+            }
+            ViewQuery::Object {
+                columns,
+                from,
+                grouping,
+            } => {
+                let (columns, derivation) = self.derivation(columns, &from, grouping)?;
+                (columns, None, Some(derivation))
+            }
+        };
+        Ok(Parts {
+            kind: Kind::View,
+            columns,
+            content,
+            derivation,
+            replaces: None,
+            retention_ms: None,
+            refresh: None,
+        })
+    }
+
+    /// Makes the object that a SUBSCRIBE to a query reads. It is like a view, but it is not in the
+    /// catalog, and exists only as long as the subscription.
+    pub(crate) fn object_of(&self, query: ViewQuery) -> Result<Arc<Object>, SqlError> {
+        Ok(self.world.list_query(self.view(query)?))
+    }
+
+    fn derivation(
+        &self,
+        outputs: Option<Vec<Output>>,
+        input: &Relation,
+        grouping: Option<Grouping>,
+    ) -> Result<(Vec<Column>, Derivation), SqlError> {
+        let input = self.relation(input)?;
+        if !matches!(input.content, Content::Ledger(_)) {
+            let what = "a view of a recorded or generated object";
+            return Err(SqlError::unsupported(what));
+        }
+        let (reduce, grouped) = match &grouping {
+            None => (None, None),
+            Some(Grouping::DistinctOn(key)) => {
+                (Some(Reduce::new(positions(&input, Some(key))?, 0)), None)
+            }
+            Some(Grouping::GroupBy { key, more_than }) => (
+                Some(Reduce::new(positions(&input, Some(key))?, *more_than)),
+                Some(key.as_slice()),
+            ),
+        };
+        let outputs = outputs.unwrap_or_else(|| {
+            input
+                .columns
+                .iter()
+                .map(|column| Output {
+                    expression: Expression::Column(column.name.clone()),
+                    name: None,
+                })
+                .collect()
+        });
+        let mut available = input.columns.clone();
+        available.push(Column::exact("count", "bigint", INT8, -1).not_null());
+        let mut columns = Vec::new();
+        let mut computed = Vec::new();
+        for Output { expression, name } in outputs {
+            let scalar = scalar(&input, grouped, expression)?;
+            let column = scalar.column(name, &available)?;
+            computed.push((scalar, column.oid));
+            columns.push(column);
+        }
+        let outputs = Outputs(computed);
+        Ok((
+            columns,
+            Derivation {
+                input,
+                reduce,
+                outputs,
+            },
+        ))
+    }
+
+    pub(crate) fn apply_replacement(
+        &self,
+        view: &[String],
+        replacement: &[String],
+    ) -> Result<String, SqlError> {
+        let (view, replacement) = (self.resolve(view)?, self.resolve(replacement)?);
+        if !replacement.is_replacement_for(&view) {
+            let (name, of) = (replacement.name().item, view.name().item);
+            let text = format!("{} is not a replacement for {}", quoted(&name), quoted(&of));
+            return Err(SqlError::new("XX000", text));
+        }
+        self.world.apply_replacement(&view, &replacement);
+        Ok("ALTER MATERIALIZED VIEW".to_owned())
+    }
+
+    pub(crate) fn swap_schemas(&self, schema: &[String], with: &str) -> Result<String, SqlError> {
+        let mut parts = schema.to_vec();
+        // An additional part is added, so that the last given part is parsed as a schema.
+        parts.push(String::new());
+        let name = self.full_name(&parts);
+        self.world
+            .swap_schemas(&name.database, &name.schema, with)
+            .map_err(|schema| SqlError::new("3F000", format!("unknown schema '{schema}'")))?;
+        Ok("ALTER SCHEMA".to_owned())
+    }
+
+    pub(crate) fn alter_system(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<String, SqlError> {
+        if !is_known_to_the_system(name) {
+            let text = format!("unrecognized configuration parameter \"{name}\"");
+            return Err(SqlError::new("42704", text));
+        }
+        let mut inner = self.world.inner();
+        let on = value.is_some_and(|value| matches!(value, "true" | "on"));
+        match (name, value) {
+            ("max_result_size", None) => inner.max_result_size = DEFAULT_MAX_RESULT_SIZE,
+            ("max_result_size", Some(text)) => {
+                let size = bytes(text).ok_or_else(|| {
+                    let text = "parameter \"max_result_size\" requires a \"byte size\" value";
+                    SqlError::new("22023", text)
+                })?;
+                inner.max_result_size = size;
+            }
+            ("max_connections", None) => inner.max_connections = DEFAULT_MAX_CONNECTIONS,
+            ("max_connections", Some(text)) => {
+                let invalid = "parameter \"max_connections\" requires an integer value";
+                inner.max_connections =
+                    text.parse().map_err(|_| SqlError::new("22023", invalid))?;
+            }
+            ("enable_rbac_checks", _) => inner.privileges.checked = on,
+            _ => inner.features.set(name, on),
+        }
+        drop(inner);
+        let text = format!(
+            "variable \"{name}\" was updated for the system, this will have no effect on the current session"
+        );
+        self.wire.notice("00000", text);
+        Ok("ALTER SYSTEM".to_owned())
+    }
+
+    pub(crate) fn create_index(
+        &self,
+        name: Option<String>,
+        on: &[String],
+        cluster: Option<String>,
+    ) -> Result<String, SqlError> {
+        let object = self.resolve(on)?;
+        let cluster = cluster.unwrap_or_else(|| self.variables.get("cluster").to_owned());
+        self.world.create_index(&object, name, cluster);
+        Ok("CREATE INDEX".to_owned())
+    }
+
+    pub(crate) fn create_schema(&self, name: &[String]) -> Result<String, SqlError> {
+        let mut parts = name.to_vec();
+        // An additional part is added, so that the last given part is parsed as a schema.
+        parts.push(String::new());
+        let name = self.full_name(&parts);
+        let pair = (name.database, name.schema);
+        let schemas = &mut self.world.inner().schemas;
+        if schemas.contains(&pair) {
+            return Err(SqlError::new(
+                "42P06",
+                format!("schema '{}' already exists", pair.1),
+            ));
+        }
+        schemas.push(pair);
+        Ok("CREATE SCHEMA".to_owned())
+    }
+
+    pub(crate) fn drop_named(
+        &mut self,
+        kind: DropKind,
+        parts: &[String],
+        if_exists: bool,
+        cascade: bool,
+    ) -> Result<String, SqlError> {
+        let item = parts.last().cloned().unwrap_or_default();
+        let (keyword, found) = match kind {
+            DropKind::Object(kind) => (kind.keyword(), self.drop_object(kind, parts, cascade)?),
+            DropKind::Schema => ("SCHEMA", self.drop_schema(&item, cascade)?),
+            DropKind::Cluster => ("CLUSTER", {
+                let mut inner = self.world.inner();
+                let before = inner.clusters.len();
+                inner.clusters.retain(|name| *name != item);
+                let found = inner.clusters.len() < before;
+                drop(inner);
+                if found && cascade {
+                    self.wire.notice_with_detail(
+                        "drop cascades to 1 other objects",
+                        "drop cascades to CLUSTER REPLICA \"r1\"",
+                    );
+                }
+                found
+            }),
+            DropKind::Index => ("INDEX", {
+                let mut inner = self.world.inner();
+                let before = inner.indexes.len();
+                inner.indexes.retain(|index| index.name != item);
+                inner.indexes.len() < before
+            }),
+        };
+        self.world.notify();
+        if !found && !if_exists {
+            return Err(SqlError::unknown_item(&parts.join(".")));
+        }
+        if !found {
+            let name = quoted(&written(parts));
+            let text = format!("{keyword} {name} does not exist, skipping");
+            self.wire.notice("42704", text);
+        }
+        Ok(format!("DROP {keyword}"))
+    }
+
+    fn drop_object(&self, kind: Kind, parts: &[String], cascade: bool) -> Result<bool, SqlError> {
+        let name = self.full_name(parts);
+        let Some(object) = self.world.inner().find(&name).cloned() else {
+            return Ok(false);
+        };
+        if object.kind != kind {
+            let (item, is) = (&name.item, object.kind.keyword());
+            return Err(SqlError::new(
+                "42809",
+                format!("{} is a {is}", quoted(item)),
+            ));
+        }
+        let dependents: Vec<Arc<Object>> = self
+            .world
+            .inner()
+            .objects
+            .iter()
+            .filter(|o| o.reads(&object) || o.is_replacement_for(&object))
+            .cloned()
+            .collect();
+        if let Some(first) = dependents.first().filter(|_| !cascade) {
+            let (what, item) = (kind.keyword().to_lowercase(), &name.item);
+            let view = first.kind.keyword().to_lowercase();
+            let text = format!(
+                "cannot drop {what} {}: still depended upon by {view} {}",
+                quoted(item),
+                quoted(&first.name().item)
+            );
+            return Err(SqlError::new("2BP01", text));
+        }
+        for dependent in dependents {
+            self.world.drop_object(&dependent.name());
+        }
+        Ok(self.world.drop_object(&name).is_some())
+    }
+
+    fn drop_schema(&mut self, schema: &str, cascade: bool) -> Result<bool, SqlError> {
+        let pair = (self.variables.get("database").to_owned(), schema.to_owned());
+        if !self.world.inner().schemas.contains(&pair) {
+            return Ok(false);
+        }
+        let inside = |o: &&Arc<Object>| {
+            let name = o.name();
+            name.database == pair.0 && name.schema == pair.1
+        };
+        let objects: Vec<_> = self
+            .world
+            .inner()
+            .objects
+            .iter()
+            .filter(inside)
+            .cloned()
+            .collect();
+        if !objects.is_empty() && !cascade {
+            let text = format!(
+                "schema {} cannot be dropped without CASCADE while it contains objects",
+                quoted(schema)
+            );
+            return Err(SqlError::new("2BP01", text));
+        }
+        let mut dropped = self.world.inner().objects.clone();
+        dropped.retain(|other| {
+            objects
+                .iter()
+                .any(|object| Arc::ptr_eq(other, object) || other.reads(object))
+        });
+        if !dropped.is_empty() {
+            let lines: Vec<String> = dropped
+                .iter()
+                .map(|object| {
+                    let name = quoted(&object.name().to_string());
+                    format!("drop cascades to {} {name}", object.kind.keyword())
+                })
+                .collect();
+            let text = format!("drop cascades to {} other objects", lines.len());
+            self.wire.notice_with_detail(&text, &lines.join("\n"));
+        }
+        for object in dropped {
+            self.world.drop_object(&object.name());
+        }
+        self.world.inner().schemas.retain(|known| *known != pair);
+        Ok(true)
+    }
+}
+
+/// Resolves the columns of an expression. `grouped` has the columns of a GROUP BY.
+fn scalar(
+    input: &Object,
+    grouped: Option<&[String]>,
+    expression: Expression,
+) -> Result<Scalar, SqlError> {
+    Ok(match expression {
+        Expression::Count if grouped.is_some() => Scalar::Column(input.columns.len()),
+        Expression::Count => return Err(SqlError::unsupported("count(*) without GROUP BY")),
+        Expression::Column(name) if grouped.is_some_and(|key| !key.contains(&name)) => {
+            let text = format!(
+                "column {} must appear in the GROUP BY clause",
+                quoted(&name)
+            );
+            return Err(SqlError::new("42803", text));
+        }
+        Expression::Column(name) => Scalar::Column(position(input, &name)?),
+        Expression::Number(number) => Scalar::Number(number),
+        Expression::Binary(operator, left, right) => Scalar::Binary(
+            operator,
+            Box::new(scalar(input, grouped, *left)?),
+            Box::new(scalar(input, grouped, *right)?),
+        ),
+    })
+}
+
+/// Returns the columns and the content of VALUES.
+fn constant(rows: &[Vec<Literal>]) -> Result<(Vec<Column>, Content), SqlError> {
+    let width = rows.first().map_or(0, Vec::len);
+    if rows.iter().any(|row| row.len() != width) {
+        return Err(SqlError::syntax("VALUES lists must all be the same length"));
+    }
+    let columns: Vec<Column> = (0..width)
+        .map(|at| {
+            let literal = rows
+                .iter()
+                .map(|row| &row[at])
+                .find(|l| **l != Literal::Null);
+            let sql_type = match literal {
+                Some(Literal::Number(text)) if text.parse::<i32>().is_ok() => "int",
+                Some(Literal::Number(_)) => "numeric",
+                Some(Literal::Bool(_)) => "bool",
+                _ => "text",
+            };
+            Column::new(format!("column{}", at + 1), sql_type)
+                .map_err(|error| SqlError::new("XX000", error.to_string()))
+        })
+        .collect::<Result<_, _>>()?;
+    let rows = rows
+        .iter()
+        .map(|row| row.iter().zip(&columns).map(|(l, c)| value(c, l)).collect())
+        .collect::<Result<Vec<Row>, SqlError>>()?;
+    let changes = rows.into_iter().map(|row| (Arc::new(row), 1)).collect();
+    let errors = Vec::new();
+    let ledger = Ledger::constant(Updates { changes, errors });
+    Ok((columns, Content::Ledger(Arc::new(Mutex::new(ledger)))))
+}

@@ -1,0 +1,44 @@
+//! The two forms of EXPLAIN that a consumer uses: for proved keys, and to detect feature flags.
+
+use crate::error::SqlError;
+use crate::session::Session;
+use crate::statement::Explain;
+use crate::types::{Column, TEXT};
+use crate::wire::Stop;
+
+impl Session {
+    pub(crate) async fn explain(&mut self, explain: Explain) -> Result<(), Stop> {
+        let cluster = self.variables.get("cluster").to_owned();
+        let plan = match explain {
+            Explain::Keys(relation) => {
+                let object = self.relation(&relation)?;
+                self.wire
+                    .describe(&[Column::exact("Optimized Plan", "text", TEXT, -1)]);
+                self.check_privileges(&object, &cluster)?;
+                let (name, arity) = (object.name(), object.columns.len());
+                let keys = object
+                    .key()
+                    .map(|key| format!("{key:?}"))
+                    .unwrap_or_default();
+                format!(
+                    "Explained Query:\n  ReadStorage {name} // {{ arity: {arity}, keys: \"({keys})\" }}\n\nSource {name}"
+                )
+            }
+            Explain::ConstantView { name, options } => {
+                self.wire
+                    .describe(&[Column::exact("Physical Plan", "text", TEXT, -1)]);
+                let name = self.new_name(&name)?;
+                let inner = self.world.inner();
+                inner.features.require(&options.features())?;
+                if inner.find(&name).is_some() {
+                    return Err(SqlError::unsupported("EXPLAIN CREATE of an existing name").into());
+                }
+                format!("{name}:\n  →Constant (1 row)")
+            }
+        };
+        let text = format!("{plan}\n\nTarget cluster: {cluster}\n");
+        self.answer(&[vec![Some(text)]]).await?;
+        self.wire.complete("SELECT 1");
+        Ok(())
+    }
+}

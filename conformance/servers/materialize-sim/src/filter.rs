@@ -1,0 +1,101 @@
+//! The WHERE clause of UPDATE and DELETE: comparisons of columns with literals.
+
+use std::cmp::Ordering;
+
+use crate::changes::position;
+use crate::error::SqlError;
+use crate::object::Object;
+use crate::row::Row;
+use crate::statement::Literal;
+use crate::types::{is_small_integer, stored_text};
+
+/// `real`, `double precision`, `numeric` and `uint8`.
+const OTHER_NUMBERS: [u32; 4] = [700, 701, 1700, 16464];
+
+/// Booleans, strings, dates, times and UUIDs, whose canonical text sorts like their values.
+const SORTED_AS_TEXT: [u32; 9] = [16, 25, 1042, 1043, 1082, 1083, 1114, 1184, 2950];
+
+/// Whether an ordering satisfies a comparison.
+pub(crate) type Operator = fn(Ordering) -> bool;
+
+#[derive(Debug, Clone)]
+pub(crate) enum Filter {
+    Compare(String, Operator, Literal),
+    IsNull(String),
+    Not(Box<Filter>),
+    And(Vec<Filter>),
+    Or(Vec<Filter>),
+}
+
+/// `None` is SQL's unknown.
+type Predicate = Box<dyn Fn(&Row) -> Option<bool>>;
+
+impl Filter {
+    /// Resolves the columns, and converts the literals to their types.
+    pub(crate) fn bind(&self, object: &Object) -> Result<Predicate, SqlError> {
+        Ok(match self {
+            Self::Compare(column, operator, literal) => {
+                comparison(object, column, *operator, literal)?
+            }
+            Self::IsNull(column) => {
+                let at = position(object, column)?;
+                Box::new(move |row| Some(row[at].is_none()))
+            }
+            Self::Not(inner) => {
+                let inner = inner.bind(object)?;
+                Box::new(move |row| inner(row).map(|holds| !holds))
+            }
+            Self::And(parts) | Self::Or(parts) => {
+                let decisive = matches!(self, Self::Or(_));
+                let parts: Vec<_> = parts
+                    .iter()
+                    .map(|part| part.bind(object))
+                    .collect::<Result<_, _>>()?;
+                Box::new(move |row| {
+                    let mut result = Some(!decisive);
+                    for value in parts.iter().map(|part| part(row)) {
+                        if value == Some(decisive) {
+                            return value;
+                        }
+                        result = result.and(value);
+                    }
+                    result
+                })
+            }
+        })
+    }
+}
+
+fn comparison(
+    object: &Object,
+    name: &str,
+    operator: Operator,
+    literal: &Literal,
+) -> Result<Predicate, SqlError> {
+    let at = position(object, name)?;
+    let column = &object.columns[at];
+    let wanted = literal
+        .text()
+        .map(|text| stored_text(column, text))
+        .transpose()?;
+    let is_equality = operator(Ordering::Less) == operator(Ordering::Greater);
+    let order = if is_equality || SORTED_AS_TEXT.contains(&column.oid) {
+        |a: &str, b: &str| Some(a.cmp(b))
+    } else if is_small_integer(column.oid) || OTHER_NUMBERS.contains(&column.oid) {
+        compare_numbers
+    } else {
+        return Err(SqlError::unsupported(
+            "ordering this type in UPDATE or DELETE",
+        ));
+    };
+    Ok(Box::new(move |row| {
+        order(row[at].as_deref()?, wanted.as_deref()?).map(operator)
+    }))
+}
+
+fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {
+    if let (Ok(a), Ok(b)) = (a.parse::<i128>(), b.parse::<i128>()) {
+        return Some(a.cmp(&b));
+    }
+    Some(a.parse::<f64>().ok()?.total_cmp(&b.parse().ok()?))
+}

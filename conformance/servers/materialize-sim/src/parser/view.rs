@@ -1,0 +1,208 @@
+//! Parses the queries of views.
+
+use super::{Parsed, Parser};
+use crate::derived::Operator;
+use crate::error::SqlError;
+use crate::lexer::Kind as TokenKind;
+use crate::object::Kind;
+use crate::refresh::Refresh;
+use crate::statement::{Explain, Expression, Grouping, Output, Statement, ViewOptions, ViewQuery};
+
+impl Parser<'_> {
+    pub(super) fn create_view(&mut self, kind: Kind) -> Parsed<Statement> {
+        let name = self.name()?;
+        self.rest_of_view(kind, name, None)
+    }
+
+    pub(super) fn create_replacement(&mut self) -> Parsed<Statement> {
+        let name = self.name()?;
+        self.need("for")?;
+        let replaced = self.name()?;
+        self.rest_of_view(Kind::MaterializedView, name, Some(replaced))
+    }
+
+    fn rest_of_view(
+        &mut self,
+        kind: Kind,
+        name: Vec<String>,
+        replaces: Option<Vec<String>>,
+    ) -> Parsed<Statement> {
+        let options = self.view_options()?;
+        self.need("as")?;
+        let query = self.query()?;
+        Ok(Statement::CreateView {
+            kind,
+            name,
+            query,
+            options,
+            replaces,
+        })
+    }
+
+    fn view_options(&mut self) -> Parsed<ViewOptions> {
+        if self.word("in cluster") {
+            self.identifier()?;
+        }
+        if !self.word("with") {
+            return Ok(ViewOptions::default());
+        }
+        self.need_symbol("(")?;
+        let (mut retention_ms, mut period_ms, mut at_creation) = (None, None, false);
+        self.list(|parser| {
+            if parser.word("refresh at creation") {
+                at_creation = true;
+            } else if parser.word("refresh every") {
+                period_ms = Some(parser.interval()?.as_millis() as u64);
+            } else {
+                retention_ms = Some(parser.retention()?);
+            }
+            Ok(())
+        })?;
+        if period_ms.map_or(at_creation, |period| period == 0) {
+            return Err(SqlError::unsupported("REFRESH without a positive period"));
+        }
+        let refresh = period_ms.map(|period_ms| Refresh {
+            at_creation,
+            period_ms,
+        });
+        Ok(ViewOptions {
+            retention_ms,
+            refresh,
+        })
+    }
+
+    pub(super) fn explain(&mut self) -> Parsed<Statement> {
+        if self.word("create materialized view") {
+            let (name, options) = (self.name()?, self.view_options()?);
+            self.need("as select")?;
+            self.literal()?;
+            return Ok(Statement::Explain(Explain::ConstantView { name, options }));
+        }
+        let form = "optimized plan with ( keys , no fast path ) as verbose text for select * from";
+        if !form
+            .split(' ')
+            .all(|token| self.word(token) || self.symbol(token))
+        {
+            return Err(SqlError::unsupported("this EXPLAIN"));
+        }
+        Ok(Statement::Explain(Explain::Keys(self.relation()?)))
+    }
+
+    /// Parses the query of a view.
+    pub(super) fn query(&mut self) -> Parsed<ViewQuery> {
+        if self.word("values") {
+            Ok(ViewQuery::Values(self.rows()?))
+        } else {
+            self.view_query()
+        }
+    }
+
+    fn view_query(&mut self) -> Parsed<ViewQuery> {
+        self.need("select")?;
+        let mut grouping = None;
+        if self.word("distinct on") {
+            self.need_symbol("(")?;
+            grouping = Some(Grouping::DistinctOn(self.list(Self::identifier)?));
+        }
+        let columns = if self.symbol("*") {
+            None
+        } else {
+            let mut columns = vec![self.output()?];
+            while self.symbol(",") {
+                columns.push(self.output()?);
+            }
+            Some(columns)
+        };
+        self.need("from")?;
+        let from = self.relation()?;
+        if grouping.is_none() && self.word("group by") {
+            grouping = Some(self.group_by()?);
+        }
+        Ok(ViewQuery::Object {
+            columns,
+            from,
+            grouping,
+        })
+    }
+
+    fn group_by(&mut self) -> Parsed<Grouping> {
+        let mut key = vec![self.identifier()?];
+        while self.symbol(",") {
+            key.push(self.identifier()?);
+        }
+        let mut more_than = 0;
+        if self.word("having") {
+            if !matches!(self.operand()?, Expression::Count) || !self.symbol(">") {
+                return Err(SqlError::unsupported("this HAVING"));
+            }
+            more_than = self.integer()?;
+        }
+        Ok(Grouping::GroupBy { key, more_than })
+    }
+
+    fn output(&mut self) -> Parsed<Output> {
+        let expression = self.sum()?;
+        let name = if self.word("as") {
+            Some(self.identifier()?)
+        } else {
+            None
+        };
+        Ok(Output { expression, name })
+    }
+
+    fn sum(&mut self) -> Parsed<Expression> {
+        let mut left = self.product()?;
+        loop {
+            let operator = if self.symbol("+") {
+                Operator::Plus
+            } else if self.symbol("-") {
+                Operator::Minus
+            } else {
+                return Ok(left);
+            };
+            let right = self.product()?;
+            left = Expression::Binary(operator, Box::new(left), Box::new(right));
+        }
+    }
+
+    fn product(&mut self) -> Parsed<Expression> {
+        let mut left = self.operand()?;
+        loop {
+            let operator = if self.symbol("*") {
+                Operator::Times
+            } else if self.symbol("/") {
+                Operator::Divide
+            } else {
+                return Ok(left);
+            };
+            let right = self.operand()?;
+            left = Expression::Binary(operator, Box::new(left), Box::new(right));
+        }
+    }
+
+    fn operand(&mut self) -> Parsed<Expression> {
+        let number = self
+            .peek()
+            .filter(|token| token.kind == TokenKind::Number)
+            .map(|token| token.text.parse());
+        match number {
+            Some(Ok(number)) => {
+                self.at += 1;
+                Ok(Expression::Number(number))
+            }
+            Some(Err(_)) => Err(SqlError::unsupported("views of anything but integers")),
+            None => {
+                let name = self.identifier()?;
+                if !self.symbol("(") {
+                    Ok(Expression::Column(name))
+                } else if name == "count" && self.symbol("*") && self.symbol(")") {
+                    Ok(Expression::Count)
+                } else {
+                    Err(SqlError::unsupported(
+                        "functions other than count(*) in views",
+                    ))
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,456 @@
+//! The server's state: its objects, its clock, and data for tests.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::backend::{Backend, DEFAULT_MAX_CONNECTIONS};
+use crate::error::SimError;
+use crate::faults::{Failure, Logins};
+use crate::features::Features;
+use crate::ledger::Updates;
+use crate::object::{Content, Name, Object, Parts};
+use crate::privileges::Privileges;
+use crate::row::Change;
+use crate::{lock, wall_clock};
+
+/// The clock for timeouts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeLimits {
+    /// The real time, even if the simulated clock stands still.
+    RealTime,
+    /// The clock of [`Control::set_clock`]. The test advances it, so the result does not depend on
+    /// the speed of the machine.
+    SimulatedClock,
+}
+
+/// An index. It decides which times a subscription in its cluster can still read.
+#[derive(Debug, Clone)]
+pub(crate) struct Index {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) on: u64,
+    pub(crate) cluster: String,
+    pub(crate) created_at: u64,
+}
+
+/// The source of timestamps.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Clock {
+    Wall,
+    /// The clock stands still until it is set again.
+    Held(u64),
+}
+
+/// A running SUBSCRIBE, as the catalog lists it.
+#[derive(Debug, Clone)]
+pub(crate) struct Subscription {
+    pub(crate) session: String,
+    pub(crate) cluster: String,
+    pub(crate) created_at: u64,
+    pub(crate) object: String,
+}
+
+/// Changes of tables. Each table occurs only once.
+pub(crate) type Writes = Vec<(Arc<Object>, Vec<Change>)>;
+
+/// The default `max_result_size` of a server, in bytes.
+pub(crate) const DEFAULT_MAX_RESULT_SIZE: u64 = 1 << 30;
+
+pub(crate) struct Inner {
+    pub(crate) clock: Clock,
+    pub(crate) objects: Vec<Arc<Object>>,
+    /// The objects of subscriptions to queries, as long as these subscriptions run.
+    pub(crate) queries: Vec<Weak<Object>>,
+    pub(crate) indexes: Vec<Index>,
+    pub(crate) clusters: Vec<String>,
+    /// All schemas except `materialize.public`, as `(database, schema)`.
+    pub(crate) schemas: Vec<(String, String)>,
+    pub(crate) statements: Vec<String>,
+    pub(crate) backends: HashMap<i32, Backend>,
+    pub(crate) login_count: usize,
+    pub(crate) max_connections: usize,
+    pub(crate) features: Features,
+    /// The clusters without a replica.
+    pub(crate) paused_clusters: BTreeSet<String>,
+    /// The variables of `ALTER ROLE .. SET`, by role.
+    pub(crate) role_defaults: BTreeMap<String, BTreeMap<String, String>>,
+    /// The number of further queries for which `mz_storage_shards` is empty.
+    pub(crate) hidden_shard_queries: usize,
+    pub(crate) subscriptions: BTreeMap<u64, Subscription>,
+    pub(crate) privileges: Privileges,
+    /// The maximum size of all updates between two progress rows, in bytes.
+    pub(crate) max_result_size: u64,
+    /// The maximum size of the data that a client has not fetched yet, in bytes.
+    pub(crate) max_buffered_bytes: u64,
+    /// How far behind the clock a SERIALIZABLE transaction reads, in milliseconds.
+    pub(crate) serializable_lag: u64,
+    pub(crate) logins: Logins,
+    /// The password that clients must send; `None` if they need none.
+    pub(crate) password: Option<String>,
+    /// Sources with `ENVELOPE MATERIALIZE`, by catalog id.
+    pub(crate) own_timelines: BTreeSet<u64>,
+    /// The error for all queries of the catalog.
+    pub(crate) catalog_failure: Option<Failure>,
+    /// The next connection is cut after this many bytes.
+    pub(crate) cut_next_after: Option<u64>,
+    next_id: u64,
+    next_subscription: u64,
+}
+
+/// The state that all sessions share.
+pub(crate) struct World {
+    inner: Mutex<Inner>,
+    /// Serializes statements that read and then write, as the recording `checkpoint_table` shows.
+    pub(crate) write_lock: Mutex<()>,
+    time_limits: TimeLimits,
+    /// See [`Options::stock`](crate::Options::stock).
+    pub(crate) stock: bool,
+    /// Increased when a frontier has advanced, an object was dropped, or the clock was set.
+    pub(crate) changed: watch::Sender<u64>,
+    /// Increased when every connection must close.
+    pub(crate) killed: watch::Sender<u64>,
+    /// While true no session sends anything.
+    pub(crate) stalled: watch::Sender<bool>,
+    /// The error that every session must send before it ends.
+    pub(crate) ended: watch::Sender<Option<Failure>>,
+}
+
+/// The time limit of an operation.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Deadline {
+    Real(Instant),
+    /// A time of the simulated clock, in milliseconds.
+    Clock(u64),
+}
+
+impl World {
+    pub(crate) fn new(time_limits: TimeLimits, first_id: u64, stock: bool) -> Self {
+        Self {
+            write_lock: Mutex::default(),
+            inner: Mutex::new(Inner {
+                clock: Clock::Wall,
+                objects: Vec::new(),
+                queries: Vec::new(),
+                indexes: Vec::new(),
+                clusters: vec!["quickstart".to_owned()],
+                schemas: vec![("materialize".to_owned(), "public".to_owned())],
+                statements: Vec::new(),
+                backends: HashMap::new(),
+                login_count: 0,
+                max_connections: DEFAULT_MAX_CONNECTIONS,
+                features: Features::new(!stock),
+                paused_clusters: BTreeSet::new(),
+                role_defaults: BTreeMap::new(),
+                hidden_shard_queries: 0,
+                subscriptions: BTreeMap::new(),
+                privileges: Privileges::default(),
+                max_result_size: DEFAULT_MAX_RESULT_SIZE,
+                max_buffered_bytes: u64::MAX,
+                serializable_lag: 0,
+                logins: Logins::Accepted,
+                password: None,
+                own_timelines: BTreeSet::new(),
+                catalog_failure: None,
+                cut_next_after: None,
+                next_id: first_id,
+                next_subscription: 1,
+            }),
+            time_limits,
+            stock,
+            changed: watch::Sender::new(0),
+            killed: watch::Sender::new(0),
+            stalled: watch::Sender::new(false),
+            ended: watch::Sender::new(None),
+        }
+    }
+
+    pub(crate) fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
+        lock(&self.inner)
+    }
+
+    pub(crate) fn notify(&self) {
+        self.changed.send_modify(|version| *version += 1);
+    }
+
+    /// Advances every frontier to the clock.
+    pub(crate) fn tick(&self) {
+        let inner = self.inner();
+        let now = inner.now();
+        for object in inner.all() {
+            if let Content::Ledger(ledger) = &object.content {
+                lock(ledger).advance(now);
+                // This also advances compaction, even if nobody asks for the frontiers.
+                object.frontiers();
+            }
+        }
+        drop(inner);
+        self.notify();
+    }
+
+    pub(crate) fn pause_cluster(&self, cluster: &str, paused: bool) {
+        if paused {
+            self.inner().paused_clusters.insert(cluster.to_owned());
+        } else {
+            self.inner().paused_clusters.remove(cluster);
+        }
+        self.notify();
+    }
+
+    pub(crate) fn deadline(&self, after: Duration) -> Deadline {
+        match self.time_limits {
+            TimeLimits::RealTime => Deadline::Real(Instant::now() + after),
+            TimeLimits::SimulatedClock => {
+                let ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
+                Deadline::Clock(self.inner().now().saturating_add(ms))
+            }
+        }
+    }
+
+    /// Waits for the deadline. Waits forever if there is none.
+    pub(crate) async fn reached(&self, deadline: Option<Deadline>) {
+        match deadline {
+            None => std::future::pending().await,
+            Some(Deadline::Real(at)) => tokio::time::sleep_until(at).await,
+            Some(Deadline::Clock(at)) => {
+                let mut changed = self.changed.subscribe();
+                // The sender cannot be dropped, because it is in this world.
+                let _ = changed.wait_for(|_| self.inner().now() >= at).await;
+            }
+        }
+    }
+
+    /// Writes to a table at the next timestamp, and returns it.
+    pub(crate) fn write(
+        &self,
+        object: &Arc<Object>,
+        changes: Vec<Change>,
+    ) -> Result<u64, SimError> {
+        self.write_all(vec![(object.clone(), changes)])
+    }
+
+    /// Writes to several tables at the same timestamp. Each of them gets one new frontier.
+    pub(crate) fn write_all(&self, writes: Writes) -> Result<u64, SimError> {
+        for (object, changes) in &writes {
+            writable(object, changes)?;
+        }
+        let inner = self.inner();
+        let open = writes.iter().map(|(object, _)| inner.next_time(object));
+        let time = open.max().unwrap_or_else(|| inner.now());
+        for (object, changes) in writes {
+            let changes = changes
+                .into_iter()
+                .map(|(row, diff)| (Arc::new(row), diff))
+                .collect();
+            let errors = Vec::new();
+            inner.append(&object, time, Updates { changes, errors });
+        }
+        drop(inner);
+        self.notify();
+        Ok(time)
+    }
+
+    /// Creates an object that is not in the catalog.
+    pub(crate) fn list_query(&self, parts: Parts) -> Arc<Object> {
+        let mut inner = self.inner();
+        let name = Name::parse("query");
+        let object = Arc::new(Object::new(0, name, parts, inner.now()));
+        inner.queries.retain(|query| query.strong_count() > 0);
+        inner.queries.push(Arc::downgrade(&object));
+        object
+    }
+
+    /// Adds an object. Its frontier starts at the current time.
+    pub(crate) fn create(&self, name: Name, parts: Parts) -> Result<Arc<Object>, SimError> {
+        let mut inner = self.inner();
+        if inner.find(&name).is_some() {
+            return Err(SimError::Exists(name.to_string()));
+        }
+        let now = inner.now();
+        let id = inner.take_id();
+        let object = Arc::new(Object::new(id, name, parts, now));
+        inner.objects.push(object.clone());
+        Ok(object)
+    }
+
+    /// Adds an index. It has no history from before its creation.
+    pub(crate) fn create_index(&self, object: &Object, name: Option<String>, cluster: String) {
+        let mut inner = self.inner();
+        let id = inner.take_id();
+        let created_at = inner.now();
+        inner.indexes.push(Index {
+            id,
+            name: name.unwrap_or_else(|| format!("{}_primary_idx", object.name().item)),
+            on: object.id(),
+            cluster,
+            created_at,
+        });
+    }
+
+    /// Removes an object. Running subscriptions to it fail.
+    pub(crate) fn drop_object(&self, name: &Name) -> Option<Arc<Object>> {
+        let mut inner = self.inner();
+        let at = inner.objects.iter().position(|o| o.is_named(name))?;
+        let object = inner.objects.remove(at);
+        let id = object.id();
+        inner.indexes.retain(|index| index.on != id);
+        object.set_dropped();
+        drop(inner);
+        self.notify();
+        Some(object)
+    }
+
+    /// Exchanges the names of two schemas in one database. The objects in them keep their ids.
+    pub(crate) fn swap_schemas(&self, database: &str, a: &str, b: &str) -> Result<(), String> {
+        let mut inner = self.inner();
+        let find = |inner: &Inner, schema: &str| {
+            let pair = (database.to_owned(), schema.to_owned());
+            let found = inner.schemas.iter().position(|known| *known == pair);
+            found.ok_or_else(|| schema.to_owned())
+        };
+        let (at_a, at_b) = (find(&inner, a)?, find(&inner, b)?);
+        b.clone_into(&mut inner.schemas[at_a].1);
+        a.clone_into(&mut inner.schemas[at_b].1);
+        for object in &inner.objects {
+            let name = object.name();
+            match &name.schema {
+                _ if name.database != database => {}
+                schema if schema == a => object.move_to_schema(b),
+                schema if schema == b => object.move_to_schema(a),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces a view with `replacement`. Its shard and its streams continue, but its id and
+    /// retention change. The difference of the contents is written at a single timestamp.
+    pub(crate) fn apply_replacement(&self, view: &Arc<Object>, replacement: &Arc<Object>) {
+        let (Content::Ledger(old), Content::Ledger(new)) = (&view.content, &replacement.content)
+        else {
+            // Only views with their own history can be replaced, or replace others.
+            return;
+        };
+        let mut inner = self.inner();
+        let time = inner.next_time(view);
+        let mut difference = {
+            let new = lock(new);
+            Updates {
+                changes: new.contents(u64::MAX),
+                errors: new.errors(u64::MAX),
+            }
+        };
+        {
+            let old = lock(old);
+            let removed = |(row, diff): (_, i64)| (row, -diff);
+            let contents = old.contents(u64::MAX);
+            difference.changes.extend(contents.into_iter().map(removed));
+            let errors = old.errors(u64::MAX).into_iter();
+            difference
+                .errors
+                .extend(errors.map(|(text, diff)| (text, -diff)));
+        }
+        difference.changes = crate::row::consolidate(&difference.changes);
+        let was = view.id();
+        view.become_id(replacement.id());
+        view.set_derivation(replacement.derivation());
+        view.set_retention_ms(replacement.retention_ms());
+        for index in inner.indexes.iter_mut().filter(|index| index.on == was) {
+            index.on = replacement.id();
+        }
+        inner
+            .objects
+            .retain(|object| !Arc::ptr_eq(object, replacement));
+        inner.append(view, time, difference);
+        drop(inner);
+        self.notify();
+    }
+}
+
+fn writable(object: &Object, changes: &[Change]) -> Result<(), SimError> {
+    let is_writable = match &object.content {
+        Content::Ledger(ledger) => object.derivation().is_none() && !lock(ledger).finished(),
+        _ => false,
+    };
+    if !is_writable {
+        return Err(SimError::NotWritable(object.name().to_string()));
+    }
+    let expected = object.columns.len();
+    match changes.iter().find(|(row, _)| row.len() != expected) {
+        Some((row, _)) => Err(SimError::Width {
+            object: object.name().to_string(),
+            expected,
+            got: row.len(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// The object ids and OIDs of a real server increase together.
+pub(crate) fn oid_of(id: u64) -> u32 {
+    20_228 + id as u32
+}
+
+impl Inner {
+    pub(crate) fn now(&self) -> u64 {
+        match self.clock {
+            Clock::Wall => wall_clock(),
+            Clock::Held(time) => time,
+        }
+    }
+
+    pub(crate) fn take_id(&mut self) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        id
+    }
+
+    pub(crate) fn find(&self, name: &Name) -> Option<&Arc<Object>> {
+        self.objects.iter().find(|o| o.is_named(name))
+    }
+
+    pub(crate) fn find_id(&self, id: &str) -> Option<&Arc<Object>> {
+        let id = id.strip_prefix('u')?.parse::<u64>().ok()?;
+        self.objects.iter().find(|o| o.id() == id)
+    }
+
+    /// Lists a subscription. Returns the number with which it can be removed.
+    pub(crate) fn list_subscription(&mut self, subscription: Subscription) -> u64 {
+        let number = self.next_subscription;
+        self.next_subscription += 1;
+        self.subscriptions.insert(number, subscription);
+        number
+    }
+
+    /// All objects, including the queries of running subscriptions.
+    fn all(&self) -> Vec<Arc<Object>> {
+        let queries = self.queries.iter().filter_map(Weak::upgrade);
+        self.objects.iter().cloned().chain(queries).collect()
+    }
+
+    /// The first time at which an object and all its views can be written.
+    fn next_time(&self, object: &Arc<Object>) -> u64 {
+        let all = self.all();
+        let views = all.iter().filter(|view| view.reads(object));
+        let open = views.chain([object]).map(|object| object.open_from()).max();
+        open.unwrap_or(0).max(self.now())
+    }
+
+    /// Writes to an object and to every view of it.
+    fn append(&self, object: &Arc<Object>, time: u64, derived: Updates) {
+        let all = self.all();
+        let views = all.iter().filter_map(|view| {
+            let derivation = view.derivation()?;
+            Arc::ptr_eq(&derivation.input, object).then_some((view, derivation))
+        });
+        for (view, derivation) in views {
+            self.append(view, time, derivation.apply(&derived));
+        }
+        if let Content::Ledger(ledger) = &object.content {
+            lock(ledger).append(time, derived);
+        }
+    }
+}

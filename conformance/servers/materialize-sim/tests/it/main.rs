@@ -1,0 +1,11 @@
+//! Tests the simulated server as its clients use it.
+
+mod catalog;
+mod faults;
+mod recorded;
+mod replay;
+mod session;
+mod stock;
+mod subscribe;
+mod support;
+mod transactions;

@@ -1,0 +1,64 @@
+//! An emulator of the turbopuffer HTTP API. The official clients work with it without changes.
+//!
+//! Its purpose is to test a sink. So conditions, schemas, limits and errors are strict, and tests
+//! can inject faults. It is not a search engine: there is no full-text search, and a vector search
+//! compares all vectors. The state is in memory. This crate must not depend on the sink.
+//!
+//! ```text
+//! emulator ─────► api ─┬► write: parse ► plan ► apply ─┐
+//! (HTTP, faults,  key  ├► query: filter ► rank ► rows  ├─► store: one lock
+//!  request log)        └► list, schema, metadata, ...  ┘   for each namespace
+//! ```
+//!
+//! The crate `emulator` has the control endpoints for tests.
+//!
+//! # Undocumented behaviour
+//!
+//! The public documentation does not define these cases, so a test must not depend on them:
+//!
+//! | case | here |
+//! | --- | --- |
+//! | every text of 400, 401, 404, 413 not listed as known in the API's documentation | our own |
+//! | an unknown field in a body | 422 |
+//! | JSON that is not JSON | 400 |
+//! | `deletes` without a condition, of ids that are missing | counted |
+//! | a patch that changes nothing | counted |
+//! | patches or deletes only, on a missing namespace | 404 |
+//! | `$ref_new` of an attribute that a patch does not mention | null |
+//! | a filter on an attribute that the schema does not have | 400 |
+//! | `Lte null`, `Gt null` | null is the lowest value; `Gt` and `Gte` never match null |
+//! | an undeclared attribute whose first value is 9.99 | float |
+//! | an undeclared attribute that is null in all rows | ignored |
+//! | null inside an array | 400 |
+//! | `5.0` for an int or uint attribute | 400 |
+//! | a query without `limit` and `top_k` | 400, unless it aggregates |
+//! | cosine distance of a zero vector | 1 |
+//! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
+//! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
+//! | counts in metadata | exact, at once |
+
+mod aggregate;
+mod api;
+mod backlog;
+mod coerce;
+mod error;
+mod filter;
+mod limits;
+mod plan;
+mod query;
+mod rank;
+mod request;
+mod schema;
+mod server;
+mod shared;
+mod store;
+mod table;
+mod text;
+mod value;
+mod vector;
+mod write;
+
+pub use backlog::Indexing;
+pub use emulator::{Fault, FaultRule, Match, RequestCount, RequestSummary};
+pub use limits::Limits;
+pub use server::{Options, Server};

@@ -1,0 +1,129 @@
+//! Runs a release and saves what it writes. See `conformance/fixtures/releases/README.md`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use e2e::PATIENCE;
+use e2e::release::{AUCTIONS, BEFORE_UPGRADE, Deployment, files, fixtures};
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    let [commit, build] = &arguments[..] else {
+        bail!("usage: release_fixtures COMMIT BUILD");
+    };
+    let (release, build) = (fixtures(commit), Path::new(build));
+    let program = build.join("mz-wasm-sink");
+    for entry in fs::read_dir(&release)? {
+        let entry = entry?;
+        let name = entry.file_name().display().to_string();
+        if let Some((component, _)) = name.split_once('-') {
+            let component = build.join(component).with_extension("wasm");
+            let deployment = Deployment::start(&program, &component).await?;
+            save_case(deployment, &entry.path()).await.context(name)?;
+        }
+    }
+    let component = release.join("turbopuffer.wasm");
+    fs::copy(build.join("turbopuffer.wasm"), &component)?;
+    save_command_output(Deployment::start(&program, &component).await?, &release).await
+}
+
+async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
+    deployment.install(&case.join("config"))?;
+    let inputs = files(deployment.folder.as_ref())?;
+    for (_, server) in deployment.emulators() {
+        server.start_recording();
+    }
+    let mut host = deployment.run()?;
+    deployment.caught_up(&mut host).await?;
+    deployment.execute(BEFORE_UPGRADE).await?;
+    deployment.caught_up(&mut host).await?;
+    host.terminate()?;
+    host.end(PATIENCE).await?.assert_clean();
+
+    let folder = Path::new(&deployment.folder);
+    for file in files(folder)?.iter().filter(|file| !inputs.contains(file)) {
+        // Compiled components are a machine-specific cache.
+        if file.starts_with("state/components") {
+            continue;
+        }
+        let to = case.join("state").join(file);
+        fs::create_dir_all(to.parent().context("no folder")?)?;
+        fs::copy(folder.join(file), to)?;
+    }
+    for (name, server) in deployment.emulators() {
+        let mut lines = String::new();
+        for request in server.take_recording() {
+            if request.method != "GET" && !request.uri.ends_with("/query") {
+                lines += &(serde_json::to_string(&request)? + "\n");
+            }
+        }
+        if !lines.is_empty() {
+            fs::write(case.join(name), lines)?;
+        }
+    }
+    let dump = pg_dump(&deployment.database.url())?;
+    if dump.contains("CREATE TABLE") {
+        fs::write(case.join("postgres.sql"), dump)?;
+    }
+    Ok(())
+}
+
+/// Dumps a database without psql commands and settings, which depend on the server version.
+fn pg_dump(url: &str) -> Result<String> {
+    let output = Command::new("pg_dump")
+        .args(["--inserts", "--no-owner", url])
+        .output()
+        .context("cannot run pg_dump")?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let omitted = ["\n", "--", "\\", "SET "];
+    Ok(String::from_utf8(output.stdout)?
+        .split_inclusive('\n')
+        .filter(|line| !omitted.iter().any(|prefix| line.starts_with(prefix)))
+        .collect())
+}
+
+async fn save_command_output(mut deployment: Deployment, release: &Path) -> Result<()> {
+    let example = deployment.command(&["example-config"]).await?;
+    fs::write(release.join("example.toml"), example)?;
+    // The first release has neither `plan` nor `record`.
+    if !release.join("plan").exists() {
+        return Ok(());
+    }
+    deployment.install(&release.join("plan"))?;
+    let [live, new, out] = ["live", "new", "plan.json"].map(|name| deployment.path(name));
+    deployment
+        .command(&["plan", "--config-dir", &live, "--from", &new, "--out", &out])
+        .await?;
+    let plan = fs::read_to_string(out)?.replace(&deployment.folder, "$FOLDER");
+    fs::write(release.join("plan/plan.json"), plan)?;
+
+    let (url, out) = (
+        format!("--url={}", deployment.world.url()),
+        deployment.path("stream.jsonl"),
+    );
+    let record = [
+        "record",
+        AUCTIONS,
+        "--key=auction_id",
+        "--for=5s",
+        &url,
+        "--out",
+        &out,
+    ];
+    let mut host = deployment.spawn(&record, "info")?;
+    let is_fetch = |sql: &String| sql.starts_with("FETCH");
+    while host.runs()? && !deployment.control.statements().iter().any(is_fetch) {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    deployment.execute(BEFORE_UPGRADE).await?;
+    host.end(PATIENCE).await?.assert_clean();
+    fs::copy(out, release.join("stream.jsonl"))?;
+    Ok(())
+}

@@ -1,0 +1,238 @@
+//! The program under test. It runs in its own process.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
+
+use crate::{API_KEY, programs};
+
+/// A running `mz-wasm-sink run`. Dropping it kills the process.
+pub struct Host {
+    child: Child,
+    output: PathBuf,
+}
+
+/// How a process ended.
+#[derive(Debug)]
+pub struct Ended {
+    /// Exit code; `None` after a signal.
+    pub code: Option<i32>,
+    /// Standard output and standard error.
+    pub output: String,
+}
+
+impl Host {
+    /// Starts the turbopuffer sink with this configuration file.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start(config: &Path) -> anyhow::Result<Self> {
+        Self::start_component(&programs::component()?, config)
+    }
+
+    /// Starts any file as the component, with this configuration file.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start_component(component: &Path, config: &Path) -> anyhow::Result<Self> {
+        let component = component.as_os_str();
+        let arguments = [
+            "run".as_ref(),
+            component,
+            "--config".as_ref(),
+            config.as_ref(),
+        ];
+        Self::start_with(&arguments, config.parent().context("no folder")?)
+    }
+
+    /// Starts the program with any arguments. Its output goes to a file in `folder`.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start_with(arguments: &[&std::ffi::OsStr], folder: &Path) -> anyhow::Result<Self> {
+        Self::start_logged(arguments, folder, None)
+    }
+
+    /// The same with a value for `RUST_LOG`.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start_logged(
+        arguments: &[&std::ffi::OsStr],
+        folder: &Path,
+        log: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let variables: Vec<_> = log.map(|log| ("RUST_LOG", log)).into_iter().collect();
+        Self::start_in(arguments, folder, &variables)
+    }
+
+    /// The same with more environment variables.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start_in(
+        arguments: &[&std::ffi::OsStr],
+        folder: &Path,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        Self::start_program(&programs::program()?, arguments, folder, variables)
+    }
+
+    /// Starts another build of the program, such as a release.
+    pub(crate) fn start_program(
+        program: &Path,
+        arguments: &[&std::ffi::OsStr],
+        folder: &Path,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        Self::spawn(Command::new(program), arguments, folder, variables)
+    }
+
+    /// [`Self::start_in`] with a working directory.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be started.
+    pub fn start_from(
+        directory: &Path,
+        arguments: &[&std::ffi::OsStr],
+        folder: &Path,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let mut command = Command::new(programs::program()?);
+        command.current_dir(directory);
+        Self::spawn(command, arguments, folder, variables)
+    }
+
+    fn spawn(
+        mut command: Command,
+        arguments: &[&std::ffi::OsStr],
+        folder: &Path,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let (file, output) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
+        end_with_parent(&mut command);
+        let child = command
+            .args(arguments)
+            .env("TURBOPUFFER_API_KEY", API_KEY)
+            // The cache of compiled components, unless the configuration names another directory.
+            .env("XDG_CACHE_HOME", programs::user_cache()?)
+            // Each test sees only its own processes.
+            .env("XDG_RUNTIME_DIR", folder)
+            .env_remove("MATERIALIZE_URL")
+            .env_remove("RUST_LOG")
+            .envs(variables.iter().copied())
+            .stdin(Stdio::null())
+            .stdout(file.try_clone()?)
+            .stderr(file)
+            .spawn()
+            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
+        Ok(Self { child, output })
+    }
+
+    /// Kills the process at once, like a crash.
+    ///
+    /// # Errors
+    /// When it cannot be killed.
+    pub fn kill_9(mut self) -> anyhow::Result<Ended> {
+        self.child.kill()?;
+        let code = self.child.wait()?.code();
+        Ok(Ended {
+            code,
+            output: self.output(),
+        })
+    }
+
+    /// Asks the program to end normally, with SIGTERM.
+    ///
+    /// # Errors
+    /// When the signal cannot be sent.
+    pub fn terminate(&self) -> anyhow::Result<()> {
+        Ok(kill(
+            Pid::from_raw(self.child.id().try_into()?),
+            Signal::SIGTERM,
+        )?)
+    }
+
+    /// Pauses the process (SIGSTOP) or continues it. When this returns, a paused process has
+    /// stopped.
+    ///
+    /// # Errors
+    /// When the signal cannot be sent.
+    pub fn pause(&self, pauses: bool) -> anyhow::Result<()> {
+        let id = Pid::from_raw(self.child.id().try_into()?);
+        if !pauses {
+            return Ok(kill(id, Signal::SIGCONT)?);
+        }
+        kill(id, Signal::SIGSTOP)?;
+        // On a busy machine, its threads continue for a moment.
+        waitid(Id::Pid(id), WaitPidFlag::WSTOPPED).context("it does not stop")?;
+        Ok(())
+    }
+
+    /// The process id.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Whether the process still runs.
+    ///
+    /// # Errors
+    /// When the system does not say.
+    pub fn runs(&mut self) -> anyhow::Result<bool> {
+        Ok(self.child.try_wait()?.is_none())
+    }
+
+    /// The output so far.
+    #[must_use]
+    pub fn output(&self) -> String {
+        let bytes = std::fs::read(&self.output).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Waits until the process ends by itself.
+    ///
+    /// # Errors
+    /// When it does not end within `patience`.
+    pub async fn end(mut self, patience: Duration) -> anyhow::Result<Ended> {
+        let started = Instant::now();
+        while started.elapsed() < patience {
+            if let Some(status) = self.child.try_wait()? {
+                let output = self.output();
+                return Ok(Ended {
+                    code: status.code(),
+                    output,
+                });
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        bail!("it did not end within {patience:?}:\n{}", self.output())
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        // Both calls fail when the process has already ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Asks the system to kill the program when the test process ends for any reason. Otherwise a
+/// paused worker (SIGSTOP) would stay forever.
+#[expect(
+    unsafe_code,
+    reason = "there is no other way to run something in the new process"
+)]
+fn end_with_parent(command: &mut Command) {
+    use std::os::unix::process::CommandExt;
+    let ask = || Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?);
+    // SAFETY: between fork and exec, only functions that are safe in a signal handler may be
+    // called. This is a single system call. It takes no lock and allocates no memory.
+    unsafe { command.pre_exec(ask) };
+}

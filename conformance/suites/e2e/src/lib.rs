@@ -1,0 +1,47 @@
+//! End-to-end tests of the whole path. The real program runs the real turbopuffer component between
+//! two servers. This crate must not depend on how the program works inside. The expected rows come
+//! from Materialize itself, with `SELECT … AS OF`.
+//!
+//! ```text
+//!  World: SQL ──> Materialize ──pgwire──> Host: mz-wasm-sink run ──HTTP──> turbopuffer-sim
+//!                     │    simulated, or the one at MZ_TEST_URL                  │
+//!                     └──── SELECT * AS OF frontier - 1  ==  documents ──────────┘  (proof)
+//! ```
+
+mod config;
+mod directory;
+mod host;
+mod kv;
+mod late;
+mod look;
+mod matrix;
+mod postgres;
+mod programs;
+mod proof;
+mod random;
+mod refusal;
+pub mod release;
+mod search;
+mod target;
+mod traffic;
+mod world;
+
+pub use config::{API_KEY, edited, without_secret};
+pub use directory::Directory;
+pub use host::{Ended, Host};
+pub use kv::{Kv, Stored};
+pub use late::late;
+pub use look::Look;
+pub use matrix::{is_full, share};
+pub use postgres::{Postgres, Seen};
+pub use programs::{cache, component, folder, guest, program, projects};
+pub use proof::differences;
+pub use random::Random;
+pub use refusal::{CANARY, SOON, refused, small_world};
+pub use search::Search;
+pub use target::{Committed, Target};
+pub use traffic::{Traffic, change};
+pub use world::{Table, World};
+
+/// How long a test waits for anything. The machine may be busy with other work.
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);

@@ -1,0 +1,128 @@
+//! Finds the program and the components under test.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context, ensure};
+
+/// The folder `target/<profile>` of this build. It has the programs, and its subfolder `deps` has
+/// the tests.
+fn profile_folder() -> anyhow::Result<PathBuf> {
+    let program = std::env::current_exe()?;
+    let folder = program.parent().context("there is no target folder")?;
+    Ok(match folder.parent() {
+        Some(profile) if folder.ends_with("deps") => profile.to_owned(),
+        _ => folder.to_owned(),
+    })
+}
+
+/// The `mz-wasm-sink` that was built with the same profile, or the one that `E2E_PROGRAM` names.
+///
+/// # Errors
+/// When it is not built.
+pub fn program() -> anyhow::Result<PathBuf> {
+    if let Some(installed) = std::env::var_os("E2E_PROGRAM") {
+        return Ok(installed.into());
+    }
+    let program = profile_folder()?.join("mz-wasm-sink");
+    ensure!(
+        program.exists(),
+        "{} is missing: run `cargo build -p mz-wasm-sink` first",
+        program.display()
+    );
+    Ok(program)
+}
+
+/// The turbopuffer sink.
+///
+/// # Errors
+/// When it is not built.
+pub fn component() -> anyhow::Result<PathBuf> {
+    guest("turbopuffer")
+}
+
+/// A component that `cargo xtask guests` builds, by its name.
+///
+/// # Errors
+/// When it is not built.
+pub fn guest(name: &str) -> anyhow::Result<PathBuf> {
+    let component = profile_folder()?.join(format!("../guests/{name}.wasm"));
+    ensure!(
+        component.exists(),
+        "{} is missing: run `cargo xtask guests` first",
+        component.display()
+    );
+    Ok(component)
+}
+
+/// Returns the cache of compiled components that all tests share. The component is in it when this
+/// returns. Only the first test compiles it, and the others wait, so that it is not compiled
+/// several times.
+///
+/// # Errors
+/// When it cannot be compiled.
+pub fn cache(component: &Path) -> anyhow::Result<PathBuf> {
+    static FILLED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    let folder = profile_folder()?.join("../tmp/e2e-components");
+    let mut filled = FILLED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !filled.contains(component) {
+        fill(&folder, component).context("cannot fill the cache of components")?;
+        filled.insert(component.to_owned());
+    }
+    Ok(folder)
+}
+
+fn fill(cache: &Path, component: &Path) -> anyhow::Result<()> {
+    let folder = folder()?;
+    let config = folder.path().join("cache.toml");
+    let cache_dir = serde_json::json!(cache);
+    std::fs::write(
+        &config,
+        format!(
+            "sink_id = \"e2e\"\n[materialize]\nurl = \"postgres://u@127.0.0.1/db\"\n\
+             [source]\nobject = \"t\"\n[component]\ncache_dir = {cache_dir}\n"
+        ),
+    )
+    .with_context(|| format!("cannot write {}; TMPDIR says where", config.display()))?;
+    let output = std::process::Command::new(program()?)
+        .arg("inspect")
+        .arg(component)
+        .arg("--config")
+        .arg(&config)
+        .output()?;
+    let told = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "inspect failed: {told}");
+    Ok(())
+}
+
+/// Replaces the cache of the user who runs the program.
+pub(crate) fn user_cache() -> anyhow::Result<PathBuf> {
+    Ok(profile_folder()?.join("../tmp/e2e-cache"))
+}
+
+/// The folder for the projects that tests create in a language. Compiled files there are reused by
+/// the next build.
+///
+/// # Errors
+/// When it cannot be created.
+pub fn projects(language: &str) -> anyhow::Result<PathBuf> {
+    let folder = profile_folder()?.join("../tmp/e2e-projects").join(language);
+    std::fs::create_dir_all(folder.join(".cargo"))?;
+    let folder = folder.canonicalize()?;
+    let target = serde_json::json!(folder.join("target"));
+    let config = format!("[build]\ntarget-dir = {target}\n");
+    std::fs::write(folder.join(".cargo/config.toml"), config)?;
+    Ok(folder)
+}
+
+/// Creates a temporary folder for one test.
+///
+/// # Errors
+/// When it cannot be created.
+pub fn folder() -> anyhow::Result<tempfile::TempDir> {
+    tempfile::Builder::new()
+        .prefix("mz-e2e-")
+        .tempdir()
+        .context("cannot make a temporary folder; TMPDIR says where")
+}

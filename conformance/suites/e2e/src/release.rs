@@ -1,0 +1,241 @@
+//! The deployment shared by the upgrade tests and the generator of `fixtures/releases`.
+//!
+//! The clock of the simulated Materialize advances only with statements, so the same statements
+//! always produce the catalog ids, shards and timestamps that the stored checkpoints refer to.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use materialize_sim::Control;
+use postgres_server::Database;
+
+use crate::{CANARY, Host, PATIENCE, World};
+
+/// The table that every case reads.
+pub const AUCTIONS: &str = "materialize.market.auction_board";
+
+/// The statements before a release starts. The fixtures depend on them: do not change them.
+const SNAPSHOT: &[&str] = &[
+    "CREATE TABLE market.auction_board (auction_id bigint NOT NULL, item text, price numeric, \
+     score double precision, sold boolean, ends timestamptz, details jsonb, tags text[]) \
+     WITH (RETAIN HISTORY FOR '1 day')",
+    "CREATE TABLE market.bids (auction_id bigint NOT NULL, buyer text NOT NULL, amount int) \
+     WITH (RETAIN HISTORY FOR '1 day')",
+    "INSERT INTO market.bids VALUES (1, 'ann', 10), (1, 'zoë/b c', 11), (2, 'ann', 12)",
+    r#"INSERT INTO market.auction_board VALUES
+     (1, 'café "table"', 12.5, 0.25, true, '2024-01-02 03:04:05.678+00', '{"a":[1,null]}', '{x,y}'),
+     (2, 'lamp', 3, 1, false, NULL, NULL, NULL),
+     (3, 'rug', 4, 2, false, NULL, NULL, NULL),
+     (4, 'vase', 5, 3, false, NULL, NULL, NULL),
+     (9007199254740993, NULL, NULL, NULL, NULL, NULL, NULL, NULL)"#,
+];
+
+/// The statements while a release runs, equally frozen. They leave a dead letter and a tombstone.
+pub const BEFORE_UPGRADE: &[&str] = &[
+    "INSERT INTO market.bids VALUES (4, 'duplicate', 1), (4, 'duplicate', 2)",
+    "DELETE FROM market.auction_board WHERE auction_id = 3",
+    "UPDATE market.auction_board SET price = 6 WHERE auction_id = 2",
+];
+
+/// The fixture folder of a release.
+#[must_use]
+pub fn fixtures(commit: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../fixtures/releases")
+        .join(commit)
+}
+
+/// The relative paths of all files below `folder`, if it exists.
+///
+/// # Errors
+/// When a folder cannot be read.
+pub fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    if folder.exists() {
+        for entry in fs::read_dir(folder)? {
+            let name = PathBuf::from(entry?.file_name());
+            let path = folder.join(&name);
+            if path.is_dir() {
+                found.extend(files(&path)?.iter().map(|file| name.join(file)));
+            } else {
+                found.push(name);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// One build of the program, with a component, a working folder and every kind of target.
+pub struct Deployment {
+    /// Materialize and turbopuffer.
+    pub world: World,
+    /// The control of Materialize.
+    pub control: Control,
+    /// The PostgreSQL target or checkpoint store.
+    pub database: Database<'static>,
+    /// The target of event sinks.
+    pub receiver: event_receiver::Server,
+    /// The folder with the configuration and local state.
+    pub folder: String,
+    opensearch: opensearch_sim::Server,
+    program: PathBuf,
+    component: String,
+    clock_ms: u64,
+}
+
+impl Deployment {
+    /// Starts empty targets, and Materialize with the initial rows.
+    ///
+    /// # Errors
+    /// When a server cannot be started.
+    pub async fn start(program: &Path, component: &Path) -> Result<Self> {
+        let world = World::simulated(materialize_sim::Options::default()).await?;
+        let mut deployment = Self {
+            control: world.control().context("not simulated")?,
+            database: postgres_server::database().await?,
+            receiver: event_receiver::Server::start().await?,
+            folder: world.file("deployment").display().to_string(),
+            opensearch: opensearch_sim::Server::start(opensearch_sim::Options::default()).await?,
+            program: program.into(),
+            component: component.display().to_string(),
+            clock_ms: 1_700_000_000_000,
+            world,
+        };
+        fs::create_dir(&deployment.folder)?;
+        deployment.control.set_clock(Some(deployment.clock_ms));
+        deployment.control.create_schema("market");
+        deployment.execute(SNAPSHOT).await?;
+        Ok(deployment)
+    }
+
+    /// The HTTP targets, each with the file name of its recording.
+    #[must_use]
+    pub fn emulators(&self) -> [(&str, &emulator::Server); 2] {
+        [
+            ("turbopuffer.jsonl", &self.world.turbopuffer),
+            ("opensearch.jsonl", &self.opensearch),
+        ]
+    }
+
+    /// The path of a file in the working folder.
+    #[must_use]
+    pub fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.folder)
+    }
+
+    /// Copies fixtures into the working folder and expands their placeholders. Each sink of a
+    /// tenant gets the component.
+    ///
+    /// # Errors
+    /// When a file cannot be copied.
+    pub fn install(&self, from: &Path) -> Result<()> {
+        for file in files(from)? {
+            let contents = fs::read_to_string(from.join(&file))?
+                .replace("$MATERIALIZE", self.world.url())
+                .replace("$TURBOPUFFER", &self.world.turbopuffer.url())
+                .replace("$OPENSEARCH", &self.opensearch.url())
+                .replace("$POSTGRES", &self.database.url())
+                .replace("$RECEIVER", &self.receiver.url())
+                .replace("$FOLDER", &self.folder);
+            let to = Path::new(&self.folder).join(&file);
+            fs::create_dir_all(to.parent().context("no folder")?)?;
+            fs::write(&to, contents)?;
+            if file.ends_with("sinks/acme/auctions.toml") {
+                fs::copy(&self.component, to.with_extension("wasm"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs statements in Materialize, one per simulated second.
+    ///
+    /// # Errors
+    /// When one is rejected.
+    pub async fn execute(&mut self, statements: &[&str]) -> Result<()> {
+        for statement in statements {
+            self.world.sql(&[statement]).await?;
+            self.clock_ms += 1000;
+            self.control.set_clock(Some(self.clock_ms));
+        }
+        Ok(())
+    }
+
+    /// Starts the installed sink with `run` or `serve`.
+    ///
+    /// # Errors
+    /// When the program cannot be started.
+    pub fn run(&self) -> Result<Host> {
+        let config = self.path("mz-wasm-sink.toml");
+        let command: &[&str] = if Path::new(&config).exists() {
+            &["run", &self.component, "--config", &config]
+        } else {
+            &["serve", "--config-dir", &self.folder]
+        };
+        self.spawn(command, "info,mz_=debug")
+    }
+
+    /// Waits until the last statement is committed. The log is the one source of commits that all
+    /// releases and targets have in common.
+    ///
+    /// # Errors
+    /// When that takes too long, or the program ends.
+    pub async fn caught_up(&self, host: &mut Host) -> Result<()> {
+        // A write lands just after the time that the clock has closed.
+        let written = self.clock_ms - 1000 + 1;
+        let frontier = |line: &str| -> Option<u64> {
+            let fields = line.split_once(" committed ")?.1;
+            fields
+                .split(' ')
+                .find_map(|field| field.strip_prefix("frontier="))?
+                .parse()
+                .ok()
+        };
+        let started = Instant::now();
+        while host.output().lines().filter_map(frontier).max() <= Some(written) {
+            ensure!(
+                host.runs()? && started.elapsed() < PATIENCE,
+                "{written} is not committed:\n{}",
+                host.output()
+            );
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Runs a command and returns its output.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub async fn command(&self, arguments: &[&str]) -> Result<String> {
+        let ended = self.spawn(arguments, "info")?.end(PATIENCE).await?;
+        ensure!(ended.code == Some(0), "{arguments:?}:\n{}", ended.output);
+        Ok(ended.output)
+    }
+
+    /// Runs a command on the installed sink and returns its output.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub async fn sink_command(&self, arguments: &[&str]) -> Result<String> {
+        let config = self.path("mz-wasm-sink.toml");
+        let sink: &[&str] = if Path::new(&config).exists() {
+            &[&self.component, "--config", &config]
+        } else {
+            &["--config-dir", &self.folder, "--sink", "acme/auctions"]
+        };
+        self.command(&[arguments, sink].concat()).await
+    }
+
+    /// Starts a command with `log` as its log filter.
+    ///
+    /// # Errors
+    /// When the program cannot be started.
+    pub fn spawn(&self, arguments: &[&str], log: &str) -> Result<Host> {
+        let arguments: Vec<_> = arguments.iter().map(OsStr::new).collect();
+        let variables = [("MATERIALIZE_PASSWORD", CANARY), ("RUST_LOG", log)];
+        Host::start_program(&self.program, &arguments, &self.world.file(""), &variables)
+    }
+}

@@ -1,0 +1,157 @@
+//! The metrics, the alert rules and the dashboard in a real Prometheus.
+
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use e2e::{Directory, PATIENCE};
+use serde_json::Value;
+
+use super::{TOKEN, address, client};
+
+const ALERTS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../../host/deploy/monitoring/alerts.yaml"
+);
+const DASHBOARD: &str = include_str!("../../../../../../host/deploy/monitoring/grafana.json");
+const GUIDE: &str = include_str!("../../../../../../host/docs/operations.md");
+
+/// Ends Prometheus.
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn promtool(arguments: &[&str]) -> String {
+    let output = Command::new("promtool").args(arguments).output();
+    let output = output.expect("promtool is missing: run `cargo xtask setup`");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{arguments:?}: {text}{errors}");
+    text
+}
+
+/// Starts Prometheus on a free port. Another test can take the port in between.
+async fn start(directory: &Directory) -> (String, Server) {
+    let config = directory.path("prometheus.yaml");
+    let storage = directory.path("data");
+    loop {
+        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = port.local_addr().unwrap().to_string();
+        drop(port);
+        let child = Command::new("prometheus")
+            .arg(format!("--config.file={}", config.display()))
+            .arg(format!("--storage.tsdb.path={}", storage.display()))
+            .arg(format!("--web.listen-address={address}"))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        let mut server = Server(child.unwrap());
+        while server.0.try_wait().unwrap().is_none() {
+            let ready = client().get(format!("http://{address}/-/ready")).send();
+            if ready.await.is_ok_and(|answer| answer.status().is_success()) {
+                return (address, server);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// The queries of the dashboard, for all sinks.
+fn panels() -> Vec<String> {
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
+    let queries = targets.map(|target| target["expr"].as_str().unwrap());
+    queries
+        .map(|query| query.replace("$tenant", ".*").replace("$sink", ".*"))
+        .collect()
+}
+
+/// The names and the queries of the alerts.
+fn alerts() -> Vec<(String, String)> {
+    let text = std::fs::read_to_string(ALERTS).unwrap();
+    let value = |line: &str, name: &str| Some(line.trim().strip_prefix(name)?.trim().to_owned());
+    let names = text.lines().filter_map(|line| value(line, "- alert:"));
+    let queries = text.lines().filter_map(|line| value(line, "expr:"));
+    names.zip(queries).collect()
+}
+
+#[test]
+fn every_alert_has_a_part_in_the_guide() {
+    let alerts = alerts();
+    assert!(alerts.len() >= 6);
+    for (name, _) in alerts {
+        assert!(GUIDE.contains(&format!("### {name}\n")), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_query_has_an_answer_in_a_real_prometheus() {
+    promtool(&["check", "rules", ALERTS]);
+    let directory = Directory::new(2).await.unwrap();
+    directory.write("token", TOKEN).unwrap();
+    let settings = "[admin]\nlisten = '127.0.0.1:0'\ntokens.prometheus.file = 'token'";
+    directory.write("serve.toml", settings).unwrap();
+    directory.write("sinks/acme/bad.toml", "sour").unwrap();
+    let mut host = directory.serve(&[]).unwrap();
+    for sink in 0..4 {
+        directory.insert(sink, 1).await.unwrap();
+        directory.caught_up(sink, &mut host).await.unwrap();
+    }
+    let address = address(&host).await;
+    let address = address.strip_prefix("http://").unwrap();
+
+    let token = directory.path("token");
+    let config = format!(
+        "global: {{ scrape_interval: 200ms, scrape_timeout: 200ms }}\n\
+         scrape_configs:\n\
+         - job_name: sinks\n\
+         \x20 authorization: {{ credentials_file: '{}' }}\n\
+         \x20 static_configs: [{{ targets: ['{address}'] }}]\n",
+        token.display()
+    );
+    directory.write("prometheus.yaml", &config).unwrap();
+    let (server, _running) = start(&directory).await;
+
+    let url = format!("http://{server}");
+    let ask = async |query: &str| {
+        let query = [("query", query)];
+        let url = reqwest::Url::parse_with_params(&format!("{url}/api/v1/query"), query).unwrap();
+        let answer = client()
+            .get(url)
+            .send()
+            .await
+            .ok()?
+            .json::<Value>()
+            .await
+            .ok()?;
+        assert_eq!(answer["status"], "success", "{query:?}: {answer}");
+        Some(answer["data"]["result"].as_array()?.len())
+    };
+    // Rates need several readings.
+    let started = Instant::now();
+    while ask("count_over_time(mz_sink_commits_total[1m]) >= 5")
+        .await
+        .unwrap_or(0)
+        < 4
+    {
+        assert!(started.elapsed() < PATIENCE, "nothing was read");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // These are about what has not happened here.
+    let may_be_empty = ["retries", "dead_letters", "history_left"];
+    for query in panels() {
+        let found = ask(&query).await.unwrap();
+        let is_sure = !may_be_empty.iter().any(|part| query.contains(part));
+        assert!(found > 0 || !is_sure, "{query} finds nothing");
+    }
+    for (name, query) in alerts() {
+        let found = ask(&query).await.unwrap();
+        // The file with a mistake is the only trouble.
+        assert_eq!(found, usize::from(name == "MzSinkStuck"), "{name}: {query}");
+    }
+}

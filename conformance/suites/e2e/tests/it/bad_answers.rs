@@ -1,0 +1,193 @@
+//! Whatever turbopuffer returns, the run continues or ends with the reason; it never hangs.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::time::{Duration, Instant};
+
+use e2e::{CANARY, PATIENCE, edited, refused, small_world};
+use turbopuffer_sim::{Fault, FaultRule, Match};
+
+/// After `skip` requests of the sink, the next `times` requests get the fault.
+fn rule(fault: &Fault, skip: u64, times: u64) -> FaultRule {
+    FaultRule {
+        matches: Match::default(),
+        skip,
+        times,
+        fault: fault.clone(),
+    }
+}
+
+fn status(status: u16) -> Fault {
+    Fault {
+        status: Some(status),
+        ..Fault::default()
+    }
+}
+
+#[tokio::test]
+async fn an_answer_that_will_not_change_ends_the_run_at_once() {
+    for skip in 0..7 {
+        // When rows are written, the error omits the server's text, because it may quote the rows.
+        let words = match skip {
+            4 => "it may contain row values",
+            _ => "fault injected",
+        };
+        for (fault, says) in [
+            (status(401), ["401", "Check the secret with the API key"]),
+            (
+                status(403),
+                ["403", "The API key does not have this permission"],
+            ),
+            (status(422), ["422", words]),
+        ] {
+            let (world, _, config) = small_world().await.unwrap();
+            world.turbopuffer.add_faults([rule(&fault, skip, u64::MAX)]);
+            let says = ["error[sink-permanent]", says[0], says[1]];
+            refused(&world, &config, 1, &says).await;
+            let faulted = world
+                .turbopuffer
+                .requests()
+                .into_iter()
+                .filter(|r| r.faulted);
+            let mut seen = std::collections::HashSet::new();
+            for request in faulted {
+                assert!(
+                    seen.insert((request.method, request.path)),
+                    "a request was tried again"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_date_to_retry_after_is_understood_and_the_log_tells_when_it_is_too_far_away() {
+    for code in [429, 503] {
+        let (world, _, config) = small_world().await.unwrap();
+        let fault = Fault {
+            retry_after_s: Some(2 * 24 * 3600),
+            retry_after_date: true,
+            ..status(code)
+        };
+        world.turbopuffer.add_faults([rule(&fault, 0, 1)]);
+        let host = world.host_with(&config).unwrap();
+        let started = Instant::now();
+        while !host.output().contains("trying again") {
+            assert!(started.elapsed() < PATIENCE, "{}", host.output());
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let output = host.output();
+        assert!(output.contains("which is too long"), "{output}");
+        assert!(output.contains("wait=1h"), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_api_key_is_told_without_showing_it() {
+    let (world, _, config) = small_world().await.unwrap();
+    let file = world.file("key");
+    std::fs::write(&file, CANARY).unwrap();
+    let from = "env = \"TURBOPUFFER_API_KEY\"";
+    let wrong = edited(&config, from, &format!("file = \"{}\"", file.display()));
+    refused(
+        &world,
+        &wrong,
+        1,
+        &["401", "Check the secret with the API key"],
+    )
+    .await;
+}
+
+/// Faults without a usable response, and the expected error for each.
+fn no_answers() -> [(Fault, &'static str); 3] {
+    let fault = Fault::default;
+    [
+        (
+            Fault {
+                garbage: true,
+                ..fault()
+            },
+            "the answer is not what turbopuffer sends",
+        ),
+        (
+            Fault {
+                hang: true,
+                ..fault()
+            },
+            "was not answered",
+        ),
+        (
+            Fault {
+                reset: true,
+                ..fault()
+            },
+            "was not answered",
+        ),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trouble_that_passes_is_waited_out() {
+    let throttled = Fault {
+        retry_after_s: Some(1),
+        ..status(429)
+    };
+    let faults = [throttled, status(500), status(503)];
+    let faults = faults
+        .into_iter()
+        .chain(no_answers().map(|(fault, _)| fault));
+    let mut running = Vec::new();
+    for fault in faults {
+        for skip in [0, 3, 4, 6] {
+            let fault = fault.clone();
+            running.push(tokio::spawn(async move {
+                let (world, table, config) = small_world().await.unwrap();
+                let config = edited(&config, "http_timeout = \"10s\"", "http_timeout = \"5s\"");
+                world.turbopuffer.add_faults([rule(&fault, skip, 2)]);
+                let mut host = world.host_with(&config).unwrap();
+                world.faulted(2, &mut host).await.unwrap();
+                world.caught_up(&table, &mut host).await.unwrap();
+            }));
+        }
+    }
+    for case in running {
+        case.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_target_that_nobody_listens_for_is_named() {
+    let (world, _, config) = small_world().await.unwrap();
+    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let closed = format!("http://{}", nobody.local_addr().unwrap());
+    drop(nobody);
+    let config = config.replace(&world.turbopuffer.url(), &closed);
+    refused(
+        &world,
+        &config,
+        3,
+        &["error[sink-retryable]", "could not be sent"],
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trouble_that_stays_ends_the_run_when_the_retries_are_spent() {
+    let statuses = [(status(500), "500"), (status(429), "429")];
+    let cases: Vec<_> = statuses.into_iter().chain(no_answers()).collect();
+    // The requests that get the fault: reading the control document, creating it, creating the
+    // namespace, loading rows, and switching readers to them.
+    let mut running = Vec::new();
+    for skip in [0, 1, 3, 4, 6] {
+        for (fault, says) in cases.clone() {
+            running.push(tokio::spawn(async move {
+                let (world, _, config) = small_world().await.unwrap();
+                let config = edited(&config, "http_timeout = \"10s\"", "http_timeout = \"1s\"");
+                world.turbopuffer.add_faults([rule(&fault, skip, u64::MAX)]);
+                refused(&world, &config, 3, &["error[sink-", says]).await;
+            }));
+        }
+    }
+    for case in running {
+        case.await.unwrap();
+    }
+}

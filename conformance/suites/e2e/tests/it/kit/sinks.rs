@@ -1,0 +1,103 @@
+//! The sinks of this repository are right, whatever fails.
+
+use super::{EVENTS, KV, Kit};
+
+const TURBOPUFFER: &str = r#"sink_id = "kit"
+[source]
+object = "materialize.public.items"
+key = ["id"]
+[grants]
+http = ["https://gcp-us-central1.turbopuffer.com"]
+[secrets.turbopuffer_api_key]
+env = "NOT_SET"
+hosts = ["https://gcp-us-central1.turbopuffer.com"]
+[test.emulate]
+"https://gcp-us-central1.turbopuffer.com" = "turbopuffer"
+[sink]
+region = "gcp-us-central1"
+namespace = "kit"
+control_namespace = "checkpoints"
+"#;
+
+/// The share of the kit that a default run includes.
+const SCENARIOS: [&str; 6] = [
+    "changes",
+    "all-types",
+    "key-swap",
+    "key-change",
+    "new-column",
+    "null-key",
+];
+
+async fn is_right(component: &str, config: &str, arguments: &[&str]) {
+    let mut arguments = arguments.to_vec();
+    if !e2e::is_full() && !arguments.contains(&"--only") {
+        arguments.extend(
+            SCENARIOS
+                .into_iter()
+                .flat_map(|scenario| ["--only", scenario]),
+        );
+    }
+    let findings = Kit::new(component, config).findings(&arguments).await;
+    assert!(findings.is_empty(), "{component}: {findings:#?}");
+}
+
+/// For sinks that follow schema changes.
+const SCHEMA: [&str; 4] = ["--only", "schema-change", "--only", "view-set"];
+
+/// Enough for each call of one batch.
+const SOME: [&str; 4] = ["--calls", "11", "--random", "20"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sinks_in_rust_are_right() {
+    for component in ["kv-rust", "kv-columns", "transactional"] {
+        is_right(component, KV, &SOME).await;
+    }
+    is_right("turbopuffer", TURBOPUFFER, &SOME).await;
+    is_right("turbopuffer", TURBOPUFFER, &SCHEMA).await;
+    is_right("kv-rust", KV, &SCHEMA).await;
+    // This sink replaces rows in place, so an interrupted snapshot must be repeated.
+    is_right("kv-rust", KV, &["--only", "schema-change/crash-before"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sinks_in_other_languages_are_right() {
+    for component in ["kv-javascript", "kv-typescript", "kv-python"] {
+        is_right(component, KV, &["--calls", "6", "--random", "5"]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sinks_for_events_are_right() {
+    let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
+    is_right("events", &url, &SOME).await;
+    is_right("webhook", &url, &["--calls", "4", "--random", "5"]).await;
+    let room = format!("{EVENTS}server = \"https://example.com\"\nroom = \"!a:example.com\"\n");
+    is_right("matrix", &room, &["--calls", "4", "--random", "5"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sink_for_postgresql_is_right() {
+    let database = postgres_server::database().await.unwrap();
+    let config = format!(
+        "sink_id = \"kit\"\nsource = {{ object = \"items\", key = [\"id\"] }}\npostgres.main.url = \
+         \"{}\"\n",
+        database.url()
+    );
+    is_right("postgres", &config, &["--calls", "25", "--random", "5"]).await;
+    is_right("postgres", &config, &SCHEMA).await;
+    // Each run removes what it has made.
+    let client = database.connect().await.unwrap();
+    let tables = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public' AND tablename <> \
+                  'mz_wasm_sink'";
+    let left: i64 = client.query_one(tables, &[]).await.unwrap().get(0);
+    assert_eq!(left, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_goes_on_late_can_be_killed() {
+    is_right("kv-rust", KV, &["--only", "random-1996"]).await;
+    // Here it is killed at another of its calls while it stands still.
+    let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
+    is_right("webhook", &url, &["--only", "random-1246"]).await;
+}

@@ -1,0 +1,193 @@
+//! A leased sink with a real Meilisearch, and its checkpoint in Materialize.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use e2e::{Host, PATIENCE, World, guest};
+use reqwest::Method;
+use serde_json::Value;
+use tokio::process::{Child, Command};
+
+const KEY: &str = "a-master-key-for-the-test";
+
+struct Fixture {
+    server: Child,
+    url: String,
+    config: PathBuf,
+    table: String,
+    world: World,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let world = World::start().await.unwrap();
+        let table = world
+            .table(&[("id", "int"), ("v", "text")])
+            .await
+            .unwrap()
+            .name;
+        let address = TcpListener::bind("127.0.0.1:0")
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .to_string();
+        let server = Command::new(std::env::var_os("MEILISEARCH").unwrap())
+            .args([
+                "--no-analytics",
+                "--master-key",
+                KEY,
+                "--http-addr",
+                &address,
+            ])
+            .current_dir(world.file(""))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        std::fs::write(world.file("key"), KEY).unwrap();
+        let config = include_str!("../../../../../sinks/examples/meilisearch/mz-wasm-sink.toml")
+            .replace("127.0.0.1:7700", &address)
+            .replace("products", &table)
+            .replace(r#"env = "MEILI_KEY""#, r#"file = "key""#);
+        let config = world
+            .config_file(&format!(
+                "{config}materialize.url = '{}'\ncommit.idle_interval = '200ms'",
+                world.url()
+            ))
+            .unwrap();
+        let mut fixture = Self {
+            server,
+            url: format!("http://{address}"),
+            config,
+            table,
+            world,
+        };
+        fixture.has(&[], None).await;
+        fixture
+    }
+
+    async fn documents(&self, method: Method) -> reqwest::Result<Value> {
+        let url = format!("{}/indexes/{}/documents", self.url, self.table);
+        let response = reqwest::Client::builder()
+            .no_proxy()
+            .build()?
+            .request(method, url)
+            .bearer_auth(KEY)
+            .send()
+            .await?;
+        response.json().await
+    }
+
+    /// Waits until the index has exactly these values.
+    async fn has(&mut self, expected: &[&str], host: Option<&Host>) {
+        let started = Instant::now();
+        loop {
+            let page = self.documents(Method::GET).await;
+            if let Ok(page) = &page {
+                let documents = page["results"].as_array().into_iter().flatten();
+                let mut values: Vec<_> = documents
+                    .filter_map(|document| document["v"].as_str())
+                    .collect();
+                values.sort_unstable();
+                if values == expected {
+                    return;
+                }
+            }
+            assert_eq!(self.server.try_wait().unwrap(), None);
+            assert!(
+                started.elapsed() < PATIENCE,
+                "{page:?}\n{}",
+                host.map(Host::output).unwrap_or_default()
+            );
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn await_commits(&self, count: usize) {
+        let (started, mut seen) = (Instant::now(), Vec::new());
+        while seen.len() <= count {
+            assert!(started.elapsed() < PATIENCE);
+            seen.push(
+                self.world
+                    .sql(&["SELECT checkpoint FROM sink_checkpoints"])
+                    .await
+                    .unwrap(),
+            );
+            seen.dedup();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn sql(&self, sql: &str) {
+        self.world
+            .sql(&[&sql.replace("TABLE", &self.table)])
+            .await
+            .unwrap();
+    }
+
+    fn spawn(&self, command: &str) -> Host {
+        let component = guest("meilisearch").unwrap();
+        let mut arguments: Vec<_> = command.split(' ').map(AsRef::as_ref).collect();
+        arguments.extend([
+            component.as_os_str(),
+            "--config".as_ref(),
+            self.config.as_os_str(),
+        ]);
+        Host::start_with(&arguments, &self.world.file("")).unwrap()
+    }
+
+    async fn succeeds(&self, command: &str) -> String {
+        let ended = self.spawn(command).end(3 * PATIENCE).await.unwrap();
+        assert_eq!(ended.code, Some(0), "{}", ended.output);
+        ended.output
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real server: cargo xtask test --only meilisearch"]
+async fn the_index_follows_its_view_through_a_takeover_a_kill_and_a_repair() {
+    let mut fixture = Fixture::start().await;
+    fixture
+        .sql("INSERT INTO TABLE VALUES (1, 'a'), (2, 'b')")
+        .await;
+    let stale = fixture.spawn("run");
+    fixture.has(&["a", "b"], Some(&stale)).await;
+    stale.pause(true).unwrap();
+    fixture.sql("UPDATE TABLE SET v = 'old' WHERE id = 1").await;
+    fixture.sql("UPDATE TABLE SET v = 'new' WHERE id = 1").await;
+    fixture.sql("DELETE FROM TABLE WHERE id = 2").await;
+    let successor = fixture.spawn("run");
+    fixture.has(&["new"], Some(&successor)).await;
+    stale.pause(false).unwrap();
+    let output = stale.end(PATIENCE).await.unwrap().output;
+    assert!(
+        output.contains("error[fenced]") && output.contains("leased"),
+        "{output}"
+    );
+    // A repair skips keys that changed at the last committed timestamp.
+    fixture.await_commits(2).await;
+    successor.kill_9().unwrap();
+    fixture.succeeds("verify").await;
+    fixture.documents(Method::DELETE).await.unwrap();
+    fixture.has(&[], None).await;
+    assert!(
+        fixture
+            .succeeds("verify --repair --yes")
+            .await
+            .contains("written again")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real server: cargo xtask test --only meilisearch"]
+async fn the_kit_passes_and_names_the_guarantee() {
+    let output = Fixture::start()
+        .await
+        .succeeds("test --calls 2 --only changes")
+        .await;
+    assert!(output.contains("leased"), "{output}");
+}

@@ -1,0 +1,246 @@
+//! Each case stops a deployed sink, does what the error advises, and verifies the running sink.
+
+use super::*;
+use Action::*;
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    /// Swaps in a view with these columns and rows.
+    Swap(&'static str, &'static str),
+    /// Statements for Materialize.
+    Source(&'static str),
+    /// Statements for PostgreSQL, as a superuser. `ROLE` is the sink's role.
+    Sql(&'static str),
+    /// Method, path and body. `ACTIVE` is the first namespace or index.
+    Http(&'static str, &'static str, &'static str),
+    /// Replaces a part of the configuration.
+    Edit(&'static str, &'static str),
+    /// Adds a setting outside of `[sink]`.
+    Set(&'static str),
+    /// Adds a setting to `[sink]`.
+    Sink(&'static str),
+    LoseHistory,
+    /// The view computes an error.
+    Poison,
+    Cure,
+    /// Starts a worker.
+    Start,
+    /// The worker, or a new one, stops with this code and this advice.
+    Stops(&'static str, &'static str),
+    /// Runs the last command in the error.
+    AdvisedCommand,
+    /// Runs the SQL in the error that starts with this word.
+    AdvisedSql(&'static str),
+}
+
+const FOLLOW: &str = "source.on_schema_change = 'follow'";
+const NO_FOLLOW: Action = Edit(FOLLOW, "");
+const SAME: Action = Swap(COLUMNS, "(3, 'c', 1)");
+const WIDER: Action = Swap("k int, n bigint, w text", "(2, 5000000000, 'w')");
+const INSERT: Action = Source("INSERT INTO blue.t VALUES (3, 'a', -1)");
+const REJECT: Action = Sink("on_violation = 'reject'");
+const REPLACE: Action = Sink("on_existing = 'replace'");
+const DELETE_DOCUMENT: Action = Http("POST", "/checkpoints", r#"{"deletes": ["e2e"]}"#);
+
+/// For every built-in sink that stores rows.
+#[rustfmt::skip]
+const HOST: &[&[Action]] = &[
+    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "w text now"), AdvisedCommand],
+    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "on_schema_change"), Set(FOLLOW)],
+    &[Swap("k smallint, v int", "(2, 1)"), Stops("schema-mismatch", "--view t"), AdvisedCommand],
+    &[Edit("['k']", "['v']"), Stops("configuration-changed", "source.key"), AdvisedCommand],
+    &[Swap("j text, n int", "('x', 1)"), Edit("['k']", "['j']"), Stops("configuration-changed", "key"), AdvisedCommand],
+    &[Edit("['k']", "['v']"), Stops("configuration-changed", "change it back"), Edit("['v']", "['k']")],
+    &[Edit(T, U), Stops("configuration-changed", "source.name"), AdvisedCommand],
+    &[Edit("'blue.t'", "'u', name = 't'"), Stops("configuration-changed", "source.object"), AdvisedCommand],
+    &[NO_FOLLOW, SAME, Stops("object-replaced", "resnapshot"), AdvisedCommand],
+    &[NO_FOLLOW, SAME, Stops("object-replaced", "refollow"), Set("source.refollow = true")],
+    &[NO_FOLLOW, Start, Source("DROP TABLE blue.t"), Stops("object-dropped", "create it again"),
+      Source("CREATE TABLE blue.t (k int, v text, n int) WITH (RETAIN HISTORY FOR '1h')"),
+      Set("source.refollow = true")],
+    &[INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
+    &[INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Set("source.on_history_loss = 'resnapshot'")],
+    &[Poison, Stops("stream-poisoned", "resnapshot"), Cure, AdvisedCommand],
+    &[Poison, Stops("stream-poisoned", "on_view_error"), Cure, Set("source.on_view_error = 'wait'")],
+    &[Set("source.on_key_violation = 'stall'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),
+      Stops("key-violation", "make the key unique"), Source("DELETE FROM blue.t WHERE v = 'x'"), AdvisedCommand],
+    &[Source("CREATE INDEX i ON blue.t (k)"), Stops("indexed-target", "drop the index"), Source("DROP INDEX blue.i")],
+];
+
+#[rustfmt::skip]
+const POSTGRES: &[&[Action]] = &[
+    &[Sink("tables.t.rename = { k = 'id', v = 'w' }"), Stops("settings-changed", "tables.t.rename"), AdvisedCommand,
+      Start, Sql("SELECT id, w FROM t")],
+    &[Sink("tables.t.types.n = 'text'"), Stops("settings-changed", "tables.t.types"), AdvisedCommand,
+      Start, Sql("SELECT length(n) FROM t")],
+    &[Sink("tables.t.name = 'other'"), Stops("table-gone", "other"), AdvisedCommand],
+    &[Set("source.envelope = 'diff'"), Stops("configuration-changed", "envelope"), AdvisedCommand, Start, WIDER],
+    &[Sql("ALTER TABLE t OWNER TO CURRENT_USER; GRANT ALL ON t TO ROLE"), WIDER,
+      Stops("ddl-refused", "as the owner"), AdvisedSql("ALTER")],
+    &[Sql("CREATE VIEW app AS TABLE t"), WIDER, Stops("ddl-refused", "Drop the views"),
+      Sql("DROP VIEW app"), AdvisedSql("ALTER")],
+    &[Sql("ALTER TABLE t ADD mine int"), Swap(COLUMNS, "(1, 'a', 1)"), Edit("['k']", "['n']"),
+      Stops("configuration-changed", "key"), AdvisedCommand, Stops("ddl-refused", "Delete the rows"),
+      Sql("DELETE FROM t WHERE k = 2"), AdvisedSql("ALTER")],
+    &[Start, Sql("DROP TABLE t"), Stops("table-changed", "Start the sink again"), Stops("table-gone", "resnapshot"),
+      AdvisedCommand],
+    &[Sql("ALTER TABLE t DROP v"), Stops("table-does-not-fit", "lacks"), AdvisedSql("ALTER"), AdvisedCommand],
+    &[Start, Sql("ALTER TABLE t DROP v, ADD v text"), Stops("table-changed", "resnapshot"), AdvisedCommand],
+    &[Sql("ALTER TABLE t DROP CONSTRAINT t_pkey"), Stops("table-does-not-fit", "primary key"), AdvisedSql("ALTER")],
+    &[Sql("ALTER TABLE t SET UNLOGGED"), Stops("table-does-not-fit", "UNLOGGED"), AdvisedSql("ALTER")],
+    &[Sql("REVOKE INSERT ON t FROM ROLE"), Stops("table-does-not-fit", "may not write"), AdvisedSql("GRANT")],
+    &[Sql("ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"),
+      Stops("table-does-not-fit", "BYPASSRLS"), Sql("ALTER USER ROLE BYPASSRLS")],
+    &[Sql("ALTER TABLE t ADD mine int NOT NULL DEFAULT 1; ALTER TABLE t ALTER mine DROP DEFAULT"),
+      Stops("table-does-not-fit", "drop NOT NULL"), Sql("ALTER TABLE t ALTER mine DROP NOT NULL"), INSERT],
+    &[Sql("ALTER TABLE t ADD CHECK (n > 0)"), INSERT, Stops("row-refused", "on_violation"), REJECT],
+    &[Sql("ALTER TABLE t ADD CHECK (n > 0)"), INSERT, Stops("row-refused", "correct the row"),
+      Source("UPDATE blue.t SET n = 1"), AdvisedCommand],
+    &[Sql("ALTER TABLE t ADD UNIQUE (v)"), INSERT, Stops("row-refused", "correct the rows"),
+      Source("DELETE FROM blue.t WHERE k = 1"), AdvisedCommand],
+    &[Sql("CREATE TABLE app (k int REFERENCES t); INSERT INTO app VALUES (1)"), Source("DELETE FROM blue.t"),
+      Stops("row-refused", "drop the foreign key"), Sql("ALTER TABLE app DROP CONSTRAINT app_k_fkey")],
+    &[Sql("ALTER TABLE t ALTER n TYPE smallint"), Source("INSERT INTO blue.t VALUES (3, 'c', 70000)"),
+      Stops("sink-permanent", "on_violation"), REJECT],
+    &[Start, Sql("DELETE FROM mz_wasm_sink"), Stops("checkpoint-lost", "start it again"),
+      Stops("table-not-empty", "on_existing"), REPLACE],
+    &[Sql("CREATE TABLE u (k int PRIMARY KEY); INSERT INTO u VALUES (9); ALTER TABLE u OWNER TO ROLE"),
+      Edit("views = [", "views = [{ object = 'u', key = ['k'] },"), Stops("table-not-empty", "on_existing"), REPLACE],
+    &[Sql("UPDATE mz_wasm_sink SET checkpoint = 'x'"), Stops("checkpoint-unusable", "reset"), AdvisedCommand],
+    &[Sql("CREATE TABLE backup AS TABLE mz_wasm_sink"), Start,
+      Sql("UPDATE mz_wasm_sink SET checkpoint = (SELECT checkpoint FROM backup)"),
+      Stops("checkpoint-went-back", "Restart")],
+    &[Sql(r#"UPDATE mz_wasm_sink SET checkpoint = replace(checkpoint, 'frontier":"', 'frontier":"1')"#),
+      Stops("checkpoint-ahead", "retire"), AdvisedCommand],
+];
+
+#[rustfmt::skip]
+const TURBOPUFFER: &[&[Action]] = &[
+    &[Sink("types.n = 'string'\nrename.v = 'w'"), Stops("settings-changed", "sink.rename, sink.types"), AdvisedCommand],
+    &[Sink("full_text_search.v = true"), Stops("settings-changed", "full_text_search"), AdvisedCommand],
+    &[Http("DELETE", "/ACTIVE", "{}"), Stops("no-namespace", "delete document"), DELETE_DOCUMENT],
+    &[Http("POST", "/checkpoints", r#"{"patch_rows": [{"id": "e2e", "digest": "x"}]}"#),
+      Stops("damaged-checkpoint", "delete it"), DELETE_DOCUMENT],
+    &[Http("POST", "/checkpoints", r#"{"patch_rows": [{"id": "e2e", "active": null}]}"#),
+      Stops("no-incarnation", "delete document"), DELETE_DOCUMENT],
+    &[Start, DELETE_DOCUMENT, Stops("checkpoint-lost", "start it again")],
+];
+
+#[rustfmt::skip]
+const OPENSEARCH: &[&[Action]] = &[
+    &[Sink("fields.v = { type = 'text', analyzer = 'english' }"), Stops("settings-changed", "sink.fields"), AdvisedCommand],
+    &[Sink("fields.n.type = 'keyword'"), Stops("schema-conflict", "resnapshot"), AdvisedCommand],
+    &[Sink("rename.v = 'w'"), Stops("schema-conflict", "resnapshot"), AdvisedCommand],
+    &[Http("DELETE", "/ACTIVE", "{}"), Stops("no-index", "reset"), AdvisedCommand],
+    &[Http("PUT", "/ALIAS-other", r#"{"aliases": {"ALIAS": {}}}"#), Stops("alias-taken", "Remove the alias"),
+      Http("POST", "/_aliases", r#"{"actions": [{"remove": {"index": "ALIAS-other", "alias": "ALIAS"}}]}"#)],
+    &[Http("PUT", "/ALIAS-control/_doc/e2e", r#"{"x": 1}"#), Stops("damaged-checkpoint", "delete it"),
+      Http("DELETE", "/ALIAS-control/_doc/e2e", "{}")],
+];
+
+async fn play(kind: Kind, actions: &[Action]) {
+    let (mut sink, first) = Deployed::start(kind).await;
+    stop(first).await;
+    let active = sink
+        .committed()
+        .await
+        .map(|committed| committed.namespace)
+        .unwrap_or_default();
+    let (mut host, mut error) = (None, String::new());
+    for action in actions {
+        match *action {
+            Swap(columns, rows) => sink.swap(columns, rows).await,
+            Source(sql) => sink.source(sql).await,
+            Sql(sql) => as_superuser(&sink, sql).await,
+            Http(method, path, body) => drop(
+                sink.http(method, &path.replace("ACTIVE", &active), body)
+                    .await
+                    .unwrap(),
+            ),
+            Edit(from, to) => sink.edit(from, to),
+            Set(line) => sink.config.insert_str(0, &format!("{line}\n")),
+            Sink(line) => sink.config += &format!("{line}\n"),
+            LoseHistory => sink.control.compact("blue.t", sink.now().await).unwrap(),
+            Poison => {
+                let failure =
+                    materialize_sim::Failure::new("XX000", "Evaluation error: division by zero");
+                sink.control.poison("blue.t", failure).unwrap();
+            }
+            Cure => sink.control.cure("blue.t").unwrap(),
+            Start => host = Some(sink.running().await),
+            Stops(code, advice) => {
+                let worker = host.take().unwrap_or_else(|| sink.spawn("run"));
+                let output = worker.end(PATIENCE).await.unwrap().output;
+                output.lines().last().unwrap().clone_into(&mut error);
+                assert!(error.contains(code) && error.contains(advice), "{output}");
+                if code == "settings-changed" {
+                    let Ended { code, output } = sink.command("check").await;
+                    assert!(code == Some(1) && output.contains(advice), "{output}");
+                }
+            }
+            AdvisedCommand => {
+                let (_, rest) = error.rsplit_once("`mz-wasm-sink ").unwrap();
+                let (command, _) = rest.split_once('`').unwrap();
+                sink.command(&format!("{command} --yes"))
+                    .await
+                    .assert_clean();
+            }
+            AdvisedSql(word) => {
+                let (sql, _code) = error[error.find(word).unwrap()..]
+                    .rsplit_once(" (")
+                    .unwrap();
+                as_superuser(&sink, sql.split(". ").next().unwrap()).await;
+            }
+        }
+    }
+    sink.verified(&mut host.unwrap_or_else(|| sink.spawn("run")))
+        .await;
+}
+
+async fn as_superuser(sink: &Deployed, sql: &str) {
+    let postgres = sink.postgres.as_ref().unwrap();
+    let url = postgres_server::url(
+        postgres.proxy.address(),
+        postgres_server::SUPERUSER,
+        &postgres.database,
+    );
+    let client = postgres_server::connect(&url).await.unwrap();
+    client
+        .batch_execute(&sql.replace("ROLE", &postgres.database))
+        .await
+        .unwrap();
+}
+
+/// A default run plays a share of a sink's own cases, and divides the host's cases among the sinks.
+async fn play_all(kind: Kind, own: &'static [&'static [Action]]) {
+    let shared = HOST
+        .iter()
+        .zip(BUILT_IN.iter().cycle())
+        .filter(|(_, turn)| e2e::is_full() || **turn == kind);
+    let (tasks, mut failed) = (tokio::task::LocalSet::new(), Vec::new());
+    for actions in shared.map(|(actions, _)| actions).chain(e2e::share(own)) {
+        if tasks
+            .run_until(tasks.spawn_local(play(kind, actions)))
+            .await
+            .is_err()
+        {
+            failed.push(format!("{actions:?}"));
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[tokio::test]
+async fn advice_works_with_postgres() {
+    play_all(Kind::Postgres, POSTGRES).await;
+}
+
+#[tokio::test]
+async fn advice_works_with_turbopuffer() {
+    play_all(Kind::Turbopuffer, TURBOPUFFER).await;
+}
+
+#[tokio::test]
+async fn advice_works_with_opensearch() {
+    play_all(Kind::OpenSearch, OPENSEARCH).await;
+}

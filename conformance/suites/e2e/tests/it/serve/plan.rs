@@ -1,0 +1,119 @@
+//! `plan` and `apply`: changes are looked at first, and then put into the directory.
+
+use std::ffi::OsStr;
+use std::path::Path;
+
+use e2e::{Ended, SOON};
+
+use super::*;
+
+async fn run(arguments: &[&dyn AsRef<OsStr>], folder: &Path) -> Ended {
+    let arguments: Vec<_> = arguments.iter().map(|word| word.as_ref()).collect();
+    let host = Host::start_with(&arguments, folder).unwrap();
+    host.end(SOON).await.unwrap()
+}
+
+/// Copies a folder with everything in it.
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        match entry.path().is_dir() {
+            true => copy(&entry.path(), &to),
+            false => drop(fs::copy(entry.path(), to).unwrap()),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
+    let directory = Directory::new(2).await.unwrap();
+    let mut host = directory.serve(&[]).unwrap();
+    for sink in 0..4 {
+        directory.insert(sink, 1).await.unwrap();
+        directory.caught_up(sink, &mut host).await.unwrap();
+    }
+    let live = directory.path("");
+    let folder = live.parent().unwrap();
+    let (new, plan) = (folder.join("new"), folder.join("plan.json"));
+    for part in ["tenants", "sinks"] {
+        copy(&live.join(part), &new.join(part));
+    }
+    let planning = async || {
+        let words: [&dyn AsRef<OsStr>; 7] = [
+            &"plan",
+            &"--config-dir",
+            &live,
+            &"--from",
+            &new,
+            &"--out",
+            &plan,
+        ];
+        run(&words, folder).await
+    };
+    let same = planning().await.assert_clean();
+    assert!(
+        same.contains("0 to add, 0 to change, 0 to remove, 4 unchanged"),
+        "{same}"
+    );
+
+    let path = new.join("sinks/acme/s0.toml");
+    let original = fs::read_to_string(&path).unwrap();
+    fs::write(&path, e2e::edited(&original, "key = [", "key = ['v', ")).unwrap();
+    let told = planning().await.assert_clean();
+    assert!(
+        told.contains("if source.key affects its rows, the sink stops until `resnapshot`"),
+        "{told}"
+    );
+    fs::write(&path, original).unwrap();
+
+    // One sink is changed, one removed, and one added.
+    let file = |name: &str| new.join("sinks/acme").join(name);
+    let first = fs::read_to_string(file("s0.toml")).unwrap();
+    let changed = first.replace("idle_interval = '50ms'", "idle_interval = '60ms'");
+    fs::write(file("s0.toml"), changed).unwrap();
+    fs::rename(file("s1.toml"), file("s2.toml")).unwrap();
+    fs::rename(file("s1.wasm"), file("s2.wasm")).unwrap();
+    let mistake = first.replace("store = ", "stare = ");
+    fs::write(file("s3.toml"), &mistake).unwrap();
+    fs::copy(file("s2.wasm"), file("s3.wasm")).unwrap();
+    let refused = planning().await;
+    refused.assert(1, &["acme/s3", "stare"]);
+    fs::remove_file(file("s3.toml")).unwrap();
+    let told = planning().await.assert_clean();
+    for says in [
+        "~ acme/s0\n    commit.idle_interval: \"50ms\" -> \"60ms\"\n",
+        "- acme/s1\n+ acme/s2\n",
+        "1 to add, 1 to change, 1 to remove, 2 unchanged",
+    ] {
+        assert!(told.contains(says), "{says:?} is not in:\n{told}");
+    }
+    assert!(
+        live.join("sinks/acme/s1.toml").exists(),
+        "nothing is applied yet"
+    );
+
+    // Somebody else changes the directory meanwhile.
+    let other = fs::read_to_string(live.join("sinks/other/s0.toml")).unwrap();
+    fs::write(
+        live.join("sinks/other/s0.toml"),
+        format!("# by hand\n{other}"),
+    )
+    .unwrap();
+    let outdated = run(&[&"apply", &plan], folder).await;
+    outdated.assert(2, &["other/s0.toml has changed since the plan was made"]);
+    assert!(live.join("sinks/acme/s1.toml").exists());
+
+    assert_eq!(planning().await.code, Some(0));
+    run(&[&"apply", &plan], folder).await.assert_clean();
+    assert!(!live.join("sinks/acme/s1.toml").exists());
+    let again = run(&[&"apply", &plan], folder).await;
+    again.assert(2, &["has changed since the plan was made"]);
+    says(&mut host, "removed").await;
+    for sink in [0, 2, 3] {
+        directory.insert(sink, 2).await.unwrap();
+        directory.caught_up(sink, &mut host).await.unwrap();
+    }
+    let whole = directory.sinks[1].2.stored().unwrap().unwrap().epoch;
+    assert_eq!(whole, 1, "the removed sink writes no more");
+}

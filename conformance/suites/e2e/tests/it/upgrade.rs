@@ -1,0 +1,186 @@
+//! What each release wrote still opens, and its sinks resume without a snapshot. The data is in
+//! `conformance/fixtures/releases`.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::fs;
+use std::path::Path;
+
+use e2e::release::{BEFORE_UPGRADE, Deployment, fixtures};
+use e2e::{API_KEY, PATIENCE, component, edited, guest, program};
+use emulator::RecordedRequest;
+use serde_json::Value;
+
+/// Changes while no sink runs. The first resolves the key violation in the dead letters.
+const DURING_UPGRADE: &[&str] = &[
+    "DELETE FROM market.bids WHERE amount = 2",
+    "DELETE FROM market.auction_board WHERE auction_id = 4",
+];
+
+/// Changes to rows that the release wrote or deleted.
+const AFTER_UPGRADE: &[&str] = &[
+    "UPDATE market.bids SET amount = 20 WHERE amount = 11",
+    "INSERT INTO market.auction_board VALUES (3, 'back', 1, 1, true, NULL, NULL, NULL)",
+    "UPDATE market.auction_board SET item = 'new' WHERE auction_id = 2",
+];
+
+macro_rules! cases {
+    ($($name:ident: $check:expr;)*) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $name() {
+            $check.await;
+        }
+    )*};
+}
+
+cases! {
+    readme_config_of_c238115_resumes: turbopuffer("c238115", "readme", &["without hosts"]);
+    turbopuffer_of_c238115_resumes: turbopuffer("c238115", "views", &["without hosts", "grants.http_private"]);
+    example_config_of_c238115_loads: example_config("c238115");
+
+    readme_config_of_74a59a7_resumes: turbopuffer("74a59a7", "readme", &[]);
+    turbopuffer_of_74a59a7_resumes: turbopuffer("74a59a7", "views", &[]);
+    tenant_of_74a59a7_resumes: turbopuffer("74a59a7", "serve", &[]);
+    postgres_of_74a59a7_resumes: views("74a59a7", "postgres");
+    opensearch_of_74a59a7_resumes: views("74a59a7", "opensearch");
+    file_checkpoint_of_74a59a7_resumes: events("74a59a7", "file");
+    postgres_checkpoint_of_74a59a7_resumes: events("74a59a7", "postgres");
+    example_config_of_74a59a7_loads: example_config("74a59a7");
+    plan_of_74a59a7_applies: plan("74a59a7");
+    stream_of_74a59a7_plays: stream("74a59a7");
+}
+
+async fn start(component: &Path) -> Deployment {
+    Deployment::start(&program().unwrap(), component)
+        .await
+        .unwrap()
+}
+
+#[track_caller]
+fn assert_contains(output: &str, expected: &str) {
+    assert!(output.contains(expected), "no {expected:?} in:\n{output}");
+}
+
+/// Recreates the files, targets and Materialize as the release left them.
+async fn restore(case: &Path, component: &Path) -> Deployment {
+    let mut deployment = start(component).await;
+    deployment.execute(BEFORE_UPGRADE).await.unwrap();
+    deployment.install(&case.join("config")).unwrap();
+    deployment.install(&case.join("state")).unwrap();
+    // Each case has only some of these files. A missing one would show as a snapshot.
+    let read = |name| fs::read_to_string(case.join(name)).unwrap_or_default();
+    let client = reqwest::Client::new();
+    for (name, server) in deployment.emulators() {
+        for line in read(name).lines() {
+            let recorded: RecordedRequest = serde_json::from_str(line).unwrap();
+            let url = server.url() + &recorded.uri;
+            let mut request = client.request(recorded.method.parse().unwrap(), url);
+            if let Some(content_type) = recorded.content_type {
+                request = request.header("content-type", content_type);
+            }
+            let response = request.bearer_auth(API_KEY).body(recorded.body).send();
+            response.await.unwrap().error_for_status().unwrap();
+        }
+    }
+    let postgres = deployment.database.connect().await.unwrap();
+    postgres.batch_execute(&read("postgres.sql")).await.unwrap();
+    deployment
+}
+
+/// Runs the sink through more changes, checks that it requests no snapshot, and returns its log.
+async fn resume(deployment: &mut Deployment) -> String {
+    deployment.execute(DURING_UPGRADE).await.unwrap();
+    let mut host = deployment.run().unwrap();
+    deployment.caught_up(&mut host).await.unwrap();
+    deployment.execute(AFTER_UPGRADE).await.unwrap();
+    deployment.caught_up(&mut host).await.unwrap();
+    host.terminate().unwrap();
+    let log = host.end(PATIENCE).await.unwrap().assert_clean();
+
+    let mut subscribes = deployment.control.statements();
+    subscribes.retain(|sql| sql.contains("SUBSCRIBE"));
+    assert!(!subscribes.is_empty());
+    for sql in subscribes {
+        assert_contains(&sql, "SNAPSHOT = false");
+    }
+    log
+}
+
+/// Resumes a sink, replays the release's dead letter and verifies the target. Returns the log.
+async fn upgrade(case: &Path, component: &Path) -> String {
+    let mut deployment = restore(case, component).await;
+    let log = resume(&mut deployment).await;
+    // The README configures no dead letter file.
+    if !case.ends_with("turbopuffer-readme") {
+        let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
+        assert_contains(&replay.await.unwrap(), "1 dead letter replayed");
+    }
+    deployment
+        .sink_command(&["verify", "--values"])
+        .await
+        .unwrap();
+    log
+}
+
+/// Upgrades the program alone, and then both the program and the component.
+async fn turbopuffer(commit: &str, case: &str, deprecated: &[&str]) {
+    let release = fixtures(commit);
+    for component in [release.join("turbopuffer.wasm"), component().unwrap()] {
+        let log = upgrade(&release.join(format!("turbopuffer-{case}")), &component).await;
+        for setting in deprecated {
+            assert_contains(&log, &format!("{setting} is deprecated"));
+        }
+        assert_eq!(log.contains("deprecated"), !deprecated.is_empty(), "{log}");
+    }
+}
+
+async fn views(commit: &str, sink: &str) {
+    let case = fixtures(commit).join(format!("{sink}-views"));
+    upgrade(&case, &guest(sink).unwrap()).await;
+}
+
+async fn events(commit: &str, store: &str) {
+    let case = fixtures(commit).join(format!("events-{store}"));
+    let mut deployment = restore(&case, &guest("events").unwrap()).await;
+    resume(&mut deployment).await;
+    let keys: Vec<_> = deployment
+        .receiver
+        .received()
+        .iter()
+        .flat_map(|request| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap())
+        .map(|change| change["row"]["auction_id"].to_string().replace('"', ""))
+        .collect();
+    // Only the new changes are sent. The update is a retraction and an insertion.
+    assert_eq!(keys, ["4", "3", "2", "2"]);
+}
+
+async fn example_config(commit: &str) {
+    let deployment = start(&component().unwrap()).await;
+    let example = fs::read_to_string(fixtures(commit).join("example.toml")).unwrap();
+    let url = "postgres://materialize@localhost:6875/materialize";
+    let config = edited(&example, url, deployment.world.url());
+    fs::write(deployment.path("mz-wasm-sink.toml"), config).unwrap();
+    deployment.sink_command(&["inspect"]).await.unwrap();
+}
+
+async fn plan(commit: &str) {
+    let release = fixtures(commit);
+    let deployment = start(&release.join("turbopuffer.wasm")).await;
+    deployment.install(&release.join("plan")).unwrap();
+    let sink =
+        |side| fs::read_to_string(deployment.path(side) + "/sinks/acme/auctions.toml").unwrap();
+    assert_ne!(sink("live"), sink("new"));
+    let plan = deployment.path("plan.json");
+    deployment.command(&["apply", &plan]).await.unwrap();
+    assert_eq!(sink("live"), sink("new"));
+}
+
+async fn stream(commit: &str) {
+    let release = fixtures(commit);
+    let deployment = start(&component().unwrap()).await;
+    deployment
+        .install(&release.join("turbopuffer-readme/config"))
+        .unwrap();
+    let stream = format!("--stream={}", release.join("stream.jsonl").display());
+    let test = ["test", "--target=turbopuffer", "--calls=1", &stream];
+    assert_contains(&deployment.sink_command(&test).await.unwrap(), "  ok ");
+}

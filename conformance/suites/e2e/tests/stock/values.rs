@@ -1,0 +1,80 @@
+//! Leap seconds, and views that compute errors.
+
+use crate::scenario::{QUICK, Scenario, exits, logged};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_60_rolls_over_as_in_postgresql() {
+    let s = Scenario::start().await;
+    s.sql("CREATE TABLE $a.leap (id int NOT NULL, a time, b timestamp, c timestamptz)")
+        .await;
+    let row = |id: u32, time: &str| {
+        format!(
+            "({id}, '{time}'::time, '2016-12-31 {time}'::timestamp, '2016-12-31 {time}+00'::timestamptz)"
+        )
+    };
+    let (first, second) = (row(1, "23:59:60"), row(2, "12:00:60"));
+    s.sql(&format!("INSERT INTO $a.leap VALUES {first}")).await;
+    s.configure(&["source = { object = '$a.leap', key = ['id'] }"]);
+    // PostgreSQL itself says what the literals mean.
+    let mut host = s
+        .run("leap", &s.rows(&format!("(VALUES {first})")).await)
+        .await;
+    s.sql(&format!("INSERT INTO $a.leap VALUES {second}")).await;
+    let expected = s.rows(&format!("(VALUES {first}, {second})")).await;
+    s.delivered(&mut host, "leap", &expected).await;
+    s.command("verify", 0).await;
+}
+
+const VIEW: &str = "source.object = '$a.m'\nsource.key = ['id']";
+const BREAK: &str = "INSERT INTO $a.t VALUES (0, 'z')";
+const FIX: &str = "DELETE FROM $a.t WHERE id <= 1";
+
+async fn create_view(s: &Scenario, options: &str) {
+    s.sql(&format!(
+        "CREATE MATERIALIZED VIEW $a.m {options} AS SELECT id, 10 / id AS v FROM $a.t"
+    ))
+    .await;
+}
+
+pub async fn waits_for_the_view(s: &Scenario, options: &str) {
+    create_view(s, options).await;
+    s.configure(&[VIEW, QUICK, "source.on_view_error = 'wait'"]);
+    let mut host = s.run("m", "(1,10) (2,5)").await;
+    s.sql(BREAK).await;
+    logged(&mut host, "division by zero").await;
+    assert_eq!(s.rows("m").await, "(1,10) (2,5)");
+    s.sql(FIX).await;
+    s.delivered(&mut host, "m", "(2,5)").await;
+
+    // It also waits if it is started while the view is failing.
+    host.kill_9().unwrap();
+    s.sql(BREAK).await;
+    let mut host = s.spawn("run");
+    logged(&mut host, "division by zero").await;
+    s.sql("UPDATE $a.t SET id = 5 WHERE id = 0").await;
+    s.delivered(&mut host, "m", "(2,5) (5,2)").await;
+    s.command("verify", 0).await;
+}
+
+pub async fn stalls_until_resnapshot(s: &Scenario, options: &str) {
+    create_view(s, options).await;
+    s.configure(&[VIEW]);
+    let host = s.run("m", "(1,10) (2,5)").await;
+    s.sql(BREAK).await;
+    let output = exits(host, 1).await;
+    assert!(output.contains("mz-wasm-sink resnapshot"), "{output}");
+    s.sql(FIX).await;
+    s.command("resnapshot --yes", 0).await;
+    s.sql("INSERT INTO $a.t VALUES (5, 'e')").await;
+    s.run("m", "(2,5) (5,2)").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_can_wait_until_its_view_recovers() {
+    waits_for_the_view(&Scenario::start().await, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_error_stalls_and_names_the_command_that_recovers() {
+    stalls_until_resnapshot(&Scenario::start().await, "").await;
+}

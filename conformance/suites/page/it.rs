@@ -1,0 +1,112 @@
+//! The page with many sinks, some of which have names and errors that try to become HTML.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use mz_sink_admin::{
+    Access, Admin, DeadLetter, Fleet, Name, Operations, Problem, RecentLog, Record, Scope, Setting,
+    SinkInfo, Token, Work, serve_tcp,
+};
+use mz_sink_core::health::Activity;
+
+const TOKEN: &str = "a-token-for-the-page";
+
+/// Each would call `attacked` if a browser took it for HTML or code.
+const ATTACKS: [&str; 5] = [
+    "<script>attacked()</script>",
+    "<img src=x onerror=attacked()>",
+    "\"><svg/onload=attacked()>",
+    "javascript:attacked()",
+    "</style></title><iframe srcdoc='<script>parent.attacked()</script>'>",
+];
+
+/// Answers with the same texts.
+struct Hostile;
+
+impl Operations for Hostile {
+    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
+        Ok(sink.pause(is_paused))
+    }
+    fn resnapshot(&self, _: Name, _: Vec<String>) -> Work<'_> {
+        Box::pin(async { Err(Problem::conflict("attack", ATTACKS[1])) })
+    }
+    fn dead_letters(&self, _: Name) -> Work<'_, Vec<DeadLetter>> {
+        let letters = ATTACKS.map(|text| DeadLetter {
+            id: text.into(),
+            view: text.into(),
+            time: 1,
+            category: text.into(),
+            message: text.into(),
+        });
+        Box::pin(async { Ok(letters.into()) })
+    }
+    fn has_dead_letters(&self, sink: &Record) -> bool {
+        sink.name.sink == "orders-7"
+    }
+    fn replay(&self, _: Name, ids: Vec<String>) -> Work<'_> {
+        Box::pin(async move { Ok(format!("{} written: {}", ids.len(), ATTACKS[0])) })
+    }
+    fn discard(&self, _: Name, _: Vec<String>) -> Work<'_> {
+        Box::pin(async { Ok(ATTACKS[0].to_owned()) })
+    }
+}
+
+fn fleet(sinks: usize) -> Fleet {
+    let fleet = Fleet::default();
+    for sink in 0..sinks {
+        let name = Name {
+            tenant: format!("tenant-{}", sink % 20),
+            sink: match ATTACKS.get(sink) {
+                Some(attack) => (*attack).into(),
+                None => format!("orders-{sink}"),
+            },
+        };
+        let record = Record::new(name, format!("id-{sink}"), false);
+        let settings = ATTACKS.map(|text| Setting {
+            name: text.into(),
+            value: text.into(),
+            from: text.into(),
+        });
+        let about = SinkInfo {
+            settings: settings.into(),
+            ..SinkInfo::default()
+        };
+        record.works(about, Arc::default());
+        record.is(match sink % 50 {
+            0..5 => Activity::Failed,
+            5 => Activity::Paused,
+            _ => Activity::Finished,
+        });
+        if let Some(attack) = ATTACKS.get(sink) {
+            record.progress.mention(attack, attack);
+        }
+        fleet.add(record);
+    }
+    fleet
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
+    let access = Access::default();
+    access.set(vec![Token::new("ops", Scope::Operator, TOKEN).unwrap()]);
+    let log = RecentLog::default();
+    let admin = Admin::new(fleet(1000), access, log, Vec::new(), Arc::new(Hostile));
+    let server = serve_tcp(admin, "127.0.0.1:0".parse().unwrap());
+    let server = server.await.unwrap();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let looking = tokio::process::Command::new("node")
+        .arg(folder.join("page.mjs"))
+        .args([server.address.as_str(), TOKEN, env!("CARGO_TARGET_TMPDIR")])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .output();
+    let looked = tokio::time::timeout(std::time::Duration::from_secs(180), looking);
+    let looked = looked.await.unwrap().unwrap();
+    let said = String::from_utf8_lossy(&looked.stdout);
+    let errors = String::from_utf8_lossy(&looked.stderr);
+    assert!(looked.status.success(), "{said}\n{errors}");
+    println!("{said}");
+}

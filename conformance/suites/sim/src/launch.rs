@@ -1,0 +1,287 @@
+//! Starts workers: the real driver and core, with the models of the source and the sink.
+
+use std::io;
+use std::sync::Arc;
+
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::release::SegmentId;
+use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, SessionConfig};
+use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
+use mz_sink_driver::{
+    Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions, SpillStore,
+    replay, run_with, steer,
+};
+use tokio::sync::watch;
+
+use crate::dice::Dice;
+use crate::ids::{TargetId, WorkerId};
+use crate::options;
+use crate::profile::Kind;
+use crate::sink::{ModelSink, ModelStore, decoded};
+use crate::source::ModelSource;
+use crate::state::Shared;
+use crate::target::Letter;
+use crate::worker::{Mark, Worker};
+
+/// A worker or a command that is about to start.
+pub(crate) struct Starting {
+    id: WorkerId,
+    dice: Dice,
+    pub(crate) config: SessionConfig,
+    pub(crate) sink: Checkpointed<ModelSink, ModelStore>,
+    /// Becomes true when it is asked to stop.
+    asked: watch::Receiver<bool>,
+}
+
+impl Starting {
+    pub(crate) fn new(sim: &Shared, target: TargetId) -> Self {
+        let (id, mut dice, config) = {
+            let mut state = sim.state();
+            let dice = state.dice.fork();
+            let mut config = options::session(&state.profile, &state.targets[target].sink_id);
+            if state.calm {
+                // An operator would choose this setting so that the sink continues.
+                config.on_key_violation = OnKeyViolation::Reject;
+            }
+            (state.workers.len(), dice, config)
+        };
+        let (shutdown, asked) = watch::channel(false);
+        let worker = Worker::new(target, shutdown, dice.fork());
+        sim.state().workers.push(worker);
+        let sink = ModelSink::new(sim.clone(), id, target, dice.fork());
+        let (kind, stored) = {
+            let state = sim.state();
+            (state.profile.kind, state.profile.stored)
+        };
+        let keeper = match kind {
+            Kind::AtLeastOnce if stored => {
+                Keeper::Host(ModelStore::new(sim.clone(), id, target, dice.fork()))
+            }
+            Kind::AtLeastOnce => Keeper::SinkToBeSeen,
+            _ => Keeper::Sink,
+        };
+        Self {
+            id,
+            dice,
+            config,
+            sink: Checkpointed::new(sink, keeper),
+            asked,
+        }
+    }
+
+    /// Holds and a catalog connection that end with the worker, as with its process.
+    fn source_options(&mut self, sim: &Shared) -> SourceOptions {
+        let mut options = SourceOptions::new(sim.state().profile.policy.clone());
+        if options.policy.shares_catalog {
+            options.catalog = Some(SharedCatalog::spawn(
+                self.source(sim),
+                None,
+                self.dice.next(),
+            ));
+        }
+        let (sim, id, mut dice) = (sim.clone(), self.id, self.dice.fork());
+        let new_source = move || ModelSource::new(sim.clone(), id, dice.fork());
+        options.lease = Some(HistoryHolds::spawn(new_source, None).lease());
+        options
+    }
+
+    pub(crate) fn source(&mut self, sim: &Shared) -> ModelSource {
+        ModelSource::new(sim.clone(), self.id, self.dice.fork())
+    }
+}
+
+impl Starting {
+    /// A command without a task of its own has ended.
+    pub(crate) fn ended(&self, sim: &Shared) {
+        let worker = &mut sim.state().workers[self.id];
+        worker.mark(Mark::ShutDown);
+        worker.outcome = Some(Outcome::ShutDown);
+    }
+}
+
+/// Starts a worker of the deployment `target`.
+pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
+    let mut starting = Starting::new(sim, target);
+    let id = starting.id;
+    sim.note(format_args!("worker {id} starts for target {target}"));
+    let upstream = starting.source_options(sim);
+    let connections = upstream.policy.peak_connections(&starting.config);
+    let sources: Vec<_> = (0..connections).map(|_| starting.source(sim)).collect();
+    let told = sim.clone();
+    let letters = Arc::new(Letters {
+        sim: sim.clone(),
+        worker: id,
+        target,
+    });
+    let tell = Box::new(move |notice: &Notice| hear(&told, id, target, notice));
+    let seed = starting.dice.next();
+    let mut options = options::options(starting.config, seed, letters, tell, starting.asked);
+    options.spill = Arc::new(Spill {
+        sim: sim.clone(),
+        worker: id,
+        files: options.spill,
+    });
+    let ended = sim.clone();
+    let task = tokio::spawn(async move {
+        let outcome = run_with(sources, starting.sink, options, upstream).await;
+        match &outcome {
+            Outcome::Failed(error) => {
+                ended.note(format_args!("worker {id} ends: {} ({error})", error.code()))
+            }
+            other => ended.note(format_args!("worker {id} ends: {other:?}")),
+        }
+        ended.state().workers[id].outcome = Some(outcome);
+    });
+    sim.state().workers[id].task = Some(task);
+    id
+}
+
+/// Starts a command of an operator, which asks for a snapshot, or only takes the sink and gives it
+/// back.
+pub(crate) fn command(sim: &Shared, dice: &mut Dice) {
+    let target = sim.state().deployment();
+    let mut starting = Starting::new(sim, target);
+    let (id, asks) = (starting.id, dice.chance(500));
+    sim.note(format_args!(
+        "worker {id} is a command for target {target}, asks: {asks}"
+    ));
+    let mut source = starting.source(sim);
+    let seed = starting.dice.next();
+    let ended = sim.clone();
+    let task = tokio::spawn(async move {
+        let Starting {
+            config,
+            mut sink,
+            mut asked,
+            ..
+        } = starting;
+        let work = async {
+            if !asks {
+                let nothing = Vec::new();
+                let replayed = replay(&mut source, &mut sink, &config, seed, nothing, false);
+                return replayed.await.map(drop).map_err(|error| error.to_string());
+            }
+            let mut operator = Operator {
+                command: seed,
+                beyond: 1 << 40,
+            };
+            let steered = steer(&mut source, &mut sink, &config, |stored, _| {
+                operator.command = operator.command.wrapping_add(1);
+                let found = stored.ok_or(SteerError::NothingCommitted)?;
+                let found = Checkpoint::parse(found, &config.sink_id)?;
+                ask_for_snapshot(&found, &[], operator)
+            });
+            steered.await.map(drop).map_err(|error| error.to_string())
+        };
+        let done = tokio::select! {
+            // The same seed must give the same run.
+            biased;
+            done = work => done,
+            _ = asked.wait_for(|asked| *asked) => Err("interrupted".into()),
+        };
+        ended.note(format_args!("command {id} ends: {done:?}"));
+        let mut state = ended.state();
+        state.count(if done.is_ok() {
+            "command"
+        } else {
+            "a failed command"
+        });
+        state.workers[id].mark(Mark::ShutDown);
+        state.workers[id].outcome = Some(Outcome::ShutDown);
+    });
+    sim.state().workers[id].task = Some(task);
+}
+
+/// Processes a notice of a worker.
+fn hear(sim: &Shared, id: WorkerId, target: TargetId, notice: &Notice) {
+    sim.note(format_args!("worker {id} tells {notice:?}"));
+    let broken = {
+        let mut state = sim.state();
+        match notice {
+            Notice::ClaimLost { .. } => state.workers[id].claims_lost += 1,
+            Notice::ViewFailed { .. } => state.count("waiting for a healthy view"),
+            Notice::HoldingHistory { .. } => state.count("holding history"),
+            Notice::NotAwaited => {
+                state.workers[id].mark(Mark::NotAwaited);
+                state.count("a last write not awaited");
+            }
+            _ => {}
+        }
+        let target = &mut state.targets[target];
+        match notice {
+            Notice::Claimed { epoch, .. } => match target.epochs.get(epoch) {
+                Some(owner) if *owner == id => None,
+                owner => Some(format!(
+                    "worker {id} says that epoch {epoch} is its own; it is of {owner:?}"
+                )),
+            },
+            Notice::Committed { frontier, .. } if target.frontier < Some(*frontier) => {
+                Some(format!(
+                    "worker {id} says that {frontier} is committed; the target has {:?}",
+                    target.frontier
+                ))
+            }
+            Notice::Skipped { lower, upper, .. } => {
+                target.given_up.insert((id, *lower, *upper));
+                None
+            }
+            _ => None,
+        }
+    };
+    if let Some(broken) = broken {
+        sim.broken(broken);
+    }
+}
+
+/// The dead-letter log of a deployment.
+struct Letters {
+    sim: Shared,
+    worker: WorkerId,
+    target: TargetId,
+}
+
+impl DeadLetters for Letters {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        let full = self.sim.state().letters_full_until > self.sim.millis();
+        let mut state = self.sim.state();
+        if full {
+            state.workers[self.worker].mark(Mark::LettersFull);
+            return Err(io::Error::other("no space left on device"));
+        }
+        let view = refused.chunk.view as usize;
+        let letter = Letter {
+            view,
+            time: refused.chunk.timestamps[refused.row],
+            key: decoded(refused.view, refused.chunk, refused.row).key,
+        };
+        state.targets[self.target].letters.insert(letter);
+        Ok(1)
+    }
+}
+
+/// Spill files on the same disk as the dead-letter log.
+struct Spill {
+    sim: Shared,
+    worker: WorkerId,
+    files: Arc<dyn SpillStore>,
+}
+
+impl SpillStore for Spill {
+    fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()> {
+        if self.sim.state().letters_full_until > self.sim.millis() {
+            self.sim.state().workers[self.worker].mark(Mark::LettersFull);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.files.write(id, rows)
+    }
+
+    fn read(&self, id: SegmentId) -> io::Result<Chunk> {
+        self.files.read(id)
+    }
+
+    fn forget(&self, ids: &[SegmentId]) {
+        self.files.forget(ids);
+    }
+}

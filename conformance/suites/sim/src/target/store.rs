@@ -1,0 +1,78 @@
+//! The target of a deployment: its contents, and what is known about it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mz_sink_core::session::KeyCheck;
+use mz_sink_core::types::Envelope;
+
+use super::change::Letter;
+use super::documents::Documents;
+use super::effects::Effects;
+use super::expected::Expected;
+use super::tables::Tables;
+use crate::ids::{TargetId, WorkerId};
+use crate::profile::{Kind, Profile};
+
+/// The contents of a target. They depend on its kind.
+#[derive(Debug)]
+pub(crate) enum Store {
+    Tables(Tables),
+    Documents(Documents),
+    Effects(Effects),
+}
+
+/// The target of one deployment.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) sink_id: String,
+    pub(crate) checkpoint: Option<String>,
+    pub(crate) store: Store,
+    /// The rows of each view that readers must see; `None` before the first commit.
+    pub(crate) expected: Vec<Option<Expected>>,
+    /// The frontier of the latest checkpoint.
+    pub(crate) frontier: Option<u64>,
+    pub(crate) epoch: u64,
+    pub(crate) generation: u64,
+    /// The worker that changed the checkpoint last.
+    pub(crate) writer: Option<WorkerId>,
+    /// The worker that took each epoch.
+    pub(crate) epochs: BTreeMap<u64, WorkerId>,
+    /// Every stored checkpoint, with its frontier.
+    pub(crate) commits: BTreeMap<String, Option<u64>>,
+    /// What is in the dead-letter log.
+    pub(crate) letters: BTreeSet<Letter>,
+    /// Batches that were skipped after all retries: the worker, and the bounds of the batch.
+    pub(crate) given_up: BTreeSet<(WorkerId, u64, u64)>,
+    /// Requests that have not been applied yet.
+    pub(crate) in_flight: u64,
+    pub(super) upsert: bool,
+    /// Whether workers watch keys for duplicates.
+    pub(super) is_watched: bool,
+}
+
+impl Target {
+    pub(crate) fn new(number: TargetId, profile: &Profile) -> Self {
+        let upsert = profile.envelope == Envelope::Upsert;
+        Self {
+            sink_id: format!("sink-{number}"),
+            checkpoint: None,
+            store: match profile.kind {
+                Kind::Transactional => Store::Tables(Tables::new(profile.views, upsert)),
+                Kind::Convergent => Store::Documents(Documents::new(profile.views)),
+                Kind::AtLeastOnce => Store::Effects(Effects::default()),
+            },
+            expected: (0..profile.views).map(|_| None).collect(),
+            frontier: None,
+            epoch: 0,
+            generation: 0,
+            writer: None,
+            epochs: BTreeMap::new(),
+            commits: BTreeMap::new(),
+            letters: BTreeSet::new(),
+            given_up: BTreeSet::new(),
+            in_flight: 0,
+            upsert,
+            is_watched: profile.policy.key_check == KeyCheck::Watch,
+        }
+    }
+}

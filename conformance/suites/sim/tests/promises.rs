@@ -1,0 +1,93 @@
+//! Tests of the simulator itself. `cargo xtask test` also runs it with thousands of seeds, with one
+//! fault at every possible point, and with each deliberate bug.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use mz_sink_sim::{Bug, Cut, Search, run_seed};
+
+fn search(seeds: u64, bug: Option<Bug>) -> Search {
+    Search {
+        first: 1_000_000,
+        seeds,
+        bug,
+        threads: 2,
+    }
+}
+
+#[test]
+fn a_hundred_seeds_break_no_promise_and_are_the_same_twice() {
+    match search(100, None).run(|_| {}) {
+        Ok(tally) => {
+            assert_eq!(tally.seeds, 100);
+            assert!(tally.commits > 1000, "only {} commits", tally.commits);
+        }
+        Err(failure) => panic!("{}: {}", failure.repeat, failure.broken),
+    }
+}
+
+#[test]
+fn seeds_differ() {
+    let hash = |seed| run_seed(seed, &Cut::default(), None).unwrap().1.hash;
+    assert_ne!(hash(1), hash(2));
+}
+
+#[test]
+fn every_kind_of_trouble_does_happen() {
+    let (tally, failed) = search(300, None).find(|_| {});
+    assert_eq!(failed, None);
+    for what in [
+        "a last write not awaited",
+        "answer lost",
+        "connection",
+        "death at a point",
+        "fenced",
+        "history-lost",
+        "indexed-target",
+        "object-dropped",
+        "object-replaced",
+        "pause at a point",
+        "request late",
+        "request lost",
+        "sink: conflict",
+        "sink: limit",
+        "sink: permanent",
+        "sink: retryable",
+        "sink: trap",
+        "sink: unknown",
+        "a row restored",
+        "a slice of a snapshot",
+        "a slice of changes",
+        "a window",
+        "a schema change",
+        "a snapshot lost during its write",
+        "holding history",
+        "lost-hold",
+        "waiting for a healthy view",
+    ] {
+        assert!(tally.counts.contains_key(what), "no {what} in 300 seeds");
+    }
+}
+
+#[test]
+fn a_failure_is_made_smaller_and_repeats() {
+    let bug = Bug::named("silent-reject");
+    let failure = search(500, bug)
+        .run(|_| {})
+        .expect_err("the mistake is found");
+    let words: Vec<_> = failure.repeat.split(' ').collect();
+    let after = |name| {
+        let at = words.iter().position(|word| *word == name)?;
+        words.get(at + 1).copied()
+    };
+    let cut = Cut {
+        steps: after("--steps").map(|steps| steps.parse().unwrap()),
+        without: after("--without")
+            .map(|names| names.split(',').map(Into::into).collect())
+            .unwrap_or_default(),
+        ..Cut::default()
+    };
+    let (profile, report) = run_seed(failure.seed, &cut, bug).unwrap();
+    assert_eq!(profile, failure.profile);
+    assert_eq!(report.broken, Some(failure.broken));
+    assert_eq!(report.last, failure.last);
+}

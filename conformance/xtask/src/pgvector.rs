@@ -1,0 +1,40 @@
+//! Tests the PostgreSQL sink with pgvector, on the PostgreSQL that conda-forge has built it for.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{conda, process};
+
+const PACKAGES: [&str; 2] = ["postgresql=18", "pgvector=0.8.1"];
+
+/// Root runs the server as another user, who may have no access to the target folder.
+const FOR_ALL_USERS: &str = "/var/cache/mz-wasm-sink/pgvector";
+
+/// Runs the tests. If the server cannot be installed, returns the reason.
+pub fn test() -> Result<Option<&'static str>> {
+    let is_root = process::output(Command::new("id").arg("-u"))?.trim() == "0";
+    let is_private = |folder: &Path| {
+        folder
+            .metadata()
+            .is_ok_and(|found| found.mode() & 0o001 == 0)
+    };
+    let folder = if is_root && process::target()?.ancestors().any(is_private) {
+        FOR_ALL_USERS
+    } else {
+        "pgvector"
+    };
+    let Some(installed) = conda::install(folder, &PACKAGES)? else {
+        return Ok(Some("it needs `micromamba` and conda-forge"));
+    };
+    // The tests start the first PostgreSQL on PATH.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = [installed.join("bin")]
+        .into_iter()
+        .chain(std::env::split_paths(&path));
+    let mut command = process::cargo(&["test", "--workspace", "--test", "postgres", "--"])?;
+    command.args(["--include-ignored", "pgvector", "foreign_keys::", "drift::"]);
+    process::run(command.env("PATH", std::env::join_paths(folders)?)).map(|()| None)
+}

@@ -1,0 +1,153 @@
+//! Sinks for targets that can only put and delete.
+//!
+//! Implement [`DocumentStore`] on the sink's settings, and export [`DocumentSink`]. The host keeps the
+//! checkpoint in `checkpoint.store` and fences workers with a lease, so the guarantee is *leased*.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::convergent::digest;
+use crate::{
+    Batch, Clock, Context, Description, Guarantee, Http, Log, Op, Page, ReadBack, Result, Sink,
+    View, json_rows,
+};
+
+/// The approximate size of the rows of one call.
+const BATCH_BYTES: u32 = 1 << 20;
+
+/// The capabilities of a [`DocumentStore`].
+pub trait Host: Http + Clock + Log {}
+
+impl<H: Http + Clock + Log> Host for H {}
+
+/// A row. It serializes as an object with its columns and `mz_id`.
+#[derive(Serialize)]
+pub struct Document<'a> {
+    /// The SHA-256 of the row's key in hexadecimal, which is a valid id in any target.
+    #[serde(rename = "mz_id")]
+    pub id: String,
+    /// The values, as in [`Batch::next_json`].
+    #[serde(flatten)]
+    pub columns: BTreeMap<String, &'a RawValue>,
+}
+
+/// A target with one collection for each view. Each method must be idempotent, and return only when its
+/// change is applied.
+pub trait DocumentStore: DeserializeOwned + JsonSchema {
+    /// The name of the sink.
+    const NAME: &str;
+    /// Its version.
+    const VERSION: &str = "0.1.0";
+
+    /// Creates or replaces documents.
+    fn put(&self, host: &impl Host, view: &str, documents: &[Document]) -> Result;
+
+    /// Deletes documents, which may not exist.
+    fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result;
+
+    /// Deletes all documents of a view. This precedes every snapshot, including the first.
+    fn clear(&self, host: &impl Host, view: &str) -> Result;
+}
+
+/// Lets `verify` and `test` read a [`DocumentStore`]: export [`ReadBack`] too.
+pub trait ListDocuments: DocumentStore {
+    /// See [`ReadBack::rows`].
+    fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page>;
+}
+
+/// Settings whose schema tells the host that the sink is leased, and that it follows schema changes
+/// unless the schema of `C` sets `mz:schema-changes` to false.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub struct Leased<C>(pub C);
+
+impl<C: JsonSchema> JsonSchema for Leased<C> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        C::schema_name()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let mut schema = C::json_schema(generator);
+        schema.insert("mz:leased".into(), true.into());
+        schema
+            .ensure_object()
+            .entry("mz:schema-changes")
+            .or_insert(true.into());
+        schema
+    }
+}
+
+/// A [`DocumentStore`] as a sink: `export!(DocumentSink<Imports, MyStore>)`.
+pub struct DocumentSink<H, S> {
+    host: H,
+    store: S,
+    views: Vec<View>,
+}
+
+impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
+    type Host = H;
+    type Config = Leased<S>;
+
+    fn describe() -> Description {
+        Description::keyed(S::NAME, S::VERSION, Guarantee::Convergent)
+    }
+
+    fn open(host: H, context: Context<Leased<S>>) -> Result<(Self, Option<String>)> {
+        let (store, views) = (context.config.0, context.views);
+        for view in &views {
+            if view.key.is_empty() || view.columns.iter().any(|column| column.name == "mz_id") {
+                let message = format!(
+                    "view `{}` needs a key, the upsert envelope, and no column named `mz_id`",
+                    view.name
+                );
+                return Err(crate::Error::permanent("invalid-config", message));
+            }
+        }
+        Ok((Self { host, store, views }, None))
+    }
+
+    fn checkpoint(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
+        for view in batch.info().snapshot_of {
+            self.store
+                .clear(&self.host, &self.views[view as usize].name)?;
+        }
+        while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
+            for rows in json_rows(&chunk)?.chunk_by(|a, b| a.view == b.view) {
+                let view = &self.views[rows[0].view];
+                let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+                for row in rows {
+                    let id = digest(&row.key(view)?);
+                    match row.op {
+                        Op::Put => puts.push(Document {
+                            id,
+                            columns: serde_json::from_str(row.row.get())?,
+                        }),
+                        Op::Delete => deletes.push(id),
+                    }
+                }
+                if !deletes.is_empty() {
+                    self.store.delete(&self.host, &view.name, &deletes)?;
+                }
+                if !puts.is_empty() {
+                    self.store.put(&self.host, &view.name, &puts)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<H: Host, S: ListDocuments> ReadBack for DocumentSink<H, S> {
+    fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
+        self.store
+            .list(&self.host, &self.views[view].name, after, max)
+    }
+}

@@ -1,0 +1,53 @@
+//! Connects the HTTP client to the sandbox.
+
+use mz_sink_config::Config;
+use mz_sink_sandbox::{Capability, SetupError, StoreData};
+use wasmtime::component::Linker;
+
+use crate::bindings::wire;
+use crate::client::HttpClient;
+use crate::host::{Exchanges, HttpHost};
+
+impl Capability for HttpClient {
+    const NAME: &str = "http";
+    const DESCRIPTION: &str = "send HTTP requests to granted places";
+    const NOT_GRANTED: &str = "the component asks for HTTP, but nothing is granted; add [grants] \
+        http = [\"https://...\"]";
+    const NOT_IMPORTED: &str =
+        "HTTP is granted, but the component does not use it; remove grants.http";
+    const HAS_SECTION: bool = false;
+
+    type State = Exchanges;
+
+    fn deny_all() -> Self {
+        Self::deny_all()
+    }
+
+    fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()> {
+        wire::add_to_linker::<T, HttpHost<'static>>(linker, |data| {
+            let (client, exchanges, host) = data.capability::<Self>();
+            HttpHost {
+                client,
+                exchanges,
+                host,
+            }
+        })
+    }
+
+    fn new_state(&self) -> Exchanges {
+        Exchanges::default()
+    }
+
+    fn configure(config: &Config) -> Result<Self, SetupError> {
+        crate::config::client(config)
+    }
+
+    fn max_request_bytes(&self) -> usize {
+        self.request_bytes()
+    }
+
+    fn granted(config: &Config) -> Vec<String> {
+        let grants = config.grants.http.iter();
+        grants.map(|grant| grant.url.clone()).collect()
+    }
+}

@@ -1,0 +1,229 @@
+//! Sends a request and reads the response, within limits. An error says whether the server may have
+//! processed the request.
+
+use std::error::Error as _;
+use std::time::SystemTime;
+
+use reqwest::StatusCode;
+use reqwest::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RANGE,
+};
+use tokio::time::{Instant, timeout_at};
+use url::Url;
+
+use super::body::{self, Body};
+use super::keyring::Keyring;
+use super::options::HttpOptions;
+use super::rate::{RateLimiter, RateLimiters, Time};
+use super::request::{HEADER, PreparedRequest};
+use super::route::Route;
+use super::{HttpError, Response};
+use mz_sink_sandbox::Limit;
+use mz_sink_sandbox::budget::{Budget, Held};
+use std::collections::HashMap;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use url::Origin;
+
+/// The state that all clones of a client share.
+pub(super) struct Shared {
+    /// Connection pools of the granted servers.
+    pub(super) routes: HashMap<Origin, Route>,
+    pub(super) options: HttpOptions,
+    pub(super) keyring: Keyring,
+    /// The rate limits of the sink and of each grant.
+    pub(super) limiter: RateLimiter,
+    pub(super) of_grants: Vec<RateLimiter>,
+    pub(super) slots: Semaphore,
+    /// The sink itself may run on threads that are busy with other sinks.
+    pub(super) runtime: Option<Handle>,
+}
+
+impl Shared {
+    /// The time for waiting until a moment.
+    fn time(&self, until: Instant) -> Time {
+        Time {
+            until,
+            allowed: self.options.timeout,
+        }
+    }
+
+    /// Sends a request when its rates and other requests allow it.
+    pub(super) async fn exchange(
+        &self,
+        ready: &mut PreparedRequest,
+        limiters: &RateLimiters,
+        budget: &Budget,
+    ) -> Result<Response, HttpError> {
+        let until = Instant::now() + ready.timeout;
+        let time = self.time(until);
+        limiters
+            .send(ready.body.len(), time, budget.usage())
+            .await?;
+        // The semaphore is never closed.
+        let _slot = self
+            .slots
+            .acquire()
+            .await
+            .map_err(|e| HttpError::NotSent(e.to_string()))?;
+        let ends = Instant::now() + ready.timeout;
+        if !ready.has_credentials() {
+            return self.attempt(ready, (limiters, ends), budget).await;
+        }
+        let fresh = timeout_at(ends, self.keyring.fresh()).await;
+        ready.renew(fresh.map_err(|_| {
+            let timeout = ready.timeout;
+            HttpError::NotSent(format!(
+                "the secrets were not read again within {timeout:?}"
+            ))
+        })?);
+        let response = self.attempt(ready, (limiters, ends), budget).await?;
+        // Some services answer with 403 to credentials that have expired.
+        let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN]
+            .iter()
+            .any(|status| *status == response.status);
+        if !is_refused {
+            return Ok(response);
+        }
+        match timeout_at(ends, self.keyring.instead_of(&ready.credentials)).await {
+            Ok(Some(other)) => {
+                drop(response);
+                ready.renew(other);
+                self.attempt(ready, (limiters, ends), budget).await
+            }
+            Ok(None) if !self.keyring.is_stale() => Ok(response),
+            // A sink takes the refusal as final, but the source of the secret may recover.
+            _ => Err(HttpError::NotSent(format!(
+                "the server answered with {}, and the secrets cannot be read again; check their files and commands",
+                response.status
+            ))),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        ready: &PreparedRequest,
+        (limiters, ends): (&RateLimiters, Instant),
+        budget: &Budget,
+    ) -> Result<Response, HttpError> {
+        let (url, body, timeout) = (&ready.url, &ready.body, ready.timeout);
+        let stand_ins = self.options.stand_ins.iter();
+        let endpoint = stand_ins.filter_map(|endpoint| endpoint.url(url)).next();
+        let place = endpoint.as_ref().unwrap_or(url);
+        let Some(route) = self.routes.get(&place.origin()) else {
+            return Err(HttpError::Denied(self.options.policy.other_place(url)));
+        };
+        let client = timeout_at(ends, route.client()).await.map_err(|_| {
+            HttpError::NotSent(format!("the server was not found within {timeout:?}"))
+        })??;
+        let mut headers = ready.headers.clone();
+        if let Some(rule) = &ready.signing {
+            rule.sign(&ready.method, url, &mut headers, body, SystemTime::now())?;
+        }
+        // A part of something compressed cannot be decoded.
+        let encoding = match headers.contains_key(RANGE) {
+            true => "identity",
+            false => body::ACCEPTED,
+        };
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
+        let request = client.request(ready.method.clone(), place.clone());
+        budget.usage().traffic.record_sent(body.len());
+        let exchange = async {
+            let request = request.headers(headers).body(body.clone());
+            let response = request.send().await.map_err(|e| self.failure(e, url))?;
+            self.read(response, url, (limiters, ends), budget).await
+        };
+        // It is not known here whether anything was sent, so the server may have processed the
+        // request.
+        timeout_at(ends, exchange)
+            .await
+            .map_err(|_| HttpError::MaybeSent(format!("no answer within {timeout:?}")))?
+    }
+
+    /// Reads the response in parts, as long as the limits allow more.
+    async fn read(
+        &self,
+        mut response: reqwest::Response,
+        url: &Url,
+        (limiters, ends): (&RateLimiters, Instant),
+        budget: &Budget,
+    ) -> Result<Response, HttpError> {
+        let usage = budget.usage();
+        let size =
+            |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + HEADER;
+        let head: usize = response.headers().iter().map(size).sum();
+        let allowed = self.options.header_bytes as u64;
+        usage.check(Limit::HttpHeaders, head as u64, allowed)?;
+        let status = response.status().as_u16();
+        let permit = budget.take(head)?;
+        let mut headers = std::mem::take(response.headers_mut());
+        let allowed = self.options.response_bytes as u64;
+        let may_know = !self.keyring.current().mask(url).is_empty();
+        let mut body = Body::new(&encoding(&headers), may_know, budget, allowed)?;
+        let mut received = 0;
+        while let Some(part) = response.chunk().await.map_err(|e| self.failure(e, url))? {
+            received += part.len();
+            usage.traffic.record_received(part.len());
+            let time = self.time(ends);
+            limiters.receive(part.len(), received, time, usage).await?;
+            let mut part = &part[..];
+            while !part.is_empty() {
+                part = &part[body.add(part)?..];
+                if !part.is_empty() {
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        let (body, is_decoded) = body.finish()?;
+        let credentials = match may_know {
+            true => self.keyring.newest().await,
+            false => self.keyring.current(),
+        };
+        let mask = credentials.mask(url);
+        let (body, is_masked) = body::clean(body, mask, budget, allowed).await?;
+        if is_decoded {
+            headers.remove(CONTENT_ENCODING);
+        }
+        // From the length before, a guest could learn that of a secret.
+        if is_decoded || is_masked {
+            headers.remove(CONTENT_LENGTH);
+        }
+        let headers = headers.iter().map(|(name, value)| {
+            let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
+            (mask.text(name.as_str().to_owned()), mask.text(value))
+        });
+        let headers = headers.collect();
+        Ok(Response {
+            status,
+            headers: Held::new(permit, headers),
+            body,
+        })
+    }
+
+    /// What went wrong, without the URL and without secrets.
+    fn failure(&self, error: reqwest::Error, url: &Url) -> HttpError {
+        let not_sent = error.is_connect() || error.is_builder();
+        let error = error.without_url();
+        let mut text = error.to_string();
+        let mut source = error.source();
+        while let Some(inner) = source {
+            text += &format!(": {inner}");
+            source = inner.source();
+        }
+        if let Some(advice) = super::tls::advice(&text) {
+            text += &format!("; {advice}");
+        }
+        let text = self.keyring.current().mask(url).text(text);
+        match not_sent {
+            true => HttpError::NotSent(text),
+            false => HttpError::MaybeSent(text),
+        }
+    }
+}
+
+/// The encoding of a whole body; of several, all of them.
+fn encoding(headers: &HeaderMap) -> String {
+    let encodings = headers.get_all(CONTENT_ENCODING).iter();
+    let encodings = encodings.map(|encoding| String::from_utf8_lossy(encoding.as_bytes()));
+    encodings.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,219 @@
+//! Which headers a sink may set.
+//!
+//! | header | who sets it |
+//! | --- | --- |
+//! | those that frame a message, route it or say who has sent it | the host alone |
+//! | those that describe the content, or what the sink wants back | the sink |
+//! | the header of a secret or of a signature | the host, when the sink asks for it |
+//! | all others | the sink, if `headers` in an entry of `grants.http` has them |
+
+use std::borrow::Cow;
+
+use http::HeaderName;
+use http::header::RANGE;
+
+/// Servers and the proxies before them act on these headers. Besides, there are all that begin with
+/// [`OF_HOST_BEGIN`] or have one of [`OF_HOST_PARTS`] in their names. The host takes answers in the encodings that it can search for
+/// secrets.
+const OF_HOST: [&str; 19] = [
+    "accept-encoding",
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "http2-settings",
+    "keep-alive",
+    "max-forwards",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "via",
+    "x-host",
+    "x-http-method",
+    "x-http-method-override",
+    "x-method-override",
+    "x-real-ip",
+    "x-rewrite-url",
+];
+
+// By these, a proxy tells a server who has sent a request, and what it was before.
+
+const OF_HOST_BEGIN: [&str; 3] = ["proxy-", "x-envoy-", "x-ssl-"];
+
+const OF_HOST_PARTS: [&str; 8] = [
+    "client-ip",
+    "connecting-ip",
+    "forwarded",
+    "original-",
+    "remote-addr",
+    "remote-ip",
+    "remote-user",
+    "ssl-client",
+];
+
+/// What every sink may set. `range` is not here: with it, a sink could read a response in parts that
+/// are too short for the host to find a secret in them.
+const USUAL: [&str; 26] = [
+    "accept",
+    "accept-language",
+    "authorization",
+    "cache-control",
+    "content-digest",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-md5",
+    "content-type",
+    "date",
+    "digest",
+    "idempotency-key",
+    "if-match",
+    "if-modified-since",
+    "if-none-match",
+    "if-unmodified-since",
+    "pragma",
+    "prefer",
+    "repr-digest",
+    "traceparent",
+    "tracestate",
+    "user-agent",
+    "webhook-id",
+    "x-api-key",
+    "x-request-id",
+];
+
+/// Whether only the host may set this header.
+pub(super) fn is_of_host(name: &HeaderName) -> bool {
+    // Many servers make no difference between the two signs.
+    let name = match name.as_str().contains('_') {
+        true => Cow::Owned(name.as_str().replace('_', "-")),
+        false => Cow::Borrowed(name.as_str()),
+    };
+    OF_HOST.contains(&&*name)
+        || OF_HOST_BEGIN.iter().any(|begin| name.starts_with(begin))
+        || OF_HOST_PARTS.iter().any(|part| name.contains(part))
+}
+
+/// Whether every sink may set this header.
+pub(super) fn is_usual(name: &HeaderName) -> bool {
+    USUAL.contains(&name.as_str())
+}
+
+/// A name of the configuration, for a header in which the host puts something.
+///
+/// # Errors
+/// What is wrong with it.
+pub(super) fn configured(name: &str) -> Result<HeaderName, String> {
+    let header = HeaderName::from_bytes(name.as_bytes())
+        .map_err(|_| format!("{name:?} is not the name of a header"))?;
+    if is_of_host(&header) {
+        return Err(format!(
+            "the header {header} says how a request is sent, so it cannot have anything else; \
+             name another one"
+        ));
+    }
+    Ok(header)
+}
+
+/// Headers that an operator grants: one, or all that begin with a text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Pattern {
+    One(HeaderName),
+    Begin(String),
+}
+
+impl Pattern {
+    /// Reads a name such as `x-tenant` or `x-amz-*`.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let begin = text.strip_suffix('*');
+        // A letter makes it a whole name.
+        let name = begin.map_or(text.to_owned(), |begin| format!("{begin}a"));
+        let is_name = !name.contains('*') && HeaderName::from_bytes(name.as_bytes()).is_ok();
+        match begin {
+            _ if !is_name => Err(format!(
+                "{text:?} is not a header; write a name, or how names begin, such as \"x-amz-*\""
+            )),
+            None => configured(text).map(Self::One),
+            Some(begin) => Ok(Self::Begin(begin.to_ascii_lowercase())),
+        }
+    }
+
+    /// Whether it has this header. `range` must be named in full, since it weakens what the host does
+    /// for secrets.
+    pub(super) fn fits(&self, name: &HeaderName) -> bool {
+        match self {
+            Self::One(one) => one == name,
+            Self::Begin(begin) => name != RANGE && name.as_str().starts_with(begin),
+        }
+    }
+}
+
+/// As the operator writes it.
+impl std::fmt::Display for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::One(name) => write!(f, "{name}"),
+            Self::Begin(begin) => write!(f, "{begin}*"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> HeaderName {
+        HeaderName::from_bytes(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn what_routes_a_request_is_of_the_host_in_every_spelling() {
+        for of_host in [
+            "Host",
+            "X-Forwarded-For",
+            "x_forwarded_host",
+            "X-HTTP_Method-Override",
+            "proxy-authorization",
+            "forwarded",
+            "true-client-ip",
+            "cf-connecting-ip",
+            "x-cluster-client-ip",
+            "client-ip",
+            "x-forwarded",
+            "x-original-url",
+            "x-remote-user",
+            "x-ssl-client-cert",
+            "x-ssl-verified",
+            "x-envoy-original-path",
+        ] {
+            let of_host = name(of_host);
+            assert!(is_of_host(&of_host) && !is_usual(&of_host));
+        }
+        assert!(USUAL.iter().all(|usual| !is_of_host(&name(usual))));
+        assert!(!is_of_host(&name("range")) && !is_usual(&name("range")));
+    }
+
+    #[test]
+    fn a_pattern_is_a_name_or_a_beginning() {
+        let fits =
+            |pattern: &str, header: &str| Pattern::parse(pattern).unwrap().fits(&name(header));
+        assert!(fits("X-Tenant", "x-tenant") && !fits("x-tenant", "x-tenant-2"));
+        assert!(fits("X-Amz-*", "x-amz-target") && !fits("x-amz-*", "x-am"));
+        assert!(fits("*", "anything") && !fits("*", "range") && fits("Range", "range"));
+        for (pattern, says) in [
+            ("", "is not a header"),
+            ("two words", "is not a header"),
+            ("x-*-y", "is not a header"),
+            ("x-*-*", "is not a header"),
+            ("two words*", "is not a header"),
+            ("Host", "the header host says"),
+        ] {
+            let error = Pattern::parse(pattern).unwrap_err();
+            assert!(error.contains(says), "{error}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Outgoing HTTP, limited to what the operator granted.
+//!
+//! ```text
+//!   Request ──> request: reading, policy, headers, secrets ──> exchange: rates, signing
+//!                                                                  │
+//!   Response <── mask: secrets taken out again <── body <── route: checked addresses
+//! ```
+//!
+//! No redirects are followed, and no proxy of the environment is used. Any other HTTP interface
+//! for guests must use the same client.
+
+mod address;
+mod bindings;
+mod body;
+mod capability;
+mod client;
+mod config;
+mod config_error;
+mod credentials;
+mod denial;
+mod endpoint_override;
+mod exchange;
+mod faults;
+mod headers;
+mod host;
+mod keyring;
+mod mask;
+mod message;
+mod options;
+mod placeholder;
+mod policy;
+mod proxy;
+mod rate;
+mod reading;
+mod request;
+mod resolver;
+mod roots;
+mod route;
+mod secrets;
+mod signing;
+mod special;
+mod template;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod url_prefix;
+
+pub use address::AddressRules;
+pub use client::{Exchange, HttpClient, HttpSetupError};
+pub use config::{check_secrets, proxy, rate};
+pub use config_error::PolicyError;
+pub use denial::{Denial, Denied};
+pub use endpoint_override::EndpointOverride;
+pub use keyring::{KeyStore, Keys};
+pub use mask::{Mask, MaskError, Search};
+pub use message::{HttpError, Request, Response};
+pub use options::{Egress, HttpOptions, TraceHeaders};
+pub use policy::{HttpGrant, HttpPolicy};
+pub use proxy::EgressProxy;
+pub use rate::{HttpRate, RateLimiter};
+pub use resolver::{Found, Resolver};
+pub use roots::Roots;
+pub use secrets::{Binding, Secret};
+pub use signing::{AwsSettings, HmacSettings, SigningRule, SigningScheme};
+pub use tls::{TlsFiles, TlsSettings};

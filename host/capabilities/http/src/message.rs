@@ -1,0 +1,70 @@
+//! Requests, responses and their errors.
+
+use super::denial::Denial;
+use std::time::Duration;
+
+use mz_sink_sandbox::Exceeded;
+use mz_sink_sandbox::budget::Held;
+
+/// A request as the guest makes it. May hold rows, so it has no `Debug`.
+pub struct Request {
+    /// The method, in capitals.
+    pub method: String,
+    /// The whole URL.
+    pub url: String,
+    /// Names and values; values may hold `{{secret:NAME}}` or `{{sign:NAME}}`.
+    pub headers: Vec<(String, String)>,
+    /// The body.
+    pub body: Vec<u8>,
+    /// Time allowed, in milliseconds, if less than the host allows.
+    pub timeout_ms: Option<u32>,
+}
+
+/// The response to a request.
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// Names in lower case, and values.
+    pub headers: Held<Vec<(String, String)>>,
+    /// The body, in the host's memory.
+    pub body: Held<Vec<u8>>,
+}
+
+/// Why a request failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HttpError {
+    /// Not granted.
+    Denied(Denial),
+    /// Certainly not processed by the server.
+    NotSent(String),
+    /// May have been processed.
+    MaybeSent(String),
+    /// A limit of the host.
+    Limit(Exceeded),
+    /// The sink is faster than the operator allows.
+    TooFast {
+        /// The rate that is used up.
+        setting: String,
+        /// How long it would have to wait.
+        wait: Duration,
+    },
+    /// A body that the rate never lets through in the time for a request.
+    NeverFits {
+        /// The rate.
+        setting: String,
+    },
+    /// Not a request that can be sent.
+    Invalid(String),
+}
+
+impl From<Exceeded> for HttpError {
+    fn from(exceeded: Exceeded) -> Self {
+        Self::Limit(exceeded)
+    }
+}
+
+impl From<Denial> for HttpError {
+    fn from(denial: Denial) -> Self {
+        Self::Denied(denial)
+    }
+}

@@ -1,0 +1,377 @@
+//! The HTTP allow-list: nothing by default.
+//!
+//! A request needs one entry of `grants.http` that allows its URL, its method and its headers.
+//! Another entry can only add to this, and never takes anything away. The addresses belong to the
+//! server, so entries for the same one share them.
+
+use http::{HeaderName, Method};
+use url::{Origin, Url};
+
+use super::address::AddressRules;
+use super::config_error::PolicyError;
+use super::denial::{Denial, Denied};
+use super::headers::{self, Pattern};
+use super::rate::HttpRate;
+use super::url_prefix::UrlPrefix;
+
+/// The methods that there are for sinks.
+pub(super) const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+
+/// An entry of `grants.http`, as it is written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HttpGrant {
+    /// The URL prefix. `url_prefix.rs` lists the accepted forms.
+    pub url: String,
+    /// The methods; `None` for all.
+    pub methods: Option<Vec<String>>,
+    /// Headers that the sink may set beside the usual ones, such as `x-tenant` or `x-amz-*`.
+    pub headers: Vec<String>,
+    /// Address ranges to which the name may lead although they are not public.
+    pub private: Vec<String>,
+    /// The rate limit of this grant.
+    pub rate: HttpRate,
+    /// Whether the server learns in which trace a request is.
+    pub trace: bool,
+}
+
+impl HttpGrant {
+    /// A grant for this URL prefix with the default methods and headers.
+    pub fn to(url: &str) -> Self {
+        Self {
+            url: url.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// An entry that can be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Grant {
+    number: usize,
+    rate: HttpRate,
+    trace: bool,
+    place: UrlPrefix,
+    methods: Vec<String>,
+    headers: Vec<Pattern>,
+    addresses: AddressRules,
+}
+
+impl Grant {
+    fn parse(number: usize, grant: &HttpGrant, nat64: &[String]) -> Result<Self, PolicyError> {
+        let field = &format!("grants.http[{number}]");
+        let wrong = |of: &str, reason: String| PolicyError::Setting {
+            field: format!("{field}.{of}"),
+            reason,
+        };
+        let known = || METHODS.map(String::from).to_vec();
+        let methods = grant.methods.clone().unwrap_or_else(known);
+        let is_known = |method: &String| METHODS.contains(&method.as_str());
+        if methods.is_empty() || !methods.iter().all(is_known) {
+            let reason = format!("must have some of {}", METHODS.join(", "));
+            return Err(wrong("methods", reason));
+        }
+        let headers = grant.headers.iter().map(|text| Pattern::parse(text));
+        Ok(Self {
+            number,
+            rate: grant.rate,
+            trace: grant.trace,
+            place: UrlPrefix::parse(field, &grant.url)?,
+            methods,
+            headers: headers
+                .collect::<Result<_, _>>()
+                .map_err(|reason| wrong("headers", reason))?,
+            addresses: AddressRules::parse(&format!("{field}.private"), &grant.private, nat64)?,
+        })
+    }
+}
+
+/// A server that is granted.
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) origin: Origin,
+    pub(super) addresses: AddressRules,
+}
+
+/// The HTTP allow-list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HttpPolicy(Vec<Grant>);
+
+impl HttpPolicy {
+    /// Parses `grants.http` and `grants.nat64` of the configuration.
+    ///
+    /// # Errors
+    /// [`PolicyError`] naming the entry.
+    pub fn parse(http: &[HttpGrant], nat64: &[String]) -> Result<Self, PolicyError> {
+        let grants = http.iter().enumerate();
+        let grants = grants.map(|(number, grant)| Grant::parse(number, grant, nat64));
+        grants.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// The entries that allow a request, as far as its URL and its method are concerned.
+    ///
+    /// # Errors
+    /// Returns a denial if no entry matches.
+    pub(super) fn granted(&self, url: &Url, method: &Method) -> Result<Granted<'_>, Denial> {
+        let mut grants: Vec<_> = self
+            .0
+            .iter()
+            .filter(|grant| grant.place.covers(url))
+            .collect();
+        let Some(first) = grants.first().copied() else {
+            return Err(self.other_place(url));
+        };
+        let allows = |grant: &&Grant| grant.methods.iter().any(|known| known == method.as_str());
+        grants.retain(allows);
+        match grants.is_empty() {
+            false => Ok(Granted(grants)),
+            true => Err(Denial::of_grant(
+                Denied::Method,
+                &format!("{method} to {} is not granted to this sink", origin(url)),
+                &first.place.text,
+                "methods",
+                first
+                    .methods
+                    .iter()
+                    .map(String::as_str)
+                    .chain([method.as_str()]),
+            )),
+        }
+    }
+
+    /// The denial of a URL that is not granted.
+    pub(super) fn other_place(&self, url: &Url) -> Denial {
+        let origin = origin(url);
+        let places = self.0.iter().map(|grant| &grant.place);
+        let granted: Vec<_> = places
+            .filter(|place| place.origin == url.origin())
+            .map(|place| place.text.as_str())
+            .collect();
+        let what = match granted.is_empty() {
+            true => format!("HTTP to {origin} is not granted to this sink"),
+            false => format!(
+                "at {origin}, this sink may only reach {}",
+                granted.join(", ")
+            ),
+        };
+        let text = format!(
+            "{what}; to allow it, add to the configuration: [grants] http = [\"{origin}\"]"
+        );
+        Denial::new(Denied::Place, text)
+    }
+
+    /// The rate of each entry.
+    pub(super) fn rates(&self) -> impl Iterator<Item = HttpRate> {
+        self.0.iter().map(|grant| grant.rate)
+    }
+
+    /// Whether an entry wants the server to know the trace.
+    pub(super) fn traces(&self, grant: usize) -> bool {
+        self.0.get(grant).is_some_and(|grant| grant.trace)
+    }
+
+    /// Each granted server, once.
+    pub(super) fn servers(&self) -> Vec<Server> {
+        let mut servers: Vec<Server> = Vec::new();
+        for Grant {
+            place, addresses, ..
+        } in &self.0
+        {
+            let same = |server: &&mut Server| server.origin == place.origin;
+            match servers.iter_mut().find(same) {
+                Some(server) => server.addresses.extend(addresses.clone()),
+                None => servers.push(Server {
+                    origin: place.origin.clone(),
+                    addresses: addresses.clone(),
+                }),
+            }
+        }
+        servers
+    }
+}
+
+/// The entries that allow what is known of a request so far. There is always one.
+pub(super) struct Granted<'a>(Vec<&'a Grant>);
+
+impl Granted<'_> {
+    /// The number of the first one. Its rate applies to the request.
+    pub(super) fn number(&self) -> usize {
+        self.0[0].number
+    }
+
+    /// Goes on with those that allow this header.
+    ///
+    /// # Errors
+    /// Returns a denial if no entry matches.
+    pub(super) fn header(&mut self, name: &HeaderName) -> Result<(), Denial> {
+        if headers::is_usual(name) {
+            return Ok(());
+        }
+        let allows = |grant: &&&Grant| grant.headers.iter().any(|pattern| pattern.fits(name));
+        let left: Vec<_> = self.0.iter().filter(allows).copied().collect();
+        if !left.is_empty() {
+            self.0 = left;
+            return Ok(());
+        }
+        let first = self.0[0];
+        let known: Vec<_> = first.headers.iter().map(Pattern::to_string).collect();
+        Err(Denial::of_grant(
+            Denied::Header,
+            &format!("the header {name} is not granted to this sink"),
+            &first.place.text,
+            "headers",
+            known.iter().map(String::as_str).chain([name.as_str()]),
+        ))
+    }
+}
+
+fn origin(url: &Url) -> String {
+    url.origin().ascii_serialization()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(url: &str, methods: &[&str], headers: &[&str]) -> HttpGrant {
+        let texts = |list: &[&str]| list.iter().map(|text| (*text).into()).collect::<Vec<_>>();
+        HttpGrant {
+            methods: (!methods.is_empty()).then(|| texts(methods)),
+            headers: texts(headers),
+            ..HttpGrant::to(url)
+        }
+    }
+
+    /// The denial of a request, if there is one.
+    fn denial(grants: &[HttpGrant], method: &str, url: &str, headers: &[&str]) -> Option<Denial> {
+        let policy = HttpPolicy::parse(grants, &[]).unwrap();
+        let method = Method::from_bytes(method.as_bytes()).unwrap();
+        let mut granted = match policy.granted(&Url::parse(url).unwrap(), &method) {
+            Ok(granted) => granted,
+            Err(denial) => return Some(denial),
+        };
+        let names = headers
+            .iter()
+            .map(|name| HeaderName::from_bytes(name.as_bytes()));
+        names
+            .filter_map(|name| granted.header(&name.unwrap()).err())
+            .next()
+    }
+
+    #[test]
+    fn one_entry_must_allow_all_of_a_request() {
+        let grants = [
+            grant("https://a.example", &["GET"], &["x-one"]),
+            grant(
+                "https://a.example/v2/",
+                &["POST", "GET"],
+                &["x-two", "x-more-*"],
+            ),
+        ];
+        let code = |method, path: &str, headers: &[&str]| {
+            let denial = denial(
+                &grants,
+                method,
+                &format!("https://a.example{path}"),
+                headers,
+            );
+            denial.map(|denial| denial.code)
+        };
+        assert_eq!(code("GET", "/", &["accept", "x-one"]), None);
+        assert_eq!(code("GET", "/v2/a", &["x-one"]), None);
+        assert_eq!(code("POST", "/v2/a", &["x-two", "x-more-and-more"]), None);
+        assert_eq!(code("POST", "/v3", &[]), Some(Denied::Method));
+        assert_eq!(code("DELETE", "/v2/a", &[]), Some(Denied::Method));
+        assert_eq!(
+            code("GET", "/v2/a", &["x-one", "x-two"]),
+            Some(Denied::Header)
+        );
+        assert_eq!(code("POST", "/v2/a", &["x-one"]), Some(Denied::Header));
+        assert_eq!(code("GET", "/", &["range"]), Some(Denied::Header));
+    }
+
+    #[test]
+    fn the_operator_gets_the_line_to_add() {
+        let grants = [grant("https://a.example/v2/", &["GET"], &["x-one"])];
+        for (method, url, headers, line) in [
+            (
+                "GET",
+                "https://b.example/p",
+                &[][..],
+                "HTTP to https://b.example is not granted to this sink; to allow it, add to the \
+                 configuration: [grants] http = [\"https://b.example\"]",
+            ),
+            (
+                "GET",
+                "https://a.example/a-row",
+                &[],
+                "at https://a.example, this sink may only reach https://a.example/v2/; to allow it, \
+                 add to the configuration: [grants] http = [\"https://a.example\"]",
+            ),
+            (
+                "PUT",
+                "https://a.example/v2/a-row",
+                &[],
+                "PUT to https://a.example is not granted to this sink; to allow it, change the entry \
+                 in the configuration: [grants] http = [{ url = \"https://a.example/v2/\", methods = \
+                 [\"GET\", \"PUT\"] }]",
+            ),
+            (
+                "GET",
+                "https://a.example/v2/",
+                &["x-two"],
+                "the header x-two is not granted to this sink; to allow it, change the entry in the \
+                 configuration: [grants] http = [{ url = \"https://a.example/v2/\", headers = \
+                 [\"x-one\", \"x-two\"] }]",
+            ),
+        ] {
+            assert_eq!(denial(&grants, method, url, headers).unwrap().text, line);
+        }
+    }
+
+    #[test]
+    fn entries_for_one_server_share_its_addresses() {
+        let private = |url: &str, range: &str| HttpGrant {
+            private: vec![range.into()],
+            ..HttpGrant::to(url)
+        };
+        let grants = [
+            private("https://a.example/v1/", "10.0.0.0/8"),
+            private("https://a.example:443/v2/", "10.0.0.0/8"),
+            private("https://b.example", "192.168.0.0/16"),
+        ];
+        let servers = HttpPolicy::parse(&grants, &[]).unwrap().servers();
+        let allowed = |address: &str| {
+            let address = address.parse().unwrap();
+            let allow = |server: &Server| server.addresses.allow(address);
+            servers.iter().map(allow).collect::<Vec<_>>()
+        };
+        assert_eq!(allowed("10.1.2.3"), [true, false]);
+        assert_eq!(allowed("192.168.1.1"), [false, true]);
+    }
+
+    #[test]
+    fn a_setting_that_cannot_be_used_is_named() {
+        for (grant, says) in [
+            (grant("x", &[], &[]), "grants.http[1]: \"x\" does not begin"),
+            (
+                grant("https://x", &["get"], &[]),
+                "grants.http[1].methods: must have some of GET, ",
+            ),
+            (
+                grant("https://x", &[], &["host"]),
+                "grants.http[1].headers: the header host",
+            ),
+            (
+                HttpGrant {
+                    private: vec!["x".into()],
+                    ..HttpGrant::to("https://x")
+                },
+                "grants.http[1].private: \"x\" is not an address range",
+            ),
+        ] {
+            let grants = [HttpGrant::to("https://a.example"), grant];
+            let error = HttpPolicy::parse(&grants, &[]).unwrap_err().to_string();
+            assert!(error.starts_with(says), "{error}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The operator's egress proxy.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use url::{Host, Url};
+
+use super::config_error::PolicyError;
+
+/// An HTTP proxy. Requests to `https` servers pass through it in a `CONNECT` tunnel.
+#[derive(Clone)]
+pub struct EgressProxy {
+    url: Url,
+    bypass: Vec<Host>,
+}
+
+/// Leaves out the URL, which may hold a password.
+impl std::fmt::Debug for EgressProxy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EgressProxy").finish_non_exhaustive()
+    }
+}
+
+impl EgressProxy {
+    /// Parses `grants.proxy`. `login` is a user name and a password. The hosts in `bypass` and their
+    /// subdomains are reached directly.
+    ///
+    /// # Errors
+    /// [`PolicyError`] naming the setting.
+    pub fn new(
+        url: &str,
+        login: Option<(&str, &str)>,
+        bypass: &[String],
+    ) -> Result<Self, PolicyError> {
+        let invalid_url = || {
+            PolicyError::Setting {
+            field: "grants.proxy.url".into(),
+            reason: "must have the form \"http://host:port\"; for a login, set username and password_secret".into(),
+        }
+        };
+        let mut url = Url::parse(url).map_err(|_| invalid_url())?;
+        if url.scheme() != "http" || url.as_str() != url.origin().ascii_serialization() + "/" {
+            return Err(invalid_url());
+        }
+        if let Some((username, password)) = login {
+            let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+            url.set_username(&encode(username))
+                .map_err(|()| invalid_url())?;
+            url.set_password(Some(&encode(password)))
+                .map_err(|()| invalid_url())?;
+        }
+        let bypass = bypass.iter().map(|entry| {
+            let host = Host::parse(entry.trim_start_matches(['*', '.']));
+            host.map_err(|_| PolicyError::Setting {
+                field: "grants.proxy.bypass".into(),
+                reason: format!(
+                    "{entry:?} is not a host; write it without a scheme, port or range"
+                ),
+            })
+        });
+        Ok(Self {
+            url,
+            bypass: bypass.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// The URL of the proxy, with its password.
+    pub fn url(&self) -> &Url {
+        &self.url
+    }
+
+    /// Whether requests to this host use the proxy. Loopback hosts never do: there they would mean the
+    /// proxy's own machine.
+    pub fn applies_to(&self, host: &Host) -> bool {
+        let is_loopback = match host {
+            Host::Domain(name) => name == "localhost",
+            Host::Ipv4(address) => address.is_loopback(),
+            Host::Ipv6(address) => address.is_loopback(),
+        };
+        let is_below = |parent: &Host| format!(".{host}").ends_with(&format!(".{parent}"));
+        !is_loopback && !self.bypass.iter().any(is_below)
+    }
+}

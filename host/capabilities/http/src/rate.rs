@@ -1,0 +1,300 @@
+//! Rate limits for requests and bytes.
+//!
+//! A request keeps to the rate of its grant, of its sink and of its tenant. It waits where one of them
+//! is used up, unless this would take longer than the request may. Answers are read as fast as the
+//! rates allow.
+
+use std::num::NonZeroU32;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use governor::Quota;
+use governor::clock::Clock;
+use governor::middleware::NoOpMiddleware;
+use governor::state::{InMemoryState, NotKeyed};
+use tokio::time::Instant;
+
+use super::HttpError;
+use mz_sink_sandbox::Usage;
+
+/// Large amounts are taken in parts of this share of a second, so that small ones come in between.
+const SHARE: u32 = 8;
+
+/// Limits per second. `None` is unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HttpRate {
+    /// Requests.
+    pub requests: Option<NonZeroU32>,
+    /// Bytes in the bodies of requests.
+    pub sent: Option<NonZeroU32>,
+    /// Bytes in the bodies of responses, as the server sends them.
+    pub received: Option<NonZeroU32>,
+}
+
+/// Keeps to a rate. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct RateLimiter(Arc<RwLock<Arc<Limiters>>>);
+
+#[derive(Debug, Default)]
+struct Limiters {
+    rate: HttpRate,
+    requests: Option<Limiter>,
+    sent: Option<Limiter>,
+    received: Option<Limiter>,
+}
+
+impl RateLimiter {
+    /// Keeps to this rate.
+    pub fn new(rate: HttpRate) -> Self {
+        let limiter = Self::default();
+        limiter.set(rate);
+        limiter
+    }
+
+    /// Changes the rate. If it is another one, what was used before no longer counts.
+    pub fn set(&self, rate: HttpRate) {
+        if self.limiters().rate == rate {
+            return;
+        }
+        let limiter = |allowed: Option<NonZeroU32>| allowed.map(Limiter::new);
+        let limiters = Arc::new(Limiters {
+            rate,
+            requests: limiter(rate.requests),
+            sent: limiter(rate.sent),
+            received: limiter(rate.received),
+        });
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = limiters;
+    }
+
+    fn limiters(&self) -> Arc<Limiters> {
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+/// All rates to which an exchange keeps, each with its setting.
+pub(super) struct RateLimiters(pub(super) [(&'static str, RateLimiter); 3]);
+
+/// The time for waiting.
+#[derive(Clone, Copy)]
+pub(super) struct Time {
+    pub(super) until: Instant,
+    /// The time that a request has in all.
+    pub(super) allowed: Duration,
+}
+
+/// Why an amount is not let through.
+struct Refused {
+    wait: Duration,
+    /// Whether it would be let through if nothing else was.
+    ever_fits: bool,
+}
+
+impl RateLimiters {
+    /// Waits until a request with so many bytes may be sent.
+    ///
+    /// # Errors
+    /// [`HttpError::TooFast`] at once if this would not be in time, and [`HttpError::NeverFits`] if it
+    /// could never be.
+    pub(super) async fn send(
+        &self,
+        bytes: usize,
+        time: Time,
+        usage: &Usage,
+    ) -> Result<(), HttpError> {
+        for (setting, limiter) in &self.0 {
+            let limiters = limiter.limiters();
+            for (of, limiter, amount) in [
+                ("requests_per_second", &limiters.requests, 1),
+                ("sent_per_second", &limiters.sent, bytes),
+            ] {
+                if let Some(limiter) = limiter {
+                    let taken = limiter.take(amount, amount, time, usage).await;
+                    taken.map_err(|refused| refused.told(setting, of))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until so many more bytes of a response may be read, which then are `received` in all.
+    ///
+    /// # Errors
+    /// As [`RateLimiters::send`].
+    pub(super) async fn receive(
+        &self,
+        bytes: usize,
+        received: usize,
+        time: Time,
+        usage: &Usage,
+    ) -> Result<(), HttpError> {
+        for (setting, limiter) in &self.0 {
+            if let Some(limiter) = &limiter.limiters().received {
+                let taken = limiter.take(bytes, received, time, usage).await;
+                taken.map_err(|refused| refused.told(setting, "received_per_second"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Refused {
+    fn told(self, setting: &str, of: &str) -> HttpError {
+        let setting = format!("{setting}.{of}");
+        match self.ever_fits {
+            true => HttpError::TooFast {
+                setting,
+                wait: self.wait,
+            },
+            false => HttpError::NeverFits { setting },
+        }
+    }
+}
+
+/// Lets so many through in a second.
+#[derive(Debug)]
+struct Limiter {
+    per_second: NonZeroU32,
+    clock: Tokio,
+    limiter: governor::RateLimiter<NotKeyed, InMemoryState, Tokio, NoOpMiddleware<Duration>>,
+}
+
+impl Limiter {
+    fn new(per_second: NonZeroU32) -> Self {
+        let clock = Tokio(Instant::now());
+        Self {
+            limiter: governor::RateLimiter::direct_with_clock(Quota::per_second(per_second), clock),
+            per_second,
+            clock,
+        }
+    }
+
+    /// Waits until an amount is let through, which belongs to a `whole`. If this would not be in time,
+    /// the error says at once how long it would take.
+    async fn take(
+        &self,
+        amount: usize,
+        whole: usize,
+        time: Time,
+        usage: &Usage,
+    ) -> Result<(), Refused> {
+        let per_second = self.per_second.get();
+        let most = (per_second / SHARE).max(1);
+        let mut left = amount as u64;
+        while let Some(part) = NonZeroU32::new(left.min(most.into()) as u32) {
+            // A part is always smaller than what a second allows.
+            let Ok(Err(not_yet)) = self.limiter.check_n(part) else {
+                left -= u64::from(part.get());
+                continue;
+            };
+            let wait = not_yet.wait_time_from(self.clock.now());
+            let rest = (left - u64::from(part.get())) as f64 / f64::from(per_second);
+            let in_all = wait + Duration::from_secs_f64(rest);
+            if Instant::now() + in_all > time.until {
+                // The first second is free.
+                let least = (whole as f64 / f64::from(per_second) - 1.0).max(0.0);
+                return Err(Refused {
+                    wait: in_all,
+                    ever_fits: least <= time.allowed.as_secs_f64(),
+                });
+            }
+            usage.has_waited(wait);
+            tokio::time::sleep(wait).await;
+        }
+        Ok(())
+    }
+}
+
+/// The clock of tokio, since a moment.
+#[derive(Clone, Copy, Debug)]
+struct Tokio(Instant);
+
+impl Clock for Tokio {
+    type Instant = Duration;
+
+    fn now(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rate(requests: u32, sent: u32) -> HttpRate {
+        HttpRate {
+            requests: NonZeroU32::new(requests),
+            sent: NonZeroU32::new(sent),
+            received: NonZeroU32::new(sent),
+        }
+    }
+
+    fn a_minute() -> Time {
+        let allowed = Duration::from_secs(60);
+        Time {
+            until: Instant::now() + allowed,
+            allowed,
+        }
+    }
+
+    async fn send(limiters: &RateLimiters, bytes: usize) -> Result<(), HttpError> {
+        limiters.send(bytes, a_minute(), &Usage::default()).await
+    }
+
+    fn took(start: Instant, seconds: f64) {
+        let took = start.elapsed().as_secs_f64();
+        // Each wait is rounded up to a millisecond.
+        assert!((seconds..seconds * 1.05).contains(&took), "{took}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_and_bytes_take_the_time_that_the_slowest_rate_allows() {
+        let [grant, sink] = [rate(10, 0), rate(0, 1000)].map(RateLimiter::new);
+        let limiters = RateLimiters([
+            ("grant", grant),
+            ("sink", sink),
+            ("tenant", RateLimiter::default()),
+        ]);
+        let start = Instant::now();
+        for _ in 0..30 {
+            send(&limiters, 0).await.unwrap();
+        }
+        // The first second is free.
+        took(start, 2.0);
+        let start = Instant::now();
+        send(&limiters, 5000).await.unwrap();
+        took(start, 4.0);
+        let start = Instant::now();
+        let usage = Usage::default();
+        let received = limiters.receive(3000, 3000, a_minute(), &usage).await;
+        received.unwrap();
+        took(start, 2.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_would_wait_too_long_is_told_at_once_how_long() {
+        let limiter = RateLimiter::new(rate(0, 1000));
+        let limiters = RateLimiters(["a", "b", "c"].map(|name| (name, limiter.clone())));
+        // The first second is used up.
+        send(&limiters, 1000).await.unwrap();
+        let start = Instant::now();
+        match send(&limiters, 60_900).await {
+            Err(HttpError::TooFast { setting, wait }) => {
+                assert_eq!(
+                    (setting.as_str(), wait.as_secs()),
+                    ("a.sent_per_second", 60)
+                );
+            }
+            other => panic!("{other:?}"),
+        }
+        match send(&limiters, 61_100).await {
+            Err(HttpError::NeverFits { setting }) => assert_eq!(setting, "a.sent_per_second"),
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        limiter.set(HttpRate::default());
+        send(&limiters, 100_000).await.unwrap();
+    }
+}

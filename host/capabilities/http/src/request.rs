@@ -1,0 +1,195 @@
+//! Checks a request and prepares it for sending. No I/O happens here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::Method;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use url::Url;
+
+use super::credentials::{Credentials, RequestedCredential};
+use super::options::HttpOptions;
+use super::policy::{Granted, METHODS};
+use super::signing::SigningRule;
+use super::{HttpError, Request, headers, reading};
+use mz_sink_sandbox::Limit;
+use mz_sink_sandbox::budget::{Budget, Held, Permit};
+
+/// Bytes that each header counts in addition to its name and value, as in HTTP/2.
+pub(super) const HEADER: usize = 32;
+
+/// Most headers of a request. `HeaderMap` panics when it gets more than about 24,000.
+const MOST_HEADERS: usize = 10_000;
+
+/// About how many bytes an exchange takes in the host in addition to its texts.
+const EXCHANGE: usize = 16 << 10;
+
+/// A request with the secrets in it. Has no `Debug` for that reason.
+pub(super) struct PreparedRequest {
+    pub(super) method: Method,
+    pub(super) url: Url,
+    /// The number of the grant that allows it.
+    pub(super) grant: usize,
+    pub(super) headers: HeaderMap,
+    /// Which headers have a secret, with its name.
+    secrets: Vec<(HeaderName, String)>,
+    /// Where the secrets are from.
+    pub(super) credentials: Arc<Credentials>,
+    /// By which the request is signed when it is sent.
+    pub(super) signing: Option<SigningRule>,
+    /// The body contains its permit. It may have to be sent again.
+    pub(super) body: Bytes,
+    pub(super) timeout: Duration,
+    /// For everything but the body.
+    _permit: Permit,
+}
+
+impl PreparedRequest {
+    /// Whether it has a secret or a signature.
+    pub(super) fn has_credentials(&self) -> bool {
+        !self.secrets.is_empty() || self.signing.is_some()
+    }
+
+    /// Puts the secrets of now in.
+    pub(super) fn renew(&mut self, credentials: Arc<Credentials>) {
+        for (header, name) in &self.secrets {
+            if let Some(secret) = credentials.secret(name) {
+                self.headers.insert(header, secret.sent.clone());
+            }
+        }
+        let rule = self.signing.as_ref();
+        if let Some(rule) = rule.and_then(|rule| credentials.rule(rule.name())) {
+            self.signing = Some(rule.clone());
+        }
+        self.credentials = credentials;
+    }
+}
+
+/// Bytes of the URL and the headers so far.
+struct Head<'a> {
+    bytes: usize,
+    allowed: usize,
+    budget: &'a Budget,
+}
+
+impl Head<'_> {
+    fn add(&mut self, bytes: usize) -> Result<(), HttpError> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        let (wanted, allowed) = (self.bytes as u64, self.allowed as u64);
+        let usage = self.budget.usage();
+        Ok(usage.check(Limit::HttpHeaders, wanted, allowed)?)
+    }
+}
+
+/// Checks a request and puts the secrets in.
+pub(super) fn prepare(
+    request: Request,
+    options: &HttpOptions,
+    credentials: Arc<Credentials>,
+    budget: &Budget,
+) -> Result<PreparedRequest, HttpError> {
+    let invalid = |message: String| HttpError::Invalid(message);
+    let method = Method::from_bytes(request.method.as_bytes())
+        .ok()
+        .filter(|method| METHODS.contains(&method.as_str()))
+        .ok_or_else(|| invalid(format!("the method must be one of {}", METHODS.join(", "))))?;
+    let mut head = Head {
+        bytes: 0,
+        allowed: options.header_bytes,
+        budget,
+    };
+    // The length is checked first, because parsing a long URL takes time and memory.
+    head.add(request.url.len())?;
+    let url = reading::read(&request.url).map_err(|e| invalid(format!("the URL {e}")))?;
+    let mut granted = options.policy.granted(&url, &method)?;
+    // Not every URL can stand in a request.
+    http::Uri::try_from(url.as_str())
+        .map_err(|e| invalid(format!("the URL cannot be sent: {e}")))?;
+    let (wanted, allowed) = (request.body.len() as u64, options.request_bytes as u64);
+    let usage = budget.usage();
+    usage.check(Limit::HttpRequest, wanted, allowed)?;
+    let (headers, secrets, signing) = fill(
+        &request.headers,
+        &url,
+        &credentials,
+        &mut granted,
+        &mut head,
+    )?;
+    let body = Held::new(budget.take(request.body.capacity())?, request.body);
+    Ok(PreparedRequest {
+        grant: granted.number(),
+        headers,
+        secrets,
+        signing: signing.cloned(),
+        body: Bytes::from_owner(body),
+        timeout: request
+            .timeout_ms
+            .map_or(options.timeout, |ms| Duration::from_millis(ms.into()))
+            .min(options.timeout),
+        method,
+        url,
+        credentials,
+        _permit: budget.take(EXCHANGE + head.bytes)?,
+    })
+}
+
+/// Headers, those of them that have a secret, and the rule by which the request is to be signed.
+type Filled<'a> = (
+    HeaderMap,
+    Vec<(HeaderName, String)>,
+    Option<&'a SigningRule>,
+);
+
+fn fill<'a>(
+    headers: &[(String, String)],
+    url: &Url,
+    credentials: &'a Credentials,
+    granted: &mut Granted<'_>,
+    head: &mut Head<'_>,
+) -> Result<Filled<'a>, HttpError> {
+    let invalid = |message: String| Err(HttpError::Invalid(message));
+    if headers.len() > MOST_HEADERS {
+        return invalid(format!("there are more than {MOST_HEADERS} headers"));
+    }
+    let mut map = HeaderMap::with_capacity(headers.len());
+    let mut secrets = Vec::new();
+    let mut signing = None;
+    for (name, text) in headers {
+        head.add(name.len() + text.len() + HEADER)?;
+        let name = HeaderName::from_bytes(name.as_bytes())
+            .map_err(|_| HttpError::Invalid("a header name is not valid".into()))?;
+        if headers::is_of_host(&name) {
+            return invalid(format!("the header {name} is set by the host"));
+        }
+        match credentials.asked(&name, text, url)? {
+            None => {
+                granted.header(&name)?;
+                let value = HeaderValue::from_str(text).map_err(|_| {
+                    HttpError::Invalid(format!("the value of the header {name} is not valid"))
+                })?;
+                map.append(name, value);
+            }
+            Some(RequestedCredential::Secret(secret)) => {
+                head.add(secret.sent.len().saturating_sub(text.len()))?;
+                map.append(name.clone(), secret.sent.clone());
+                secrets.push((name, secret.name.clone()));
+            }
+            Some(RequestedCredential::Signature(rule)) => {
+                if signing.replace(rule).is_some() {
+                    return invalid("a request can have only one signature".into());
+                }
+            }
+        }
+    }
+    let is_repeated = |name: &&HeaderName| map.get_all(*name).iter().count() > 1;
+    if let Some(name) = secrets.iter().map(|(name, _)| name).find(is_repeated) {
+        return invalid(format!(
+            "the header {name} has a secret, so it must be there once"
+        ));
+    }
+    if let Some(rule) = signing {
+        rule.check(&map)?;
+    }
+    Ok((map, secrets, signing))
+}

@@ -1,0 +1,242 @@
+//! Signs requests by rules that the operator has named, so that a sink never needs the key.
+//!
+//! A guest gives the header of a rule the value `{{sign:NAME}}`. Just before the request is sent,
+//! the host replaces it by the signature, and sets the other headers that belong to it, such as the
+//! time. A rule signs only for its own hosts.
+
+mod aws;
+mod custom;
+mod key;
+#[cfg(test)]
+mod tests;
+mod webhook;
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::Method;
+use url::Url;
+
+use super::HttpError;
+use super::config_error::PolicyError;
+use super::denial::{Denial, Denied};
+use super::placeholder::{self, Kind};
+use super::url_prefix::UrlPrefixes;
+use aws::AwsV4;
+use custom::HmacSha256;
+use webhook::Webhook;
+
+pub use aws::AwsSettings;
+pub use custom::HmacSettings;
+
+/// How requests are signed, with the keys. Has no `Debug` for that reason.
+#[derive(Clone, PartialEq, Eq)]
+pub enum SigningScheme {
+    /// [Standard Webhooks](https://www.standardwebhooks.com), version 1: `webhook-timestamp` and
+    /// `webhook-signature` for the `webhook-id` that the sink gives.
+    StandardWebhooks {
+        /// The key in base64, with or without `whsec_` before it.
+        secret: String,
+    },
+    /// HMAC with SHA-256 in a header of the operator's choice.
+    HmacSha256(HmacSettings),
+    /// AWS Signature Version 4 in `authorization`.
+    AwsV4(AwsSettings),
+}
+
+/// A named rule. `Debug` shows the name only.
+#[derive(Clone)]
+pub struct SigningRule {
+    name: String,
+    hosts: UrlPrefixes,
+    scheme: Arc<dyn Scheme>,
+}
+
+impl std::fmt::Debug for SigningRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SigningRule")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What is wrong with one setting of a rule: its name, and the reason.
+type SettingError = (&'static str, String);
+
+/// The headers of a signature.
+type Signed = Vec<(HeaderName, HeaderValue)>;
+
+/// A way to sign.
+trait Scheme: Send + Sync {
+    /// The header that has the signature.
+    fn header(&self) -> &HeaderName;
+
+    /// The other headers that it sets. A guest may not.
+    fn sets(&self) -> &[HeaderName];
+
+    /// Checks what the guest has to give for it.
+    ///
+    /// # Errors
+    /// What is missing.
+    fn check(&self, headers: &HeaderMap) -> Result<(), String>;
+
+    /// All headers that it sets, or what prevents it.
+    fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
+
+    /// A secret that is in one of these headers as it is.
+    fn sent_secret(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// A request to sign.
+struct Message<'a> {
+    method: &'a Method,
+    url: &'a Url,
+    headers: &'a HeaderMap,
+    body: &'a [u8],
+    now: SystemTime,
+}
+
+impl Message<'_> {
+    /// Seconds since the Unix epoch.
+    fn timestamp(&self) -> String {
+        let since = self.now.duration_since(SystemTime::UNIX_EPOCH);
+        since.unwrap_or_default().as_secs().to_string()
+    }
+}
+
+impl SigningRule {
+    /// A rule for the places in `hosts`, which are written like `grants.http`.
+    ///
+    /// # Errors
+    /// [`PolicyError`] naming the setting.
+    pub fn new(name: &str, hosts: &[String], scheme: SigningScheme) -> Result<Self, PolicyError> {
+        let scheme = match scheme {
+            SigningScheme::StandardWebhooks { secret } => Webhook::new(&secret).map(shared),
+            SigningScheme::HmacSha256(settings) => HmacSha256::new(&settings).map(shared),
+            SigningScheme::AwsV4(settings) => AwsV4::new(settings).map(shared),
+        };
+        let scheme = scheme.map_err(|(field, reason)| PolicyError::Setting {
+            field: format!("signing.{name}.{field}"),
+            reason,
+        })?;
+        Ok(Self {
+            hosts: UrlPrefixes::parse(&format!("signing.{name}.hosts"), hosts)?,
+            scheme,
+            name: name.to_owned(),
+        })
+    }
+
+    /// Checks the headers of a request that is to be signed. They must have what the rule needs, and
+    /// nothing that it sets.
+    ///
+    /// # Errors
+    /// [`HttpError::Invalid`] with what to change.
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), HttpError> {
+        let scheme = &self.scheme;
+        let mut sets = scheme.sets().iter().chain([scheme.header()]);
+        if let Some(header) = sets.find(|header| headers.contains_key(*header)) {
+            return Err(HttpError::Invalid(format!(
+                "the host sets the header {header} when it signs a request; remove it"
+            )));
+        }
+        scheme.check(headers).map_err(HttpError::Invalid)
+    }
+
+    /// Sets the headers of the signature. To be called just before the request is sent, since the
+    /// server checks the time.
+    ///
+    /// # Errors
+    /// [`HttpError::NotSent`] if it cannot be signed.
+    pub(super) fn sign(
+        &self,
+        method: &Method,
+        url: &Url,
+        headers: &mut HeaderMap,
+        body: &[u8],
+        now: SystemTime,
+    ) -> Result<(), HttpError> {
+        let signed = self.scheme.sign(&Message {
+            method,
+            url,
+            headers,
+            body,
+            now,
+        });
+        let failed = |reason| {
+            let name = &self.name;
+            HttpError::NotSent(format!(
+                "it cannot be signed by the rule {name:?}: {reason}"
+            ))
+        };
+        for (name, mut value) in signed.map_err(failed)? {
+            value.set_sensitive(true);
+            headers.insert(name, value);
+        }
+        Ok(())
+    }
+
+    /// What a guest calls it.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The places that it signs for.
+    pub(super) fn hosts(&self) -> &UrlPrefixes {
+        &self.hosts
+    }
+
+    /// A secret that it sends to the server, and what to show instead of it.
+    pub(super) fn sent_secret(&self) -> Option<(String, &str)> {
+        let secret = self.scheme.sent_secret()?;
+        Some((placeholder::of(Kind::Signature, &self.name), secret))
+    }
+}
+
+fn shared(scheme: impl Scheme + 'static) -> Arc<dyn Scheme> {
+    Arc::new(scheme)
+}
+
+/// The signing rules of a sink.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SigningRules(pub(super) Vec<SigningRule>);
+
+impl SigningRules {
+    /// The rule for a header in which a guest has written the placeholder of the rule `name`.
+    ///
+    /// # Errors
+    /// [`HttpError::Denied`] if it does not sign this.
+    pub(super) fn rule(
+        &self,
+        name: &str,
+        (header, text): (&HeaderName, &str),
+        url: &Url,
+    ) -> Result<&SigningRule, HttpError> {
+        let shown = placeholder::shown(name);
+        let origin = url.origin().ascii_serialization();
+        let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Signature, text)));
+        let Some(rule) = self.0.iter().find(|rule| rule.name == name) else {
+            return denied(format!(
+                "there is no signing rule {shown:?} for this sink; to make one, add to the \
+                 configuration: [signing.{shown}] type = \"...\", secret = \"...\", hosts = \
+                 [\"{origin}\"]"
+            ));
+        };
+        if !rule.hosts.cover(url) {
+            return denied(format!(
+                "the signing rule {shown:?} is not for {origin}; to allow it, add to the \
+                 configuration: [signing.{shown}] hosts = [\"{origin}\"]"
+            ));
+        }
+        let (wanted, placeholder) = (rule.scheme.header(), placeholder::of(Kind::Signature, name));
+        if (header, text) != (wanted, placeholder.as_str()) {
+            return denied(format!(
+                "a sink asks for a signature by the rule {shown:?} with the header `{wanted}: \
+                 {placeholder}`, and in no other form"
+            ));
+        }
+        Ok(rule)
+    }
+}

@@ -1,0 +1,92 @@
+//! [Standard Webhooks](https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md),
+//! with a symmetric key.
+
+use std::ops::RangeInclusive;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+
+use super::key::Key;
+use super::{Message, Scheme, SettingError, Signed};
+
+/// What a key begins with, if it is written as the specification wants it.
+const PREFIX: &str = "whsec_";
+
+/// What the keys of its other kind of signature begin with.
+const ASYMMETRIC: [&str; 2] = ["whsk_", "whpk_"];
+
+/// How many bytes a key may have.
+const LENGTH: RangeInclusive<usize> = 24..=64;
+
+const ID: &str = "webhook-id";
+static TIMESTAMP: [HeaderName; 1] = [HeaderName::from_static("webhook-timestamp")];
+static SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
+
+pub(super) struct Webhook(Key);
+
+impl Webhook {
+    pub(super) fn new(secret: &str) -> Result<Self, SettingError> {
+        let wrong = |reason: &str| ("secret", reason.to_owned());
+        if ASYMMETRIC.iter().any(|prefix| secret.starts_with(prefix)) {
+            return Err(wrong(
+                "is a key for asymmetric signatures, which are not supported; use one that begins \
+                 with whsec_",
+            ));
+        }
+        let key = STANDARD.decode(secret.strip_prefix(PREFIX).unwrap_or(secret));
+        let key = key.ok().filter(|key| LENGTH.contains(&key.len()));
+        let key = key.ok_or_else(|| {
+            wrong(
+                "must be whsec_ and 24 to 64 random bytes in base64, such as the output of: echo \
+                 whsec_$(head -c 32 /dev/urandom | base64)",
+            )
+        })?;
+        Ok(Self(Key::new(&key)?))
+    }
+}
+
+impl Scheme for Webhook {
+    fn header(&self) -> &HeaderName {
+        &SIGNATURE
+    }
+
+    fn sets(&self) -> &[HeaderName] {
+        &TIMESTAMP
+    }
+
+    /// The id is part of what is signed, with a full stop behind it. With one in it, a signature
+    /// would also fit another id with another time.
+    fn check(&self, headers: &HeaderMap) -> Result<(), String> {
+        let mut ids = headers.get_all(ID).iter();
+        match (ids.next(), ids.next()) {
+            (Some(id), None) if !id.is_empty() && !id.as_bytes().contains(&b'.') => Ok(()),
+            (None, _) => Err(format!(
+                "the header {ID} is missing: give each message an id, and keep it when the message \
+                 is sent again"
+            )),
+            _ => Err(format!(
+                "the header {ID} must have one id, without a full stop"
+            )),
+        }
+    }
+
+    fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {
+        let timestamp = message.timestamp();
+        let id = message
+            .headers
+            .get(ID)
+            .map_or(&b""[..], HeaderValue::as_bytes);
+        let signature = self.0.sign(|put| {
+            for piece in [id, b".", timestamp.as_bytes(), b".", message.body] {
+                put(piece);
+            }
+        });
+        let signature = format!("v1,{}", STANDARD.encode(signature));
+        let value = |text: &str| HeaderValue::from_str(text).map_err(|e| e.to_string());
+        Ok(vec![
+            (TIMESTAMP[0].clone(), value(&timestamp)?),
+            (SIGNATURE.clone(), value(&signature)?),
+        ])
+    }
+}

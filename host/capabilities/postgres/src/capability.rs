@@ -1,0 +1,54 @@
+//! Connects the PostgreSQL client to the sandbox.
+
+use mz_sink_config::Config;
+use mz_sink_core::check::Finding;
+use mz_sink_sandbox::{Capability, SetupError, StoreData};
+use wasmtime::component::Linker;
+
+use crate::bindings::wire;
+use crate::client::PostgresClient;
+use crate::host::{PostgresHost, Transactions};
+
+impl Capability for PostgresClient {
+    const NAME: &str = "postgres";
+    const DESCRIPTION: &str = "use the PostgreSQL connections that you configure";
+    const NOT_GRANTED: &str = "the component asks for PostgreSQL, but there is no connection; add \
+        [postgres.NAME] with its url";
+    const NOT_IMPORTED: &str = "there is a PostgreSQL connection, but the component does not use it; \
+        remove [postgres]";
+    const HAS_SECTION: bool = false;
+
+    type State = Transactions;
+
+    fn deny_all() -> Self {
+        Self::deny_all()
+    }
+
+    fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()> {
+        wire::add_to_linker::<T, PostgresHost<'static>>(linker, |data| {
+            let (client, transactions, host) = data.capability::<Self>();
+            PostgresHost {
+                client,
+                transactions,
+                host,
+            }
+        })
+    }
+
+    fn new_state(&self) -> Transactions {
+        Transactions::default()
+    }
+
+    fn configure(config: &Config) -> Result<Self, SetupError> {
+        Ok(crate::config::client(config, config.postgres_for_sink())?)
+    }
+
+    fn granted(config: &Config) -> Vec<String> {
+        let connections = config.postgres_for_sink();
+        connections.map(|(name, _)| name.clone()).collect()
+    }
+
+    async fn preflight(config: &Config) -> Vec<Finding> {
+        crate::check::servers(config).await
+    }
+}

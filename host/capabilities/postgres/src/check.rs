@@ -1,0 +1,78 @@
+//! Checks of the PostgreSQL servers that the sink may use.
+
+use mz_sink_config::Config;
+use mz_sink_core::check::{Finding, Level};
+
+use crate::facts::ServerFacts;
+
+/// Connects to every configured server, including that of the checkpoint store.
+pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
+    let client = match crate::config::client(config, config.postgres.iter()) {
+        Ok(client) => client,
+        Err(error) => return vec![Finding::bad("postgres", "", Level::Error, error)],
+    };
+    let mut findings = Vec::new();
+    for name in config.postgres.keys() {
+        match client.facts(name).await {
+            Ok(facts) => findings.extend(evaluate(name, &facts)),
+            Err(text) => findings.push(Finding::bad("postgres", name, Level::Error, text)),
+        }
+    }
+    findings
+}
+
+fn evaluate(name: &str, facts: &ServerFacts) -> Vec<Finding> {
+    let ServerFacts { version, role, .. } = facts;
+    let mut findings = Vec::new();
+    let mut bad = |is_so: bool, level, text: &str| {
+        findings.extend(is_so.then(|| Finding::bad("postgres", name, level, text)));
+    };
+    bad(
+        facts.is_superuser,
+        Level::Warning,
+        "the role is a superuser, so the sink can do anything on this server; give it a role of \
+         its own",
+    );
+    bad(
+        facts.is_read_only,
+        Level::Error,
+        "nothing can be written there; name the primary and not a standby, and see \
+         default_transaction_read_only",
+    );
+    bad(
+        facts.may_lose_commits,
+        Level::Warning,
+        "synchronous_commit is off, so a crash of the server can lose the last commits, and the \
+         sink then stops; start it again after that, or turn it on for the role",
+    );
+    if findings.is_empty() {
+        let text = format!("PostgreSQL {version} answers, as the role {role}");
+        findings.push(Finding::ok("postgres", name, text));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_fact_that_is_unwise_is_a_finding() {
+        let good = ServerFacts {
+            version: "15.1".into(),
+            role: "sink".into(),
+            ..ServerFacts::default()
+        };
+        let levels = |facts: &ServerFacts| -> Vec<Level> {
+            evaluate("main", facts).iter().map(|f| f.level).collect()
+        };
+        assert_eq!(levels(&good), [Level::Ok]);
+        let bad = ServerFacts {
+            is_superuser: true,
+            is_read_only: true,
+            may_lose_commits: true,
+            ..good
+        };
+        assert_eq!(levels(&bad), [Level::Warning, Level::Error, Level::Warning]);
+    }
+}

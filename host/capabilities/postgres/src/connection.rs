@@ -1,0 +1,268 @@
+//! One connection: sends statements, and knows whether it is still clean.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::maybe_done;
+use futures::{SinkExt as _, TryStreamExt as _};
+use mz_sink_connect::{ConnectOptions, Connected, Lost, connect, not_connected};
+use tokio::runtime::Handle;
+use tokio_postgres::{Client, CopyInSink, Error};
+
+use super::error::{self, PostgresError};
+use super::value::{self, Param};
+use crate::bindings::wire::{Outcome, Refusal, Statement};
+use mz_sink_sandbox::budget::{Budget, Held};
+use mz_sink_sandbox::{Exceeded, Limit};
+
+/// How long a request to cancel a statement may take.
+const CANCEL: Duration = Duration::from_secs(5);
+
+/// A running `COPY FROM STDIN`.
+pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
+
+/// A connection to a server.
+pub(super) struct Connection {
+    /// Always there, until this is dropped.
+    connected: Option<Connected>,
+    name: String,
+    /// How long a response may take.
+    patience: Duration,
+    /// The server may still be working on something.
+    is_busy: bool,
+}
+
+impl Connection {
+    /// Connects. The connection lives on the given runtime, or on the current one.
+    pub(super) async fn new(
+        name: &str,
+        options: ConnectOptions,
+        patience: Duration,
+        runtime: &Option<Handle>,
+    ) -> Result<Self, PostgresError> {
+        let runtime = runtime.clone().unwrap_or_else(Handle::current);
+        let connected = runtime
+            .spawn(async move { connect(&options).await })
+            .await
+            .unwrap_or_else(|_| Err(not_connected("the connection was abandoned".into())))
+            .map_err(|error| match error.code.clone() {
+                // The database does not accept connections at present, as during maintenance.
+                Some(code) if code == "55000" => PostgresError::Lost(error.to_string()),
+                Some(code) => PostgresError::Refused(Refusal {
+                    code,
+                    message: error.to_string(),
+                    table: None,
+                    column: None,
+                    constraint: None,
+                }),
+                None => PostgresError::Lost(error.to_string()),
+            })?;
+        tracing::debug!(connection = name, "connected to PostgreSQL");
+        Ok(Self {
+            connected: Some(connected),
+            name: name.into(),
+            patience,
+            is_busy: false,
+        })
+    }
+
+    /// Whether the server may still be working for it.
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// Whether it is known to be closed.
+    pub(super) fn is_closed(&self) -> bool {
+        self.client().is_ok_and(Client::is_closed)
+    }
+
+    /// Runs statements without parameters and results, in one message. After an error, those behind
+    /// it have not run.
+    pub(super) async fn execute(&mut self, sql: &str) -> Result<(), PostgresError> {
+        self.is_busy = true;
+        let done = tokio::time::timeout(self.patience, self.client()?.batch_execute(sql)).await;
+        self.answered(done.ok())
+    }
+
+    /// Runs statements one after another. All are sent before the first response is awaited.
+    pub(super) async fn run(
+        &mut self,
+        statements: &[Statement],
+        budget: &Budget,
+        result_bytes: usize,
+    ) -> Result<Vec<Held<Outcome>>, PostgresError> {
+        let params = statements.iter().flat_map(|statement| &statement.params);
+        // The library has a copy of them until they are sent.
+        let _sending = budget.take(params.map(value::size).sum())?;
+        self.is_busy = true;
+        let running = all(
+            self.client()?,
+            self.patience,
+            statements,
+            budget,
+            result_bytes,
+        );
+        match running.await {
+            Ok(outcomes) => {
+                self.is_busy = false;
+                Ok(outcomes)
+            }
+            Err(Failed::Postgres(error)) => self.answered(Some(Err(error))),
+            Err(Failed::NoAnswer) => self.answered(None),
+            // The rest of the result is still on its way, so the connection stays busy.
+            Err(Failed::Limit(exceeded)) => Err(exceeded.into()),
+        }
+    }
+
+    /// Starts a COPY.
+    pub(super) async fn copy_in(&mut self, sql: &str) -> Result<CopyStream, PostgresError> {
+        self.is_busy = true;
+        let started = tokio::time::timeout(self.patience, self.client()?.copy_in(sql)).await;
+        self.answered(started.ok()).map(Box::pin)
+    }
+
+    /// Sends a piece of a COPY. Its memory is given back when it is sent.
+    pub(super) async fn copy(
+        &mut self,
+        copying: &mut CopyStream,
+        data: Held<Vec<u8>>,
+    ) -> Result<(), PostgresError> {
+        self.is_busy = true;
+        let sent = copying.feed(Bytes::from_owner(data));
+        let sent = tokio::time::timeout(self.patience, sent).await;
+        self.answered(sent.ok())
+    }
+
+    /// Ends a COPY. Returns the number of rows.
+    pub(super) async fn finish_copy(
+        &mut self,
+        mut copying: CopyStream,
+    ) -> Result<u64, PostgresError> {
+        self.is_busy = true;
+        let finished = tokio::time::timeout(self.patience, copying.as_mut().finish()).await;
+        self.answered(finished.ok())
+    }
+
+    fn client(&self) -> Result<&Client, PostgresError> {
+        let connected = self.connected.as_ref().map(|connected| &connected.client);
+        connected.ok_or_else(|| PostgresError::Lost("the connection is closed".into()))
+    }
+
+    /// Tells the kinds of errors apart. `None` is no response in time: the server still works on it.
+    fn answered<T>(&mut self, answer: Option<Result<T, Error>>) -> Result<T, PostgresError> {
+        let Some(answer) = answer else {
+            let (name, patience) = (&self.name, self.patience);
+            return Err(PostgresError::Lost(format!(
+                "the server gave no answer within {patience:?}; see what it is waiting for, or \
+                 raise postgres.{name}.statement_timeout"
+            )));
+        };
+        self.is_busy = false;
+        answer.map_err(|error| {
+            if let Some(refusal) = error::refused(&error) {
+                return PostgresError::Refused(refusal);
+            }
+            error::invalid(&error).unwrap_or_else(|| {
+                let lost = self.connected.as_ref().map(|connected| &connected.lost);
+                if let Some(row) = lost.and_then(Lost::too_long) {
+                    return PostgresError::Limit(Exceeded {
+                        limit: Limit::PostgresResult,
+                        wanted: row.length as u64,
+                        allowed: row.allowed as u64,
+                    });
+                }
+                PostgresError::Lost(match lost {
+                    Some(lost) => lost.explain(&error).to_string(),
+                    None => error.to_string(),
+                })
+            })
+        })
+    }
+}
+
+/// The server would go on with a statement whose client is gone, and hold its locks.
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let (true, Some(connected)) = (self.is_busy, self.connected.take()) else {
+            return;
+        };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+        runtime.spawn(async move {
+            // If this fails, the server notices the closed connection after the statement.
+            let _ = tokio::time::timeout(CANCEL, connected.cancel()).await;
+        });
+    }
+}
+
+enum Failed {
+    Postgres(Error),
+    NoAnswer,
+    Limit(Exceeded),
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self::Postgres(error)
+    }
+}
+
+/// Sends all statements, and then awaits their outcomes.
+async fn all(
+    client: &Client,
+    patience: Duration,
+    statements: &[Statement],
+    budget: &Budget,
+    result_bytes: usize,
+) -> Result<Vec<Held<Outcome>>, Failed> {
+    let mut running: Vec<_> = statements
+        .iter()
+        .map(|statement| Box::pin(maybe_done(one(client, statement, budget, result_bytes))))
+        .collect();
+    for statement in &mut running {
+        // The first poll sends it.
+        let _ = futures::poll!(statement.as_mut());
+    }
+    let mut outcomes = Vec::with_capacity(running.len());
+    for mut statement in running {
+        let answered = tokio::time::timeout(patience, statement.as_mut()).await;
+        let outcome = answered
+            .ok()
+            .and_then(|()| statement.as_mut().take_output());
+        outcomes.push(outcome.ok_or(Failed::NoAnswer)??);
+    }
+    Ok(outcomes)
+}
+
+/// Runs one statement. It is not prepared under a name, so that a pooler between us and the server
+/// may change the connection after each transaction.
+async fn one(
+    client: &Client,
+    statement: &Statement,
+    budget: &Budget,
+    result_bytes: usize,
+) -> Result<Held<Outcome>, Failed> {
+    let params = statement.params.iter().map(Param);
+    let params = params.map(|param| {
+        let ty = param.ty();
+        (param, ty)
+    });
+    let mut permit = budget.nothing();
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let result = client.query_typed_raw(&statement.sql, params).await?;
+    let mut result = std::pin::pin!(result);
+    while let Some(row) = result.try_next().await? {
+        let (values, size) = value::read(&row)?;
+        bytes += size;
+        let usage = budget.usage();
+        usage
+            .check(Limit::PostgresResult, bytes as u64, result_bytes as u64)
+            .and_then(|()| permit.resize(bytes))
+            .map_err(Failed::Limit)?;
+        rows.push(values);
+    }
+    let affected = result.rows_affected().unwrap_or_default();
+    Ok(Held::new(permit, Outcome { affected, rows }))
+}

@@ -1,0 +1,107 @@
+//! Why a statement has no outcome.
+
+use tokio_postgres::error::{DbError, Severity};
+
+use super::value::Unreadable;
+use crate::bindings::wire::Refusal;
+use mz_sink_sandbox::Exceeded;
+
+/// The part of the server that carries out RAISE in PL/pgSQL. The user has written that message, and
+/// may have put values of rows into it.
+const RAISE: &str = "exec_stmt_raise";
+
+/// As in the contract.
+#[derive(Debug)]
+pub(crate) enum PostgresError {
+    /// There is no connection of this name.
+    Denied(String),
+    /// The server refused a statement.
+    Refused(Refusal),
+    /// There is no connection, or it broke before anything could be committed.
+    Lost(String),
+    /// It may have been committed.
+    OutcomeUnknown(String),
+    /// A limit of the host.
+    Limit(Exceeded),
+    /// A call that makes no sense.
+    Invalid(String),
+}
+
+impl From<Exceeded> for PostgresError {
+    fn from(exceeded: Exceeded) -> Self {
+        Self::Limit(exceeded)
+    }
+}
+
+/// The error that the server reported for a statement, if it did and the session goes on.
+pub(super) fn refused(error: &tokio_postgres::Error) -> Option<Refusal> {
+    let error = error.as_db_error()?;
+    let ends_session = matches!(
+        error.parsed_severity(),
+        Some(Severity::Fatal | Severity::Panic)
+    );
+    (!ends_session).then(|| refusal(error))
+}
+
+/// The error that the host has about a parameter or a result, if it is one.
+pub(super) fn invalid(error: &tokio_postgres::Error) -> Option<PostgresError> {
+    let cause = std::error::Error::source(error)?;
+    let unreadable = cause.downcast_ref::<Unreadable>()?;
+    Some(PostgresError::Invalid(unreadable.to_string()))
+}
+
+fn refusal(error: &DbError) -> Refusal {
+    let code = error.code().code();
+    let message = match error.routine() {
+        Some(RAISE) => "a function of the database has raised an error".into(),
+        _ => without_values(code, error.message()),
+    };
+    Refusal {
+        code: code.into(),
+        message,
+        table: error.table().map(Into::into),
+        column: error.column().map(Into::into),
+        constraint: error.constraint().map(Into::into),
+    }
+}
+
+/// The message without what it quotes from a row. Only errors of class 22 (data exception) quote
+/// values; what other errors quote are names.
+fn without_values(code: &str, message: &str) -> String {
+    let (Some(first), Some(last)) = (message.find('"'), message.rfind('"')) else {
+        return message.into();
+    };
+    if !code.starts_with("22") || first == last {
+        return message.into();
+    }
+    format!("{}…{}", &message[..=first], &message[last..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_values;
+
+    #[test]
+    fn values_are_left_out_and_names_are_kept() {
+        for (code, message, shown) in [
+            (
+                "22P02",
+                r#"invalid input syntax for type integer: "a "secret" b""#,
+                r#"invalid input syntax for type integer: "…""#,
+            ),
+            (
+                "22003",
+                r#"value "123456" is out of range for type smallint"#,
+                r#"value "…" is out of range for type smallint"#,
+            ),
+            ("22012", "division by zero", "division by zero"),
+            (
+                "23505",
+                r#"duplicate key value violates unique constraint "t_pkey""#,
+                r#"duplicate key value violates unique constraint "t_pkey""#,
+            ),
+        ] {
+            assert_eq!(without_values(code, message), shown);
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The host functions of `materialize:sink/postgres`.
+
+use std::collections::HashMap;
+
+use wasmtime::component::{HasData, Resource};
+
+use crate::bindings::wire;
+use crate::client::PostgresClient;
+use crate::error::PostgresError;
+use crate::faults::through;
+use crate::transaction::Transaction;
+use mz_sink_sandbox::budget::Held;
+use mz_sink_sandbox::{HostState, Limit};
+
+/// The open transactions by handle, and for each COPY the handle of its transaction. What is left
+/// at the end of a call is rolled back.
+#[derive(Default)]
+pub struct Transactions {
+    open: HashMap<u32, Transaction>,
+    copies: HashMap<u32, u32>,
+}
+
+impl Transactions {
+    fn of(&mut self, handle: u32) -> Result<&mut Transaction, PostgresError> {
+        self.open.get_mut(&handle).ok_or_else(over)
+    }
+
+    fn take(&mut self, handle: u32) -> Result<Transaction, PostgresError> {
+        self.open.remove(&handle).ok_or_else(over)
+    }
+
+    /// Forgets a transaction whose connection was lost.
+    fn checked<T>(
+        &mut self,
+        handle: u32,
+        result: Result<T, PostgresError>,
+    ) -> Result<T, PostgresError> {
+        if matches!(result, Err(PostgresError::Lost(_))) {
+            self.open.remove(&handle);
+        }
+        result
+    }
+
+    fn of_copy(&mut self, handle: u32) -> Result<&mut Transaction, PostgresError> {
+        let transaction = self.copies.get(&handle).copied();
+        let over = || PostgresError::Invalid("this COPY is over: start a new one".into());
+        self.of(transaction.ok_or_else(over)?)
+    }
+}
+
+fn over() -> PostgresError {
+    let text = "this transaction is over: it lasts at most as long as the call that began it";
+    PostgresError::Invalid(text.into())
+}
+
+/// What the host functions borrow from an instance.
+pub(crate) struct PostgresHost<'a> {
+    pub(crate) client: &'a PostgresClient,
+    pub(crate) transactions: &'a mut Transactions,
+    pub(crate) host: &'a mut HostState,
+}
+
+impl HasData for PostgresHost<'static> {
+    type Data<'a> = PostgresHost<'a>;
+}
+
+impl PostgresHost<'_> {
+    async fn begin(&mut self, connection: &str) -> Result<u32, PostgresError> {
+        let (open, allowed) = (self.transactions.open.len() + 1, self.client.transactions());
+        // Without connections, the client has the better error.
+        if allowed > 0 {
+            self.host
+                .check(Limit::PostgresTransactions, open as u64, allowed as u64)?;
+        }
+        let interposer = self.host.interposer();
+        let begun = self.client.begin(connection);
+        let transaction = through(&interposer, "begin", "", PostgresError::Lost, begun).await?;
+        let handle = self.host.new_handle()?;
+        self.transactions.open.insert(handle, transaction);
+        Ok(handle)
+    }
+
+    async fn copy_in(&mut self, transaction: u32, sql: &str) -> Result<u32, PostgresError> {
+        let interposer = self.host.interposer();
+        let begun = self.transactions.of(transaction)?.copy_in(sql);
+        let begun = through(&interposer, "copy", sql, PostgresError::Lost, begun).await;
+        self.transactions.checked(transaction, begun)?;
+        let handle = self.host.new_handle()?;
+        self.transactions.copies.insert(handle, transaction);
+        Ok(handle)
+    }
+
+    async fn copy(&mut self, copy: u32, data: Vec<u8>) -> Result<(), PostgresError> {
+        let interposer = self.host.interposer();
+        let permit = self.host.budget().take(data.capacity());
+        let transaction = self.transactions.of_copy(copy)?;
+        match permit {
+            Ok(permit) => {
+                let sent = transaction.copy(Held::new(permit, data));
+                through(&interposer, "copied rows", "", PostgresError::Lost, sent).await
+            }
+            Err(exceeded) => Err(transaction.give_up(exceeded)),
+        }
+    }
+
+    /// Takes outcomes out of the host's memory to give them to the guest.
+    fn outcomes(&mut self, outcomes: Vec<Held<wire::Outcome>>) -> Vec<wire::Outcome> {
+        let mut all = self.host.budget().nothing();
+        let outcomes = outcomes.into_iter().map(|outcome| {
+            let (outcome, permit) = outcome.into_parts();
+            all.join(permit);
+            outcome
+        });
+        let outcomes = outcomes.collect();
+        self.host.hand_over(Held::new(all, outcomes))
+    }
+}
+
+type HostResult<T> = wasmtime::Result<Result<T, wire::PostgresError>>;
+
+impl wire::Host for PostgresHost<'_> {
+    async fn begin(&mut self, connection: String) -> HostResult<Resource<wire::Transaction>> {
+        let begun = Self::begin(self, &connection).await;
+        Ok(begun.map(Resource::new_own).map_err(Into::into))
+    }
+
+    async fn run(
+        &mut self,
+        connection: String,
+        statement: wire::Statement,
+    ) -> HostResult<wire::Outcome> {
+        let (client, budget) = (self.client, self.host.budget());
+        let interposer = self.host.interposer();
+        let sql = interposer.as_ref().map(|_| statement.sql.clone());
+        let sql = sql.unwrap_or_default();
+        let ran = client.run(&connection, statement, budget);
+        let in_doubt = PostgresError::OutcomeUnknown;
+        let outcome = through(&interposer, "run", &sql, in_doubt, ran).await;
+        Ok(outcome
+            .map(|outcome| self.host.hand_over(outcome))
+            .map_err(Into::into))
+    }
+}
+
+impl wire::HostTransaction for PostgresHost<'_> {
+    async fn run(
+        &mut self,
+        transaction: Resource<wire::Transaction>,
+        statements: Vec<wire::Statement>,
+    ) -> HostResult<Vec<wire::Outcome>> {
+        let interposer = self.host.interposer();
+        let outcomes = match self.transactions.of(transaction.rep()) {
+            Ok(transaction) => {
+                let sql = statements.first().map_or("", |first| &first.sql);
+                let ran = transaction.run(&statements, self.host.budget());
+                through(&interposer, "run", sql, PostgresError::Lost, ran).await
+            }
+            Err(over) => Err(over),
+        };
+        let outcomes = self.transactions.checked(transaction.rep(), outcomes);
+        Ok(outcomes
+            .map(|outcomes| self.outcomes(outcomes))
+            .map_err(Into::into))
+    }
+
+    async fn copy_in(
+        &mut self,
+        transaction: Resource<wire::Transaction>,
+        sql: String,
+    ) -> HostResult<Resource<wire::CopyStream>> {
+        let copy = Self::copy_in(self, transaction.rep(), &sql).await;
+        Ok(copy.map(Resource::new_own).map_err(Into::into))
+    }
+
+    async fn commit(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
+        let committed = match self.transactions.take(transaction.rep()) {
+            Ok(transaction) => {
+                let in_doubt = PostgresError::OutcomeUnknown;
+                through(
+                    &self.host.interposer(),
+                    "commit",
+                    "",
+                    in_doubt,
+                    transaction.commit(),
+                )
+                .await
+            }
+            Err(over) => Err(over),
+        };
+        Ok(committed.map_err(Into::into))
+    }
+
+    async fn rollback(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
+        let rolled_back = match self.transactions.take(transaction.rep()) {
+            Ok(transaction) => {
+                let ended = transaction.rollback();
+                through(
+                    &self.host.interposer(),
+                    "rollback",
+                    "",
+                    PostgresError::Lost,
+                    ended,
+                )
+                .await
+            }
+            Err(over) => Err(over),
+        };
+        Ok(rolled_back.map_err(Into::into))
+    }
+
+    fn drop(&mut self, transaction: Resource<wire::Transaction>) -> wasmtime::Result<()> {
+        self.transactions.open.remove(&transaction.rep());
+        self.host.drop_handle();
+        Ok(())
+    }
+}
+
+impl wire::HostCopyStream for PostgresHost<'_> {
+    async fn write(&mut self, copy: Resource<wire::CopyStream>, data: Vec<u8>) -> HostResult<()> {
+        Ok(self.copy(copy.rep(), data).await.map_err(Into::into))
+    }
+
+    async fn write_text(
+        &mut self,
+        copy: Resource<wire::CopyStream>,
+        data: String,
+    ) -> HostResult<()> {
+        let data = data.into_bytes();
+        Ok(self.copy(copy.rep(), data).await.map_err(Into::into))
+    }
+
+    async fn finish(&mut self, copy: Resource<wire::CopyStream>) -> HostResult<u64> {
+        let interposer = self.host.interposer();
+        let rows = match self.transactions.of_copy(copy.rep()) {
+            Ok(transaction) => {
+                let ended = transaction.finish_copy();
+                through(&interposer, "end of copy", "", PostgresError::Lost, ended).await
+            }
+            Err(over) => Err(over),
+        };
+        self.transactions.copies.remove(&copy.rep());
+        Ok(rows.map_err(Into::into))
+    }
+
+    fn drop(&mut self, copy: Resource<wire::CopyStream>) -> wasmtime::Result<()> {
+        if let Ok(transaction) = self.transactions.of_copy(copy.rep()) {
+            transaction.drop_copy();
+        }
+        self.transactions.copies.remove(&copy.rep());
+        self.host.drop_handle();
+        Ok(())
+    }
+}
+
+impl From<PostgresError> for wire::PostgresError {
+    fn from(error: PostgresError) -> Self {
+        match error {
+            PostgresError::Denied(text) => Self::Denied(text),
+            PostgresError::Refused(refusal) => Self::Refused(refusal),
+            PostgresError::Lost(text) => Self::Lost(text),
+            PostgresError::OutcomeUnknown(text) => Self::OutcomeUnknown(text),
+            PostgresError::Limit(exceeded) => Self::Limit(exceeded.to_string()),
+            PostgresError::Invalid(text) => Self::Invalid(text),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! `mz-wasm-sink example-config`.
+
+use mz_sink_runtime::scaffold::Scaffold;
+use mz_sink_runtime::{Builtin, Failure, fetch, load};
+
+use crate::commands::runtime::block_on;
+use crate::commands::{component, inspect, settings};
+use crate::config::{ComponentPlace, EXAMPLE};
+use crate::output;
+
+/// Arguments of `example-config`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Show the settings of this sink instead of the host's: a built-in sink, a .wasm file or an oci:// image.
+    #[arg(value_parser = component::argument())]
+    sink: Option<ComponentPlace>,
+}
+
+/// Prints the example.
+///
+/// # Errors
+/// Returns an error if the component cannot be loaded.
+pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let Some(sink) = &arguments.sink else {
+        return output::print(EXAMPLE);
+    };
+    let file = block_on(fetch::file(sink, None))?;
+    let inspection = inspect::ask(&load::component_only(&file, None)?)?;
+    inspect::check_schema(&inspection)?;
+    let mut text = match Builtin::resolve(&file) {
+        Some(builtin) => Scaffold::example(builtin)?.file(),
+        None => "[sink]\n".into(),
+    };
+    text += "\n# Settings in [sink]:\n";
+    let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    text.extend(
+        settings::list(&schema)
+            .lines()
+            .map(|line| format!("#{line}\n")),
+    );
+    output::print(&text)
+}

@@ -1,0 +1,172 @@
+//! `mz-wasm-sink plan`: what `serve` does with a directory, and what would change with another one.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use mz_sink_runtime::Failure;
+use mz_sink_supervisor::plan::{self, Change, Comparison};
+use mz_sink_supervisor::read_directory;
+use serde_json::json;
+
+use crate::commands::runtime::block_on;
+use crate::config::tenants::{Listing, Origin, TenantSink};
+use crate::output::{self, one_line};
+
+/// Arguments of `plan`.
+#[derive(Args)]
+pub struct Arguments {
+    /// The directory that `serve` reads, with `tenants`, `sinks` and perhaps `serve.toml`.
+    #[arg(long)]
+    config_dir: PathBuf,
+    /// Show what would change if the files of this directory were there.
+    #[arg(long, value_name = "DIRECTORY")]
+    from: Option<PathBuf>,
+    /// Write the plan into a file for `apply`.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    out: Option<PathBuf>,
+    /// Show all settings of this sink, and where each comes from.
+    #[arg(long, value_name = "TENANT/NAME", conflicts_with_all = ["from", "json"])]
+    explain: Option<String>,
+    /// Print one JSON object a line.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Prints all sinks, those that would change, or the settings of one.
+///
+/// # Errors
+/// With exit code 1 when a file has a mistake, and 2 when a directory cannot be used.
+pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let listing = read_directory(&arguments.config_dir, None)?;
+    if let Some(wanted) = &arguments.explain {
+        return explain(find(&listing, wanted)?);
+    }
+    match &arguments.from {
+        Some(from) => compare(arguments, &listing, from),
+        None => show(arguments, &listing),
+    }
+}
+
+/// A sink by its name, `TENANT/NAME`.
+///
+/// # Errors
+/// When there is none, or its file has a mistake.
+fn find<'a>(listing: &'a Listing, wanted: &str) -> Result<&'a TenantSink, Failure> {
+    let mut sinks = listing.sinks.iter();
+    match sinks.find(|(name, _)| name.to_string() == wanted) {
+        Some((_, Ok(sink))) => Ok(sink),
+        Some((_, Err(error))) => Err(Failure::failed("config", error)),
+        None => Err(Failure::usage(
+            "arguments",
+            format!("there is no sink {wanted}; `plan` lists them as TENANT/NAME"),
+        )),
+    }
+}
+
+/// Shows all sinks.
+fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
+    let mut text = String::new();
+    for (name, sink) in &listing.sinks {
+        if let Ok(sink) = sink {
+            let views = sink.config.source.views();
+            let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
+            let component = sink.component.to_string();
+            let line = match arguments.json {
+                true => json!({
+                    "sink": name.to_string(),
+                    "enabled": sink.enabled,
+                    "objects": objects,
+                    "component": component,
+                })
+                .to_string(),
+                false => {
+                    let off = if sink.enabled { "" } else { " (switched off)" };
+                    one_line(&format!(
+                        "{name}: {} with {component}{off}",
+                        objects.join(", ")
+                    ))
+                }
+            };
+            text.push_str(&format!("{line}\n"));
+        }
+    }
+    finish(arguments, text, &plan::config_errors(listing))
+}
+
+/// Shows the sinks that would change, and writes the plan if nothing speaks against it.
+fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Failure> {
+    let comparison = block_on(plan::compare(&arguments.config_dir, now, from))?;
+    let mut text = String::new();
+    for (name, change) in &comparison.changes {
+        let effects = comparison
+            .effects
+            .get(name)
+            .filter(|effects| !effects.is_empty());
+        if arguments.json {
+            let mut line = change.json(name);
+            if let Some(effects) = effects {
+                line["effects"] = json!(effects);
+            }
+            text.push_str(&format!("{line}\n"));
+        } else {
+            text.push_str(&change.text(name));
+            text.extend(
+                effects
+                    .into_iter()
+                    .flatten()
+                    .map(|effect| format!("    {}\n", one_line(effect))),
+            );
+        }
+    }
+    if !arguments.json {
+        if comparison.plan.needs_restart() {
+            text.push_str("~ serve.toml: start `serve` again afterwards\n");
+        }
+        text.push_str(&summary(&comparison));
+    }
+    finish(arguments, text, &comparison.errors)?;
+    match &arguments.out {
+        Some(path) => comparison.plan.canonicalize()?.write(path),
+        None => Ok(()),
+    }
+}
+
+fn summary(Comparison { changes, sinks, .. }: &Comparison) -> String {
+    let count = |is: fn(&Change) -> bool| changes.values().filter(|change| is(change)).count();
+    let added = count(|change| matches!(change, Change::Added));
+    let changed = count(|change| matches!(change, Change::Changed { .. }));
+    let removed = count(|change| matches!(change, Change::Removed));
+    let same = sinks.saturating_sub(added + changed);
+    format!("{added} to add, {changed} to change, {removed} to remove, {same} unchanged\n")
+}
+
+fn finish(arguments: &Arguments, mut text: String, mistakes: &[String]) -> Result<(), Failure> {
+    for mistake in mistakes {
+        text.push_str(&match arguments.json {
+            true => format!("{}\n", json!({ "mistake": mistake })),
+            false => format!("! {}\n", one_line(mistake)),
+        });
+    }
+    output::print(&text)?;
+    match mistakes.len() {
+        0 => Ok(()),
+        1 => Err(Failure::failed("config", "there is 1 error; see above")),
+        n => Err(Failure::failed(
+            "config",
+            format!("there are {n} errors; see above"),
+        )),
+    }
+}
+
+fn explain(sink: &TenantSink) -> Result<(), Failure> {
+    let mut text = String::new();
+    for setting in &sink.settings() {
+        let origin = match &setting.origin {
+            Origin::Default => "default".to_owned(),
+            Origin::File(path) => path.display().to_string(),
+        };
+        let line = format!("{} = {}  # {origin}", setting.name, setting.value);
+        text.push_str(&format!("{}\n", one_line(&line)));
+    }
+    output::print(&text)
+}

@@ -1,0 +1,215 @@
+//! The `[source]` section as it is written, and the source policy that follows from it.
+
+use std::time::Duration;
+
+use mz_sink_core::evolution::OnSchemaChange;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::{KeyCheck, OnViewError, SourcePolicy};
+use mz_sink_core::types::{Envelope, Guarantee};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+use crate::Config;
+use crate::values::{columns, duration};
+
+const DEFAULT_HOLD_LIMIT: Duration = Duration::from_secs(15 * 60);
+
+/// What is read.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "SourceSection")]
+pub struct Source {
+    /// A table, source or materialized view: `object`, `schema.object` or `database.schema.object`.
+    pub object: Option<String>,
+    /// The name that the sink sees. Default: the object's own name.
+    pub name: Option<String>,
+    /// The columns that identify a row.
+    pub key: Vec<String>,
+    /// Several objects that are read together, instead of `object`.
+    pub views: Vec<SourceView>,
+    /// How changes are expressed. Default: as the sink asks for them.
+    pub envelope: Option<Envelope>,
+    /// The sink stops before this time, in milliseconds since the epoch.
+    pub up_to: Option<u64>,
+    /// Whether an object may be read whose history is too short to resume from.
+    pub allow_short_retention: bool,
+    /// What to do when the history since the last commit is gone.
+    pub on_history_loss: HistoryLoss,
+    /// What to do when several rows have the same key.
+    pub on_key_violation: KeyViolation,
+    /// What to do when columns were added.
+    pub on_new_columns: NewColumns,
+    /// Whether to read another object that now has the name, with a new snapshot.
+    pub refollow: bool,
+}
+
+impl Source {
+    /// The objects, from `object` or from `views`.
+    pub fn views(&self) -> Vec<SourceView> {
+        match &self.object {
+            Some(object) => vec![SourceView {
+                object: object.clone(),
+                name: self.name.clone(),
+                key: self.key.clone(),
+            }],
+            None => self.views.clone(),
+        }
+    }
+}
+
+/// One of several objects.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+pub struct SourceView {
+    /// As [`Source::object`].
+    pub object: String,
+    /// As [`Source::name`].
+    #[serde(default)]
+    pub name: Option<String>,
+    /// As [`Source::key`].
+    #[serde(default, deserialize_with = "columns")]
+    pub key: Vec<String>,
+}
+
+/// What to do when the history since the last commit is gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HistoryLoss {
+    /// Stop.
+    #[default]
+    Stall,
+    /// Take a new snapshot of the object.
+    Resnapshot,
+    /// Continue from now, without the changes that are gone.
+    SkipToNow,
+}
+
+/// What to do when several rows have the same key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeyViolation {
+    /// Leave the key out, and put it into the dead-letter log.
+    #[default]
+    Reject,
+    /// Stop.
+    Stall,
+}
+
+/// What to do when columns were added to an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NewColumns {
+    /// Stop.
+    #[default]
+    Stop,
+    /// Leave them out.
+    Ignore,
+}
+
+/// Unlike [`Source`], this distinguishes an omitted setting from one that has its default value.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub(crate) struct SourceSection {
+    object: Option<String>,
+    name: Option<String>,
+    #[serde(deserialize_with = "columns")]
+    key: Vec<String>,
+    views: Vec<SourceView>,
+    envelope: Option<Envelope>,
+    up_to: Option<u64>,
+    #[serde(deserialize_with = "hold_limit")]
+    hold_limit: Option<Duration>,
+    allow_short_retention: Option<bool>,
+    on_history_loss: Option<HistoryLoss>,
+    key_check: KeyCheck,
+    on_key_violation: KeyViolation,
+    on_view_error: OnViewError,
+    on_schema_change: OnSchemaChange,
+    on_new_columns: NewColumns,
+    refollow: bool,
+}
+
+fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let limit = duration(deserializer)?;
+    if !(Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60)).contains(&limit) {
+        return Err(D::Error::custom(
+            "must be between 1s and 24h; to run without holds, remove it and set source.allow_short_retention",
+        ));
+    }
+    Ok(Some(limit))
+}
+
+impl From<SourceSection> for Source {
+    fn from(section: SourceSection) -> Self {
+        Self {
+            object: section.object,
+            name: section.name,
+            key: section.key,
+            views: section.views,
+            envelope: section.envelope,
+            up_to: section.up_to,
+            allow_short_retention: section.allow_short_retention.unwrap_or_default(),
+            on_history_loss: section.on_history_loss.unwrap_or_default(),
+            on_key_violation: section.on_key_violation,
+            on_new_columns: section.on_new_columns,
+            refollow: section.refollow,
+        }
+    }
+}
+
+/// A smaller snapshot fits into the default buffer, and is not worth a hold and a second count.
+const STREAM_ABOVE: u64 = 32 << 20;
+
+impl Config {
+    /// How a sink with this guarantee deals with short history, keys and view errors.
+    pub fn source_policy(&self, guarantee: Guarantee) -> SourcePolicy {
+        let section = &self.source_section;
+        let mut policy = SourcePolicy::default();
+        // A snapshot would repeat every row to an event sink's receiver, and lose the deletes.
+        policy.resnapshots_held =
+            guarantee != Guarantee::AtLeastOnce && section.on_history_loss.is_none();
+        let holds_by_default = policy.resnapshots_held && section.allow_short_retention.is_none();
+        policy.hold_limit = section
+            .hold_limit
+            .or(holds_by_default.then_some(DEFAULT_HOLD_LIMIT));
+        policy.retries_while_held = self.retry.attempts >= RetryPolicy::default().attempts;
+        policy.stream_above = Some(STREAM_ABOVE);
+        policy.schema.on_change = section.on_schema_change;
+        policy.key_check = section.key_check;
+        policy.on_view_error = section.on_view_error;
+        policy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holds_are_the_default_only_where_no_history_setting_is_written() {
+        use Guarantee::{AtLeastOnce, Convergent, Transactional};
+        for (guarantee, settings, expected) in [
+            (Transactional, "", Some((900, true))),
+            (Convergent, "hold_limit = '1m'", Some((60, true))),
+            (Convergent, "on_history_loss = 'stall'", None),
+            (Convergent, "allow_short_retention = true", None),
+            (Convergent, "allow_short_retention = false", None),
+            (
+                Convergent,
+                "on_history_loss = 'stall'\nhold_limit = '1m'",
+                Some((60, false)),
+            ),
+            (AtLeastOnce, "", None),
+            (AtLeastOnce, "hold_limit = '1m'", Some((60, false))),
+        ] {
+            let text = format!(
+                "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
+            );
+            let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
+            let policy = config.source_policy(guarantee);
+            let found = policy
+                .hold_limit
+                .map(|limit| (limit.as_secs(), policy.resnapshots_held));
+            assert_eq!(found, expected, "{guarantee:?} {settings}");
+        }
+    }
+}

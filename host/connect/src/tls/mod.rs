@@ -1,0 +1,14 @@
+//! TLS with the certificates that OpenSSL-based clients such as `psql` and `curl` accept.
+//!
+//! rustls implements the Web PKI profile. Private deployments often have certificates outside it: X.509
+//! version 1, self-signed with `CA:TRUE`, or with the host name only in the common name. These are
+//! accepted if they chain to a [`CaFile`], and never under the system's roots.
+
+mod files;
+mod libpq;
+mod private_pki;
+mod verifier;
+
+pub use crate::refusal::FileError;
+pub use files::{CaFile, ClientCertificate};
+pub(crate) use libpq::configure;

@@ -1,0 +1,264 @@
+//! A URL connects here if it does in `psql`, and is refused if `psql` refuses it.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+use mz_sink_connect::{ConnectOptions, Names, connect};
+use postgres_server::{Cluster, Options, PASSWORD};
+
+struct Fixture {
+    cluster: Cluster,
+    folder: tempfile::TempDir,
+}
+
+impl Fixture {
+    async fn start(access: &[&'static str]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let script = include_str!("certificates.sh");
+        let made = Command::new("sh")
+            .args(["-c", script])
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        assert!(made.status.success(), "{made:?}");
+        let options = Options {
+            tls_names: vec!["localhost".into()],
+            access: access.to_vec(),
+            ..Options::default()
+        };
+        Self {
+            cluster: Cluster::start(options).await.unwrap(),
+            folder,
+        }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Restarts the server with this certificate.
+    async fn serve(&mut self, name: &str) {
+        self.cluster.stop().await.unwrap();
+        for extension in ["crt", "key"] {
+            let content = std::fs::read(self.file(&format!("{name}.{extension}"))).unwrap();
+            let file = self
+                .cluster
+                .authority_file()
+                .with_file_name(format!("server.{extension}"));
+            std::fs::write(file, content).unwrap();
+        }
+        self.cluster.restart().await.unwrap();
+    }
+
+    fn url(&self, template: &str) -> String {
+        format!("postgresql://{template}")
+            .replace("$SERVER", "$LOGIN@localhost:$PORT/postgres")
+            .replace("$LOGIN", &format!("postgres:{PASSWORD}"))
+            .replace("$PORT", &self.cluster.address().port().to_string())
+            .replace("$SOCKET", self.cluster.socket_folder().to_str().unwrap())
+            .replace("$DIR", self.folder.path().to_str().unwrap())
+    }
+
+    fn options(&self, template: &str) -> Result<ConnectOptions, String> {
+        ConnectOptions::parse(Names::materialize(), &self.url(template), None)
+            .map_err(|error| error.to_string())
+    }
+
+    async fn check(&self, template: &str, connects: bool) {
+        let mut psql = Command::new(self.cluster.program("psql"));
+        psql.env_clear().env("HOME", self.folder.path());
+        let psql = psql
+            .args(["-Xwc", "SELECT 1", &self.url(template)])
+            .output()
+            .unwrap();
+        assert_eq!(psql.status.success(), connects, "{template}: {psql:?}");
+        // Connections of sinks limit messages, and so negotiate TLS in another way.
+        for is_limited in [false, true] {
+            let result = async {
+                let mut options = self.options(template)?;
+                if is_limited {
+                    options.limit_messages(1 << 20);
+                }
+                connect(&options)
+                    .await
+                    .map(drop)
+                    .map_err(|error| error.to_string())
+            };
+            let result = result.await;
+            assert_eq!(result.is_ok(), connects, "{template}: {result:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn server_certificates_are_judged_as_psql_judges_them() {
+    // Without SCRAM, whose channel binding in psql fails for some key types.
+    let mut fixture = Fixture::start(&["host all all 127.0.0.1/32 password"]).await;
+    for (server, root, is_trusted, is_named) in [
+        ("self", "self", true, true),
+        ("self", "root", false, false),
+        ("v1", "root", true, true),
+        ("san", "root", true, true),
+        ("chained", "root", true, true),
+        ("other-san", "root", true, false),
+        ("other-name", "root", true, false),
+        ("forged", "root", false, false),
+        ("client-only", "root", false, false),
+        ("critical", "root", false, false),
+        ("too-deep", "root", false, false),
+        ("by-leaf", "root", false, false),
+        ("p521", "root", false, false),
+        ("pss", "root", false, false),
+        ("expired", "root", false, false),
+    ] {
+        fixture.serve(server).await;
+        let url = format!("$SERVER?application_name={server}");
+        fixture.check(&format!("{url}&sslmode=require"), true).await;
+        let url = format!("{url}&sslrootcert=$DIR/{root}.crt");
+        fixture
+            .check(&format!("{url}&sslmode=verify-ca"), is_trusted)
+            .await;
+        let url = format!("{url}&sslmode=verify-full");
+        fixture.check(&url, is_named).await;
+        fixture
+            .check(&format!("{url}&ssl_max_protocol_version=TLSv1.2"), is_named)
+            .await;
+    }
+    fixture.serve("pss").await;
+    let url = "$SERVER?sslmode=verify-full&sslrootcert=$DIR/pss.crt";
+    fixture.check(url, true).await;
+}
+
+#[tokio::test]
+async fn client_certificates_authenticate_and_can_be_renewed() {
+    let mut fixture = Fixture::start(&["hostssl all all all cert"]).await;
+    let authority = fixture.cluster.authority_file();
+    std::fs::write(&authority, std::fs::read(fixture.file("root.crt")).unwrap()).unwrap();
+    let admin = fixture.cluster.connect().await.unwrap();
+    let setting = format!("ALTER SYSTEM SET ssl_ca_file = '{}'", authority.display());
+    admin.batch_execute(&setting).await.unwrap();
+    fixture.serve("v1").await;
+    let url = |certificate: &str, key: &str| {
+        format!("$SERVER?sslmode=require&sslcert=$DIR/{certificate}.crt&sslkey=$DIR/{key}.key")
+    };
+    fixture.check("$SERVER?sslmode=require", false).await;
+    fixture.check(&url("client", "client"), true).await;
+    fixture.check(&url("client", "client+der"), true).await;
+    fixture.check(&url("stranger", "stranger"), false).await;
+    for (key, says) in [
+        ("v1", "is not the key of"),
+        ("none", "none.key"),
+        ("encrypted", "openssl pkey"),
+    ] {
+        let error = fixture.options(&url("client", key)).unwrap_err();
+        assert!(error.contains(says), "{error}");
+    }
+
+    let options = fixture.options(&url("stranger", "stranger")).unwrap();
+    for (from, to) in [
+        ("client.crt", "stranger.crt"),
+        ("client.key", "stranger.key"),
+    ] {
+        assert!(connect(&options).await.is_err());
+        std::fs::copy(fixture.file(from), fixture.file(to)).unwrap();
+    }
+    assert!(connect(&options).await.is_ok());
+}
+
+#[tokio::test]
+async fn urls_are_read_as_psql_reads_them() {
+    let mut fixture = Fixture::start(&["hostssl template1 all all reject"]).await;
+    fixture.serve("v1").await;
+    for (url, connects) in [
+        ("$SERVER?sslmode=allow", true),
+        ("$SERVER?ssl=true", true),
+        ("$SERVER?sslmode=require&channel_binding=require", true),
+        (
+            "$SERVER?sslmode=verify-full&sslmode=require&sslrootcert=",
+            true,
+        ),
+        (
+            "$SERVER?gssencmode=disable&sslcompression=0&sslsni=0&client_encoding=UTF8",
+            true,
+        ),
+        (
+            "$SERVER?keepalives_count=3&fallback_application_name=a",
+            true,
+        ),
+        (
+            "$SERVER?application_name=joe@it's%5C&options=-c%20work_mem%3D8MB",
+            true,
+        ),
+        ("$SERVER?ssl_min_protocol_version=TLSv1.3", true),
+        ("$LOGIN@localhost:$PORT,127.0.0.1:$PORT/postgres", true),
+        ("$LOGIN@localhost/postgres?port=$PORT", true),
+        (
+            "$LOGIN@/postgres?hostaddr=127.0.0.1&port=$PORT&sslmode=require",
+            true,
+        ),
+        (
+            "$LOGIN@/postgres?host=$SOCKET&port=$PORT&sslmode=require",
+            true,
+        ),
+        ("$SERVER?dbname=template1&sslmode=prefer", true),
+        ("$SERVER?dbname=template1&sslmode=require", false),
+        ("$SERVER?ssl_min_protocol_version=TLSv9", false),
+        ("$SERVER?nonsense=1", false),
+        ("$SERVER?sslmode=require&sslrootcert=$DIR/none", true),
+        ("$SERVER?sslmode=require&sslrootcert=$DIR/v1.key", false),
+        ("$SERVER?sslmode=verify-ca&sslrootcert=$DIR/none", false),
+        ("$SERVER?sslmode=verify-full&sslrootcert=$DIR/none", false),
+        ("$SERVER?target_session_attrs=primary", true),
+        ("$SERVER?target_session_attrs=standby", false),
+        ("$SERVER?target_session_attrs=prefer-standby", true),
+        (
+            "$SERVER?passfile=$DIR/none&replication=0&requiressl=0",
+            true,
+        ),
+    ] {
+        fixture.check(url, connects).await;
+    }
+    let error = fixture.options("$SERVER?sslcrl=a").unwrap_err();
+    assert!(error.contains("sslcrl is not supported"), "{error}");
+
+    let file = fixture.file("pgpass");
+    for (entries, connects) in [
+        ("*:*:*:*:$", true),
+        ("*:*:*:*:wrong\n*:*:*:*:$", false),
+        (
+            "#*:*:*:*:a\n*:1:*:*:b\nlocalhost:*:postgres:postgres:\\$",
+            true,
+        ),
+    ] {
+        std::fs::write(&file, entries.replace('$', PASSWORD)).unwrap();
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+        let url = "postgres@localhost:$PORT?passfile=$DIR/pgpass";
+        fixture.check(url, connects).await;
+        fixture.check("$SERVER?passfile=$DIR/pgpass", true).await;
+    }
+    let several = fixture.options("postgres@localhost,127.0.0.1?passfile=$DIR/pgpass");
+    assert!(several.unwrap_err().contains("the same password"));
+}
+
+#[tokio::test]
+async fn target_session_attrs_chooses_between_primary_and_standby() {
+    let primary = Cluster::start(Options::default()).await.unwrap();
+    let standby = primary.standby().await.unwrap();
+    for (wanted, other, chosen) in [
+        ("primary", &standby, &primary),
+        ("standby", &primary, &standby),
+        ("prefer-standby", &primary, &standby),
+    ] {
+        let hosts = format!("{},{}", other.address(), chosen.address());
+        let url = format!("postgres://postgres:{PASSWORD}@{hosts}?target_session_attrs={wanted}");
+        let options = ConnectOptions::parse(Names::materialize(), &url, None).unwrap();
+        let connected = connect(&options).await.unwrap();
+        let row = connected
+            .client
+            .query_one("SELECT pg_is_in_recovery()", &[]);
+        assert_eq!(row.await.unwrap().get::<_, bool>(0), wanted != "primary");
+    }
+}

@@ -1,0 +1,161 @@
+//! Object names: parsing, and resolution against the catalog and the search path.
+
+use std::collections::BTreeSet;
+
+use super::{CatalogError, Table};
+use crate::statements::literals;
+
+/// A catalog item that a name may refer to.
+#[derive(Clone, Debug)]
+pub(super) struct Candidate {
+    pub(super) id: String,
+    pub(super) kind: String,
+    pub(super) full_name: [String; 3],
+}
+
+/// The database and the schemas in which a connection resolves unqualified names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SearchPath {
+    database: String,
+    schemas: Vec<String>,
+}
+
+impl SearchPath {
+    pub(super) const QUERY: &str = "SELECT current_database(), current_schemas(false)";
+
+    pub(super) fn parse(table: &Table) -> Self {
+        Self {
+            database: table.text(0, 0).unwrap_or_default().into(),
+            schemas: array_elements(table.text(0, 1).unwrap_or_default()),
+        }
+    }
+}
+
+/// A configured name: `object`, `schema.object` or `database.schema.object`.
+#[derive(Clone, Debug)]
+pub struct ObjectName {
+    configured: String,
+    parts: Vec<String>,
+}
+
+impl ObjectName {
+    /// Parses a name as SQL does.
+    ///
+    /// # Errors
+    /// [`CatalogError::BadName`].
+    pub fn parse(name: &str) -> Result<Self, CatalogError> {
+        // The wire protocol cannot carry NUL, and one such name would fail a whole batch.
+        let parts = split_name(name).filter(|_| !name.contains('\0'));
+        Ok(Self {
+            configured: name.into(),
+            parts: parts.ok_or_else(|| CatalogError::BadName(name.into()))?,
+        })
+    }
+
+    /// A query for a superset of the items that match one of `names`.
+    pub(super) fn query(names: &[Self]) -> String {
+        let condition = |(depth, column): (usize, &str)| {
+            let parts = names.iter().map(|name| name.parts.iter().nth_back(depth));
+            let parts: BTreeSet<_> = parts.collect::<Option<_>>()?;
+            let list = literals(parts.iter().map(|part| part.as_str()));
+            Some(match parts.len() {
+                1 => format!("{column} = {list}"),
+                _ => format!("{column} IN ({list})"),
+            })
+        };
+        let columns = ["name", "schema_name", "database_name"].into_iter();
+        let conditions: Vec<_> = columns.enumerate().filter_map(condition).collect();
+        format!(
+            "SELECT id, object_type, database_name, schema_name, name \
+             FROM mz_internal.mz_object_fully_qualified_names WHERE {} ORDER BY id",
+            conditions.join(" AND ")
+        )
+    }
+
+    /// Picks this name's item from the response to [`Self::query`]: the one that the search path
+    /// selects, or else the only match.
+    pub(super) fn resolve(
+        &self,
+        items: &Table,
+        path: &SearchPath,
+    ) -> Result<Candidate, CatalogError> {
+        let matches = |row: &usize| {
+            let mut parts = self.parts.iter().rev().zip([4, 3, 2]);
+            parts.all(|(part, column)| items.text(*row, column) == Some(part))
+        };
+        let candidate = |row| {
+            let text = |column| items.text(row, column).unwrap_or_default().to_owned();
+            Candidate {
+                id: text(0),
+                kind: text(1),
+                full_name: [text(2), text(3), text(4)],
+            }
+        };
+        let found: Vec<_> = (0..items.rows.len())
+            .filter(matches)
+            .map(candidate)
+            .collect();
+        let schemas = match self.parts.len() {
+            1 => &path.schemas[..],
+            2 => &self.parts[..1],
+            _ => &[],
+        };
+        let on_path = schemas.iter().find_map(|schema| {
+            let mut found = found.iter();
+            found.find(|item| item.full_name[0] == path.database && item.full_name[1] == *schema)
+        });
+        match (on_path, found.as_slice()) {
+            (Some(item), _) | (None, [item]) => Ok(item.clone()),
+            (None, []) => Err(CatalogError::Unknown(self.configured.clone())),
+            (None, several) => {
+                let names: Vec<_> = several
+                    .iter()
+                    .map(|item| item.full_name.join("."))
+                    .collect();
+                Err(CatalogError::Ambiguous {
+                    name: self.configured.clone(),
+                    found: names.join(", "),
+                })
+            }
+        }
+    }
+}
+
+/// The elements of a one-dimensional array in text format.
+fn array_elements(array: &str) -> Vec<String> {
+    let (mut elements, mut element) = (Vec::new(), String::new());
+    let mut chars = array.chars().skip(1);
+    let mut quoted = false;
+    while let Some(c) = chars.next() {
+        match c {
+            '"' => quoted = !quoted,
+            '\\' => element.extend(chars.next()),
+            ',' | '}' if !quoted => elements.push(std::mem::take(&mut element)),
+            c => element.push(c),
+        }
+    }
+    elements
+}
+
+/// Splits a name at dots outside quotes, folding what is unquoted to lower case as SQL does. `None`
+/// when it is not a name of one to three parts.
+pub fn split_name(name: &str) -> Option<Vec<String>> {
+    let mut parts = vec![String::new()];
+    let mut chars = name.chars().peekable();
+    let mut quoted = false;
+    while let Some(c) = chars.next() {
+        let part = parts.last_mut()?;
+        match c {
+            '"' if quoted && chars.peek() == Some(&'"') => {
+                chars.next();
+                part.push('"');
+            }
+            '"' => quoted = !quoted,
+            '.' if !quoted => parts.push(String::new()),
+            c if quoted => part.push(c),
+            c if c.is_whitespace() => return None,
+            c => part.extend(c.to_lowercase()),
+        }
+    }
+    (!quoted && parts.len() <= 3 && parts.iter().all(|p| !p.is_empty())).then_some(parts)
+}

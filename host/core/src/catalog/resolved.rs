@@ -1,0 +1,137 @@
+//! An object with its refresh schedule and the keys that Materialize has proved unique.
+
+use std::time::Duration;
+
+use super::{CatalogError, Object, Table};
+use crate::types::{Envelope, Frontier, View};
+
+/// When an object's contents change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refresh {
+    /// With its inputs.
+    OnCommit,
+    /// `REFRESH EVERY`, with the shortest period.
+    Every(Duration),
+    /// `REFRESH AT`.
+    AtTimes,
+}
+
+/// Everything that is known about an object before it is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResolvedObject {
+    /// The catalog entry.
+    pub object: Object,
+    /// Its kind as SQL writes it.
+    pub kind: String,
+    /// When it changes.
+    pub refresh: Refresh,
+    /// Sets of column positions that are proved unique.
+    keys: Vec<Vec<usize>>,
+}
+
+impl ResolvedObject {
+    /// An object that is refreshed on commit and has no proved key.
+    pub fn new(object: Object, kind: String) -> Self {
+        Self {
+            object,
+            kind,
+            refresh: Refresh::OnCommit,
+            keys: Vec::new(),
+        }
+    }
+
+    /// Whether its frontier jumps ahead of the clock, to the next refresh.
+    pub fn is_scheduled(&self) -> bool {
+        self.refresh != Refresh::OnCommit
+    }
+
+    /// Whether `committed` is the time of the next refresh, so that the current contents are also
+    /// those at `committed - 1`.
+    pub fn awaits_refresh_at(&self, committed: Frontier) -> bool {
+        self.is_scheduled() && self.object.frontiers.is_some_and(|f| f.write <= committed)
+    }
+
+    /// How long a sink can always stop and still resume. Retention counts back from the frontier,
+    /// which a refresh advances by a whole period at once.
+    pub fn resumable_for(&self) -> Duration {
+        match self.refresh {
+            Refresh::OnCommit => self.object.retention,
+            Refresh::Every(period) => self.object.retention.saturating_sub(period),
+            Refresh::AtTimes => Duration::ZERO,
+        }
+    }
+
+    /// The statement whose response goes to [`Self::set_keys`].
+    pub fn keys_query(&self) -> String {
+        format!(
+            "EXPLAIN OPTIMIZED PLAN WITH (keys, no fast path) AS VERBOSE TEXT FOR SELECT * FROM {}",
+            self.object.sql_name()
+        )
+    }
+
+    /// Reads the proved keys from a plan. Its format is not a stable API, so anything unrecognised
+    /// proves nothing.
+    pub fn set_keys(&mut self, plan: &Table) {
+        let arity = self.object.columns.len();
+        let keys = plan.text(0, 0).and_then(|plan| parse_keys(plan, arity));
+        self.keys = keys.unwrap_or_default();
+    }
+
+    /// Whether these columns contain a proved key.
+    pub fn proves(&self, columns: &[String]) -> bool {
+        let is_included = |at: &usize| {
+            columns
+                .iter()
+                .any(|name| self.object.column_position(name) == Some(*at))
+        };
+        self.keys.iter().any(|key| key.iter().all(is_included))
+    }
+
+    /// The best proved key: one without nullable columns if possible, and then the shortest.
+    pub fn proved_key(&self) -> Option<Vec<String>> {
+        let column = |at: &usize| &self.object.columns[*at].0;
+        let mut keys = self.keys.clone();
+        if keys.iter().any(Vec::is_empty) {
+            // There is at most one row, so every column is a key.
+            keys = (0..self.object.columns.len()).map(|at| vec![at]).collect();
+        }
+        let rank = |key: &Vec<usize>| (key.iter().any(|at| column(at).nullable), key.len());
+        let best = keys.iter().min_by_key(|key| (rank(key), *key))?;
+        Some(best.iter().map(|at| column(at).name.clone()).collect())
+    }
+
+    /// The view that a sink sees. Without `key`, the upsert envelope uses the proved key.
+    ///
+    /// # Errors
+    /// As [`Object::view`].
+    pub fn view(
+        &self,
+        name: Option<&str>,
+        key: &[String],
+        envelope: Envelope,
+    ) -> Result<View, CatalogError> {
+        let name = name.unwrap_or(&self.object.full_name[2]);
+        let infers = key.is_empty() && envelope == Envelope::Upsert;
+        let inferred = self.proved_key().filter(|_| infers);
+        self.object
+            .view(name, inferred.as_deref().unwrap_or(key), envelope)
+    }
+}
+
+/// Reads `// { arity: 3, keys: "([0], [1, 2])" }` from the root of a plan.
+fn parse_keys(plan: &str, arity: usize) -> Option<Vec<Vec<usize>>> {
+    let root = plan.strip_prefix("Explained Query:\n")?.lines().next()?;
+    let (_, keys) = root.rsplit_once(&format!(" // {{ arity: {arity}, keys: \"(["))?;
+    let parse_key = |key: &str| {
+        let positions = key.split_terminator(", ");
+        positions
+            .map(|at| at.parse().ok().filter(|at| *at < arity))
+            .collect()
+    };
+    keys.strip_suffix("])\" }")?
+        .split("], [")
+        .map(parse_key)
+        .collect()
+}

@@ -1,0 +1,111 @@
+//! Whether a sink could resume reading an object, with advice that works on the server at hand.
+
+use super::{Finding, Level, fitness};
+use crate::catalog::{Refresh, ResolvedObject, Table};
+use crate::classify::is_retention_unavailable;
+use crate::server_error::ServerError;
+use crate::session::{OnHistoryLoss, SessionConfig, SourcePolicy};
+
+/// Whether a server accepts `RETAIN HISTORY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetentionSupport {
+    /// It does.
+    Available,
+    /// The feature flag is off.
+    Disabled,
+    /// The probe failed for another reason.
+    Unknown,
+}
+
+impl RetentionSupport {
+    /// Reads the response to [`crate::statements::probe_retention`].
+    pub fn from_probe(response: &Result<Table, ServerError>) -> Self {
+        match response {
+            Ok(_) => Self::Available,
+            Err(error) if is_retention_unavailable(&error.message) => Self::Disabled,
+            Err(_) => Self::Unknown,
+        }
+    }
+}
+
+/// [`fitness`], taking holds, the refresh schedule and the server's features into account.
+pub fn resumability(
+    found: &ResolvedObject,
+    support: RetentionSupport,
+    config: &SessionConfig,
+    policy: &SourcePolicy,
+) -> Vec<Finding> {
+    let mut findings = fitness(&found.object, &found.kind, config);
+    for finding in &mut findings {
+        match (finding.check, &found.object.index) {
+            ("index", Some(index)) if policy.holds(found, config) => {
+                let text =
+                    format!("{index} is read, and its history is held in the cluster's memory");
+                *finding = Finding::ok("index", &finding.subject, text);
+            }
+            ("retention", _) if found.resumable_for() < config.commit_lag() => {
+                *finding = short_retention(found, support, config, policy);
+            }
+            _ => {}
+        }
+    }
+    findings
+}
+
+fn short_retention(
+    found: &ResolvedObject,
+    support: RetentionSupport,
+    config: &SessionConfig,
+    policy: &SourcePolicy,
+) -> Finding {
+    let (kept, mut needed) = (found.object.retention, config.commit_lag());
+    let mut message = format!("keeps {kept:?} of history, but commits may lag by {needed:?}");
+    match found.refresh {
+        Refresh::Every(period) => {
+            message +=
+                &format!(" and the refresh period of {period:?} counts against the retention");
+            needed = needed.saturating_add(period);
+        }
+        Refresh::AtTimes => {
+            message += " and the time between two refreshes counts against the retention"
+        }
+        Refresh::OnCommit => {}
+    }
+    let alter = format!(
+        "run: ALTER {} {} SET (RETAIN HISTORY FOR '{}h')",
+        found.kind,
+        found.object.sql_name(),
+        needed.as_secs().div_ceil(3600).max(1)
+    );
+    let mut retain = match support {
+        RetentionSupport::Available => alter,
+        RetentionSupport::Unknown => format!("if the server offers it, {alter}"),
+        RetentionSupport::Disabled => "have RETAIN HISTORY enabled on this server, where it is off: set the flag \
+             enable_logical_compaction_window as mz_system, or ask Materialize support in the Cloud. \
+             Then check again"
+            .into(),
+    };
+    let is_held = policy.holds(found, config);
+    if is_held && found.object.index.is_some() {
+        retain = format!("set materialize.cluster to a cluster without the index, and {retain}");
+    }
+    let remedy = if is_held {
+        message += ". The sink holds history while it runs, and after a stop it ";
+        message += match policy.on_history_loss(found, config) {
+            OnHistoryLoss::Resnapshot => "takes a new snapshot",
+            OnHistoryLoss::SkipToNow => "skips the changes in between",
+            OnHistoryLoss::Stall => "may need `mz-wasm-sink resnapshot`",
+        };
+        format!("to resume after a stop, {retain}")
+    } else if found.object.has_own_timeline {
+        retain
+    } else {
+        format!("set source.hold_limit = \"15m\" to hold history while the sink runs, or {retain}")
+    };
+    let starts = is_held || config.allow_short_retention || kept >= config.commit_lag();
+    Finding {
+        level: if starts { Level::Warning } else { Level::Error },
+        remedy: Some(remedy),
+        ..Finding::ok("retention", &found.object.name(), message)
+    }
+}

@@ -1,0 +1,212 @@
+//! Decides how a sink continues when views, columns or settings differ from its checkpoint.
+//!
+//! A checkpoint describes what the target holds. So a changed view keeps its former identity, and an added
+//! view has none, until its snapshot commits. A crash or a rollback before that is judged against the
+//! same state again.
+
+mod annotations;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use serde::Deserialize;
+
+pub(crate) use annotations::Annotations;
+pub use settings::StoredSettings;
+
+use crate::catalog::{CatalogError, Change, Object, Reconciled};
+use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::session::SessionConfig;
+use crate::types::{Guarantee, View};
+
+/// What to do when another object takes a view's name, or its columns change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum OnSchemaChange {
+    /// Stop.
+    #[default]
+    Stop,
+    /// Follow, unless the key changed or a type was narrowed.
+    Follow,
+}
+
+/// Which changes the operator allows and the sink supports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaPolicy {
+    /// The operator's choice.
+    pub on_change: OnSchemaChange,
+    /// Whether the sink declares `mz:schema-changes`.
+    pub sink_follows: bool,
+    /// The sink's settings that affect stored rows.
+    pub settings: StoredSettings,
+}
+
+impl SchemaPolicy {
+    /// Follows everything that can be followed.
+    pub fn following() -> Self {
+        Self {
+            on_change: OnSchemaChange::Follow,
+            sink_follows: true,
+            ..Self::default()
+        }
+    }
+
+    /// Reads what a sink declares in its configuration schema. `settings` is its `[sink]` table.
+    pub fn declared(
+        on_change: OnSchemaChange,
+        config_schema: &str,
+        settings: &serde_json::Value,
+    ) -> Self {
+        let schema: serde_json::Value = serde_json::from_str(config_schema).unwrap_or_default();
+        Self {
+            on_change,
+            sink_follows: schema["mz:schema-changes"] == true,
+            settings: StoredSettings::new(&schema, settings),
+        }
+    }
+
+    /// Whether the operator wants changes to be followed.
+    pub fn follows(&self) -> bool {
+        self.on_change == OnSchemaChange::Follow
+    }
+
+    /// Returns the views of `stored` that are not among the configured `names`.
+    pub(crate) fn removed<'a>(
+        &self,
+        stored: &'a Checkpoint,
+        names: &[&str],
+    ) -> Result<Vec<&'a ViewIdentity>, CatalogError> {
+        let (kept, removed): (Vec<_>, Vec<_>) = stored
+            .views
+            .iter()
+            .partition(|view| names.contains(&view.name.as_str()));
+        let is_same = removed.is_empty() && kept.len() == names.len();
+        // Without a common view, this is more likely another deployment with the same id.
+        if is_same || (self.sink_follows && !kept.is_empty()) {
+            return Ok(removed);
+        }
+        let then: Vec<_> = stored.views.iter().map(|view| view.name.as_str()).collect();
+        let (then, now) = (then.join(", "), names.join(", "));
+        Err(if stored.views.len() == names.len() {
+            CatalogError::ConfigurationChanged {
+                setting: "source.name",
+                now,
+                then,
+            }
+        } else {
+            CatalogError::OtherViews { then, now }
+        })
+    }
+
+    /// Compares one view with `stored`, after [`Self::removed`] has allowed the set of views.
+    pub(crate) fn reconcile(
+        &self,
+        stored: &Checkpoint,
+        object: &Object,
+        view: View,
+        config: &SessionConfig,
+    ) -> Result<Reconciled, CatalogError> {
+        let mut now = object.identity(&view, config.envelope);
+        let Some(then) = stored.views.iter().find(|then| then.name == view.name) else {
+            return Ok(Reconciled {
+                view,
+                identity: now,
+                changes: vec![Change::Added],
+            });
+        };
+        let annotations = Annotations::of(stored);
+        let reconciled =
+            match object.reconcile(then, view.clone(), config.envelope, config.identity) {
+                Ok(reconciled) => reconciled,
+                Err(error) => {
+                    let mut changes = Vec::new();
+                    if then.needs_snapshot {
+                        changes.push(Change::SnapshotAsked);
+                    }
+                    if !(then.needs_snapshot && annotations.accepts(&now)) {
+                        let takes_snapshot = config.guarantee != Guarantee::AtLeastOnce
+                            || config.identity.refollow
+                            || stored.frontier.is_none();
+                        changes.push(Change::Followed {
+                            difference: self.follow(error, then, &now)?,
+                            takes_snapshot,
+                        });
+                    }
+                    if config.identity.ignore_new_columns {
+                        now.columns.retain(|(name, _)| {
+                            now.key.contains(name)
+                                || then.columns.iter().any(|(known, _)| known == name)
+                        });
+                    }
+                    let mut reconciled =
+                        object.reconcile(&now, view, config.envelope, config.identity)?;
+                    reconciled.changes.extend(changes);
+                    reconciled
+                }
+            };
+        let changed = annotations.changed_settings(&self.settings, then);
+        if changed.is_empty() || reconciled.needs_snapshot() || stored.frontier.is_none() {
+            return Ok(reconciled);
+        }
+        Err(CatalogError::SettingsChanged {
+            view: then.name.clone(),
+            settings: changed.join(", "),
+        })
+    }
+
+    /// Describes the difference behind `error` if it may be followed.
+    fn follow(
+        &self,
+        error: CatalogError,
+        then: &ViewIdentity,
+        now: &ViewIdentity,
+    ) -> Result<String, CatalogError> {
+        match error {
+            CatalogError::Replaced { .. } if self.follows() => {
+                Ok("another object has the name".into())
+            }
+            CatalogError::SchemaMismatch { object, difference } => {
+                let is_narrowed = then.columns.iter().any(|(name, from)| {
+                    now.columns
+                        .iter()
+                        .any(|(other, to)| name == other && !widens(from, to))
+                });
+                if !self.sink_follows && self.follows() {
+                    Err(CatalogError::CannotFollow { object, difference })
+                } else if is_narrowed {
+                    Err(CatalogError::Narrowed {
+                        view: now.name.clone(),
+                        difference,
+                    })
+                } else if self.follows() {
+                    Ok(difference)
+                } else {
+                    Err(CatalogError::SchemaMismatch { object, difference })
+                }
+            }
+            error => Err(error),
+        }
+    }
+}
+
+/// Whether the SQL type `to` holds every value of `from`.
+fn widens(from: &str, to: &str) -> bool {
+    let wider: &[&str] = match from {
+        "smallint" => &["integer", "real"],
+        "integer" => &["bigint", "double precision"],
+        "uint2" => &["uint4", "integer", "real"],
+        "uint4" => &["uint8", "bigint", "double precision"],
+        "bigint" | "uint8" => &["numeric"],
+        "real" => &["double precision"],
+        "character" => &["character varying"],
+        "character varying" => &["text"],
+        "date" => &["timestamp without time zone"],
+        _ => &[],
+    };
+    match (from.strip_suffix("[]"), to.strip_suffix("[]")) {
+        (Some(from), Some(to)) => widens(from, to),
+        _ => from == to || wider.iter().any(|step| widens(step, to)),
+    }
+}

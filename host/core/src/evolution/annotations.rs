@@ -1,0 +1,96 @@
+//! What a checkpoint records about settings and accepted changes.
+//!
+//! It is JSON after a space at the end of the nonce. Releases refuse unknown fields but ignore that part of the
+//! nonce, so they can still resume from such a checkpoint.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::settings::{Digests, StoredSettings, changed, digest};
+use crate::checkpoint::{Checkpoint, ViewIdentity};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Annotations {
+    /// The digest of the sink's `mz:stored-settings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paths: Option<String>,
+    /// The settings of each view that has any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    settings: BTreeMap<String, Digests>,
+    /// By view, the digest of the identity that an operator has accepted for its next snapshot.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    accepted: BTreeMap<String, String>,
+}
+
+fn fingerprint(view: &ViewIdentity) -> String {
+    digest(&json!([
+        view.object,
+        view.shard,
+        view.envelope,
+        view.key,
+        view.columns
+    ]))
+}
+
+impl Annotations {
+    pub(crate) fn of(checkpoint: &Checkpoint) -> Self {
+        let json = checkpoint
+            .nonce
+            .split_once(' ')
+            .map_or("", |(_, json)| json);
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    pub(crate) fn append_to(&self, nonce: String) -> String {
+        if *self == Self::default() {
+            nonce
+        } else {
+            format!("{nonce} {}", json!(self))
+        }
+    }
+
+    /// The annotations of a worker's checkpoint with these views.
+    pub(crate) fn next(&self, settings: &StoredSettings, views: &[ViewIdentity]) -> Self {
+        let mut accepted = self.accepted.clone();
+        accepted.retain(|name, _| {
+            views
+                .iter()
+                .any(|view| view.name == *name && view.needs_snapshot)
+        });
+        let digests = views
+            .iter()
+            .map(|view| (view.name.clone(), settings.of_view(view)));
+        Self {
+            paths: settings.paths_digest(),
+            settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
+            accepted,
+        }
+    }
+
+    pub(crate) fn accept(&mut self, view: &ViewIdentity) {
+        self.accepted.insert(view.name.clone(), fingerprint(view));
+    }
+
+    pub(crate) fn accepts(&self, view: &ViewIdentity) -> bool {
+        self.accepted.get(&view.name) == Some(&fingerprint(view))
+    }
+
+    /// The names of the settings that differ from those that the view's rows were written with.
+    pub(crate) fn changed_settings(
+        &self,
+        now: &StoredSettings,
+        view: &ViewIdentity,
+    ) -> Vec<String> {
+        if self.paths != now.paths_digest() {
+            return Vec::new();
+        }
+        changed(
+            &view.name,
+            self.settings.get(&view.name).unwrap_or(&Digests::new()),
+            &now.of_view(view),
+        )
+    }
+}

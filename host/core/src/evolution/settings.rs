@@ -1,0 +1,146 @@
+//! The sink settings that affect stored rows, as `mz:stored-settings` selects them (see `wit/README.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::checkpoint::ViewIdentity;
+
+/// Paths come from an untrusted component, and are evaluated for every commit.
+const MAX_PATHS: usize = 64;
+const MAX_PATH_BYTES: usize = 128;
+
+/// By path, the digest of what it selects. A path that selects nothing is absent.
+pub(super) type Digests = BTreeMap<String, String>;
+
+/// The settings of a sink that affect its stored rows.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct StoredSettings {
+    paths: BTreeSet<String>,
+    values: Value,
+}
+
+/// Leaves out the values.
+impl std::fmt::Debug for StoredSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StoredSettings")
+            .field("paths", &self.paths)
+            .finish_non_exhaustive()
+    }
+}
+
+impl StoredSettings {
+    pub(super) fn new(schema: &Value, settings: &Value) -> Self {
+        let paths = schema["mz:stored-settings"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
+        let paths =
+            paths.filter(|path| path.len() <= MAX_PATH_BYTES && !path.contains(char::is_control));
+        let mut values = settings.as_object().cloned().unwrap_or_default();
+        values.retain(|name, value| schema["properties"][name]["default"] != *value);
+        Self {
+            paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
+            values: values.into(),
+        }
+    }
+
+    /// The names of the settings that differ in `other` for a view whose columns are not known.
+    pub fn difference(&self, other: &Self, view: &str) -> Vec<String> {
+        changed(
+            view,
+            &self.digests(view, &|_| true),
+            &other.digests(view, &|_| true),
+        )
+    }
+
+    pub(super) fn paths_digest(&self) -> Option<String> {
+        (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
+    }
+
+    pub(super) fn of_view(&self, view: &ViewIdentity) -> Digests {
+        self.digests(&view.name, &|name| {
+            let short = name
+                .strip_prefix(&view.name)
+                .and_then(|rest| rest.strip_prefix('.'));
+            view.columns
+                .iter()
+                .any(|(column, _)| column == name || Some(column.as_str()) == short)
+        })
+    }
+
+    fn digests(&self, view: &str, is_column: &dyn Fn(&str) -> bool) -> Digests {
+        let of_path = |path: &String| {
+            let segments: Vec<_> = path.split('/').collect();
+            Some((
+                path.clone(),
+                digest(&select(&self.values, &segments, view, is_column)?),
+            ))
+        };
+        self.paths.iter().filter_map(of_path).collect()
+    }
+}
+
+fn select(
+    value: &Value,
+    path: &[&str],
+    view: &str,
+    is_column: &dyn Fn(&str) -> bool,
+) -> Option<Value> {
+    let Some((segment, rest)) = path.split_first() else {
+        return Some(value.clone()).filter(|value| *value != json!({}) && *value != json!([]));
+    };
+    let children: Vec<(String, &Value)> = match value {
+        Value::Object(entries) => entries
+            .iter()
+            .map(|(name, child)| (name.clone(), child))
+            .collect(),
+        Value::Array(elements) => {
+            let name = |at: usize, child: &Value| {
+                child.as_str().map_or_else(|| at.to_string(), str::to_owned)
+            };
+            elements
+                .iter()
+                .enumerate()
+                .map(|(at, child)| (name(at, child), child))
+                .collect()
+        }
+        _ => return None,
+    };
+    let matches = |name: &str| match *segment {
+        "*" => true,
+        "{view}" => name == view,
+        "{column}" => is_column(name),
+        literal => name == literal,
+    };
+    let selected: Map<_, _> = children
+        .into_iter()
+        .filter(|(name, _)| matches(name))
+        .filter_map(|(name, child)| Some((name, select(child, rest, view, is_column)?)))
+        .collect();
+    (!selected.is_empty()).then(|| selected.into())
+}
+
+/// The settings whose digests differ, as the configuration file names them.
+pub(super) fn changed(view: &str, then: &Digests, now: &Digests) -> Vec<String> {
+    let paths: BTreeSet<_> = then.keys().chain(now.keys()).collect();
+    let name = |path: &String| {
+        let segments: Vec<_> = path
+            .split('/')
+            .filter(|segment| !["*", "{column}"].contains(segment))
+            .collect();
+        format!("sink.{}", segments.join(".").replace("{view}", view))
+    };
+    paths
+        .into_iter()
+        .filter(|path| then.get(*path) != now.get(*path))
+        .map(name)
+        .collect()
+}
+
+pub(super) fn digest(value: &Value) -> String {
+    let canonical = serde_json_canonicalizer::to_vec(value).unwrap_or_default();
+    hex::encode(&Sha256::digest(canonical)[..8])
+}

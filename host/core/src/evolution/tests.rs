@@ -1,0 +1,178 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::catalog::column_type;
+use crate::session::SessionError;
+use crate::steer::{self, Operator};
+use crate::types::{Column, Envelope};
+
+const OPERATOR: Operator = Operator {
+    command: 1,
+    beyond: 9,
+};
+const OLD: &str = "k integer, v text";
+
+/// An object with its own storage for each list of columns. The key is `k`, or else the first column.
+fn object(columns: &str) -> (Object, View, ViewIdentity) {
+    let column = |text: &str| {
+        let (name, ty) = text.split_once(' ').unwrap();
+        (
+            Column {
+                name: name.into(),
+                ty: column_type(ty, -1),
+                nullable: true,
+            },
+            ty.to_owned(),
+        )
+    };
+    let object = Object {
+        id: columns.into(),
+        full_name: ["d", "s", "t"].map(Into::into),
+        shard: Some(columns.into()),
+        retention: std::time::Duration::ZERO,
+        index: None,
+        frontiers: None,
+        has_own_timeline: false,
+        columns: columns.split(", ").map(column).collect(),
+    };
+    let key = if columns.contains("k ") {
+        "k"
+    } else {
+        &object.columns[0].0.name
+    };
+    let view = object.view("t", &[key.into()], Envelope::Upsert).unwrap();
+    let identity = object.identity(&view, Envelope::Upsert);
+    (object, view, identity)
+}
+
+fn stored(policy: &SchemaPolicy) -> Checkpoint {
+    let views = vec![object(OLD).2];
+    Checkpoint {
+        nonce: Annotations::default()
+            .next(&policy.settings, &views)
+            .append_to("w-1".into()),
+        views,
+        ..steer::reset(None, "s", "d", Vec::new(), OPERATOR)
+    }
+}
+
+fn config() -> SessionConfig {
+    SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert)
+}
+
+fn outcome(
+    policy: &SchemaPolicy,
+    stored: &Checkpoint,
+    columns: &str,
+    config: &SessionConfig,
+) -> &'static str {
+    let (object, view, _) = object(columns);
+    match policy.reconcile(stored, &object, view, config) {
+        Ok(reconciled) if reconciled.needs_snapshot() => "snapshot",
+        Ok(_) => "resume",
+        Err(error) => SessionError::from(error).code(),
+    }
+}
+
+#[test]
+fn lossless_changes_are_followed_and_resnapshot_accepts_exactly_one_other() {
+    let policy = SchemaPolicy::following();
+    let stored = stored(&policy);
+    for (columns, expected) in [
+        (OLD, "resume"),
+        ("k integer, v text, w date", "snapshot"),
+        ("k integer", "snapshot"),
+        ("v text, k numeric", "snapshot"),
+        ("k smallint, v text", "schema-mismatch"),
+        ("k real, v text", "schema-mismatch"),
+        ("v text", "configuration-changed"),
+    ] {
+        assert_eq!(
+            outcome(&policy, &stored, columns, &config()),
+            expected,
+            "{columns}"
+        );
+        let accepted = steer::accept_changes(&stored, &[object(columns).2], &[], OPERATOR).unwrap();
+        for (next, expected) in [
+            (columns, "snapshot"),
+            (OLD, "snapshot"),
+            ("k uuid", "schema-mismatch"),
+        ] {
+            assert_eq!(
+                outcome(&SchemaPolicy::default(), &accepted, next, &config()),
+                expected,
+                "{columns}, then {next}"
+            );
+        }
+    }
+}
+
+#[test]
+fn events_are_sent_again_only_with_refollow() {
+    let (policy, mut config) = (SchemaPolicy::following(), config());
+    config.guarantee = Guarantee::AtLeastOnce;
+    assert_eq!(
+        outcome(&policy, &stored(&policy), "k bigint", &config),
+        "resume"
+    );
+    config.identity.refollow = true;
+    assert_eq!(
+        outcome(&policy, &stored(&policy), "k bigint", &config),
+        "snapshot"
+    );
+}
+
+#[test]
+fn ignored_columns_stay_out_when_others_change() {
+    let (policy, mut config) = (SchemaPolicy::following(), config());
+    config.identity.ignore_new_columns = true;
+    let (object, view, _) = object("private text, k bigint");
+    let view = policy
+        .reconcile(&stored(&policy), &object, view, &config)
+        .unwrap()
+        .view;
+    assert_eq!(
+        (view.columns.len(), view.key_names()),
+        (1, vec!["k".to_owned()])
+    );
+}
+
+#[test]
+fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
+    let schema = json!({
+        "mz:stored-settings": ["mode", "tables/{view}", "fields/{column}", "embed/*/model"],
+        "properties": { "mode": { "default": "a" } },
+    });
+    let policy = |settings: &Value| {
+        SchemaPolicy::declared(OnSchemaChange::Follow, &schema.to_string(), settings)
+    };
+    for (settings, expected) in [
+        (
+            json!({ "mode": "a", "timeout": 1, "embed": [{ "batch": 2 }] }),
+            "resume",
+        ),
+        (
+            json!({ "tables": { "u": 1, "t": {} }, "fields": { "u.v": 1, "w": 1 } }),
+            "resume",
+        ),
+        (json!({ "mode": "b" }), "settings-changed"),
+        (json!({ "tables": { "t": 1 } }), "settings-changed"),
+        (json!({ "fields": { "t.v": 1 } }), "settings-changed"),
+        (json!({ "fields": ["v"] }), "settings-changed"),
+        (json!({ "embed": [{ "model": "m" }] }), "settings-changed"),
+    ] {
+        let (without, with) = (policy(&json!({})), policy(&settings));
+        let after = |then, now| outcome(now, &stored(then), OLD, &config());
+        let released = SchemaPolicy::default();
+        assert_eq!(
+            [after(&without, &with), after(&with, &without)],
+            [expected; 2],
+            "{settings}"
+        );
+        assert_eq!(
+            [after(&with, &with), after(&released, &with)],
+            ["resume"; 2],
+            "{settings}"
+        );
+    }
+}

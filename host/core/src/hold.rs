@@ -1,0 +1,115 @@
+//! Decides which read transactions stay open, so that sinks can resume without `RETAIN HISTORY`.
+//!
+//! ```text
+//!   ────floor───────────committed──────next──────────> time
+//!        └─ keeps `committed - 1` readable  └─ replaces it once `committed` has passed
+//! ```
+//!
+//! A *hold* is an open read transaction. It keeps every object in the schemas that it has read
+//! readable from its timestamp on. Holds are an optimisation only: without one, a resume fails
+//! with a history error and never skips changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::catalog::Object;
+use crate::types::{Frontier, Timestamp};
+
+#[cfg(test)]
+mod tests;
+
+/// The most holds, and so connections, that any number of sinks share. One sink needs two.
+pub const MAX_HOLDS: usize = 4;
+
+/// How often a hold is renewed within the age limit.
+const RENEWALS: u32 = 5;
+
+/// An object whose history is to be held.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HoldTarget {
+    /// Its storage, which outlives a replacement of the object.
+    pub shard: String,
+    /// Database, schema and name.
+    pub full_name: [String; 3],
+}
+
+impl From<&Object> for HoldTarget {
+    fn from(object: &Object) -> Self {
+        Self {
+            shard: object.shard.clone().unwrap_or_default(),
+            full_name: object.full_name.clone(),
+        }
+    }
+}
+
+/// An open read transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// Its timestamp.
+    pub time: Timestamp,
+    /// When it was opened, as the time since a fixed start.
+    pub opened: Duration,
+    /// The shards that it is known to cover. An object that is created later is not covered.
+    pub shards: BTreeSet<String>,
+}
+
+/// Where a sink would resume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResumePoint {
+    /// The committed frontier, if it is known.
+    pub committed: Option<Frontier>,
+    /// Whether a snapshot is making progress. Its hold is exempt from the age limit.
+    pub is_loading: bool,
+}
+
+/// What one sink needs for one object.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand<'a> {
+    /// The object's storage.
+    pub shard: &'a str,
+    /// Where the sink would resume.
+    pub resume: ResumePoint,
+    /// The age at which the sink gives up a hold.
+    pub limit: Duration,
+}
+
+/// The holds that a [`Demand`] needs, as indexes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Assignment {
+    /// The newest hold that protects the committed frontier.
+    pub floor: Option<usize>,
+    /// The oldest hold that the committed frontier has yet to pass.
+    pub next: Option<usize>,
+    /// Whether a new hold should be opened.
+    pub wants_new: bool,
+}
+
+/// Whether a hold at `time` protects a committed frontier. A resume reads at `committed - 1`, and a
+/// replay one millisecond earlier.
+pub fn protects(time: Timestamp, committed: Frontier) -> bool {
+    time.saturating_add(2) <= committed
+}
+
+impl Demand<'_> {
+    /// Selects from `holds`, which are ordered from oldest to newest. A hold that no demand selects
+    /// can be released.
+    pub fn assign(&self, holds: &[Hold], now: Duration) -> Assignment {
+        let age = |at: usize| now.saturating_sub(holds[at].opened);
+        let mut usable = (0..holds.len()).filter(|at| {
+            holds[*at].shards.contains(self.shard)
+                && (self.resume.is_loading || age(*at) < self.limit)
+        });
+        let is_passed = |at: &usize| {
+            self.resume
+                .committed
+                .is_some_and(|f| protects(holds[*at].time, f))
+        };
+        let floor = usable.clone().rfind(is_passed);
+        let next = usable.find(|at| !is_passed(at));
+        Assignment {
+            floor,
+            next,
+            wants_new: next.is_none() && floor.is_none_or(|at| age(at) >= self.limit / RENEWALS),
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! One connection to Materialize. It runs queued statements in order, and then fetches a cursor.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::command::{Command, SourceCommand, SourceEvent};
+use super::{Now, SessionConfig, SessionError};
+use crate::catalog::{CatalogError, Table};
+use crate::classify::Phase;
+use crate::decode::Fields;
+use crate::planted::{self, Planted};
+use crate::server_error::ServerError;
+use crate::slice::Size;
+use crate::statements;
+
+/// How long one FETCH stays open. Rows arrive while it is open, so this adds no latency.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// If the server sends nothing for this long after the timeout of a FETCH, it counts as dead.
+const SILENCE: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Closed,
+    Connecting,
+    Idle,
+    Running(Phase, Then),
+    Sizing(Option<Size>),
+    Fetching {
+        since: Now,
+        has_rows: bool,
+        /// Whether an empty response proves the end.
+        proves_end: bool,
+    },
+    Ended,
+}
+
+/// What follows a statement.
+#[derive(Clone, Copy, Debug)]
+enum Then {
+    Continue,
+    Respond,
+    Fetch,
+}
+
+/// The result of an event.
+#[derive(Debug)]
+pub(super) enum Step {
+    Pending,
+    /// The queue is empty.
+    Idle,
+    /// The response to [`Connection::query`].
+    Response(Table),
+    /// The response to [`Connection::size`].
+    Sized(Size),
+    /// A FETCH reached its timeout without a row.
+    Quiet,
+    /// The stream has ended.
+    Ended,
+}
+
+/// Why a connection cannot continue.
+#[derive(Debug)]
+pub(super) enum SourceError {
+    /// An error of the server or the network that is not classified yet.
+    Server(Phase, ServerError),
+    /// An error that a later attempt may not meet.
+    Temporary(SessionError),
+    /// An error that ends the session.
+    Final(SessionError),
+}
+
+impl<E: Into<SessionError>> From<E> for SourceError {
+    fn from(error: E) -> Self {
+        Self::Final(error.into())
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    index: usize,
+    state: State,
+    queue: VecDeque<(String, Phase, Then)>,
+}
+
+impl Connection {
+    pub(super) fn new(index: usize) -> Self {
+        Self {
+            index,
+            state: State::Closed,
+            queue: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn index(&self) -> usize {
+        self.index
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    pub(super) fn is_ended(&self) -> bool {
+        matches!(self.state, State::Ended)
+    }
+
+    fn send(&self, command: SourceCommand, out: &mut VecDeque<Command>) {
+        out.push_back(Command::Source {
+            connection: self.index,
+            command,
+        });
+    }
+
+    /// Opens the connection. Does nothing if it is open.
+    pub(super) fn connect(&mut self, out: &mut VecDeque<Command>) {
+        if matches!(self.state, State::Closed | State::Ended) {
+            self.state = State::Connecting;
+            self.send(SourceCommand::Connect, out);
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, out: &mut VecDeque<Command>) {
+        if !matches!(self.state, State::Closed | State::Ended) {
+            self.send(SourceCommand::Disconnect, out);
+        }
+        self.state = State::Closed;
+        self.queue.clear();
+    }
+
+    /// Runs a statement and discards its rows.
+    pub(super) fn execute(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
+        self.enqueue(sql, phase, Then::Continue, out);
+    }
+
+    /// Runs a statement whose rows come back as [`Step::Response`].
+    pub(super) fn query(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
+        self.enqueue(sql, phase, Then::Respond, out);
+    }
+
+    /// Runs [`statements::size`] on an idle connection. Like a FETCH, it may take long and can be
+    /// interrupted.
+    pub(super) fn size(&mut self, sql: String, out: &mut VecDeque<Command>) {
+        let silence = statements::SIZE_TIMEOUT;
+        self.send(SourceCommand::Fetch { sql, silence }, out);
+        self.state = State::Sizing(None);
+    }
+
+    /// Declares a cursor and fetches it to its end.
+    pub(super) fn subscribe(&mut self, [begin, declare]: [String; 2], out: &mut VecDeque<Command>) {
+        self.execute(begin, Phase::Declare, out);
+        self.enqueue(declare, Phase::Declare, Then::Fetch, out);
+    }
+
+    fn enqueue(&mut self, sql: String, phase: Phase, then: Then, out: &mut VecDeque<Command>) {
+        self.queue.push_back((sql, phase, then));
+        self.connect(out);
+        if self.is_idle() {
+            self.run_next(out);
+        }
+    }
+
+    fn run_next(&mut self, out: &mut VecDeque<Command>) -> Step {
+        let Some((sql, phase, then)) = self.queue.pop_front() else {
+            self.state = State::Idle;
+            return Step::Idle;
+        };
+        self.send(SourceCommand::Run { sql }, out);
+        self.state = State::Running(phase, then);
+        Step::Pending
+    }
+
+    /// Notes a row. Returns false if no FETCH is running, so that the row must be ignored.
+    pub(super) fn accepts_row(&mut self, row: &(impl Fields + ?Sized)) -> bool {
+        if let State::Sizing(size) = &mut self.state {
+            *size = Size::parse(row);
+        }
+        let State::Fetching { has_rows, .. } = &mut self.state else {
+            return false;
+        };
+        *has_rows = true;
+        true
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        now: Now,
+        event: SourceEvent,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<Step, SourceError> {
+        match (self.state, event) {
+            (State::Closed | State::Ended, _) => Ok(Step::Pending),
+            (State::Connecting, SourceEvent::Connected(result)) => {
+                result.map_err(|error| SourceError::Server(Phase::SetUp, error))?;
+                let settings = statements::session_settings(config.cluster.as_deref());
+                for sql in settings.into_iter().rev() {
+                    self.queue.push_front((sql, Phase::SetUp, Then::Continue));
+                }
+                Ok(self.run_next(out))
+            }
+            (State::Running(phase, then), SourceEvent::Ran(result)) => {
+                self.state = State::Idle;
+                let table = result.map_err(|error| SourceError::Server(phase, error))?;
+                Ok(match then {
+                    Then::Continue => self.run_next(out),
+                    Then::Respond => {
+                        self.run_next(out);
+                        Step::Response(table)
+                    }
+                    Then::Fetch => {
+                        self.fetch(now, false, out);
+                        Step::Pending
+                    }
+                })
+            }
+            (
+                State::Fetching {
+                    since,
+                    has_rows,
+                    proves_end,
+                },
+                SourceEvent::Fetched(result),
+            ) => {
+                result.map_err(|error| SourceError::Server(Phase::Fetch, error))?;
+                if (proves_end || planted::is(Planted::EmptyFetchIsEnd)) && !has_rows {
+                    self.disconnect(out);
+                    self.state = State::Ended;
+                    return Ok(Step::Ended);
+                }
+                // An empty FETCH returns at once if the stream has ended, and at its timeout if the
+                // stream is only quiet.
+                let is_early = now.saturating_sub(since) < FETCH_TIMEOUT / 2;
+                self.fetch(now, !has_rows && is_early, out);
+                Ok(if has_rows || is_early {
+                    Step::Pending
+                } else {
+                    Step::Quiet
+                })
+            }
+            (State::Sizing(size), SourceEvent::Fetched(result)) => {
+                self.state = State::Idle;
+                result.map_err(|error| SourceError::Server(Phase::Declare, error))?;
+                Ok(Step::Sized(
+                    size.ok_or(CatalogError::Shape("the size of the object"))?,
+                ))
+            }
+            (state, event) => Err(SourceError::Final(SessionError::Unexpected {
+                event: event.name(),
+                state: match state {
+                    State::Connecting => "connecting",
+                    State::Running(..) | State::Sizing(_) => "running a statement",
+                    State::Fetching { .. } => "fetching",
+                    State::Closed | State::Idle | State::Ended => "idle",
+                },
+            })),
+        }
+    }
+
+    fn fetch(&mut self, now: Now, proves_end: bool, out: &mut VecDeque<Command>) {
+        let (sql, silence) = if proves_end {
+            (statements::fetch_or_end(), SILENCE)
+        } else {
+            (statements::fetch(FETCH_TIMEOUT), FETCH_TIMEOUT + SILENCE)
+        };
+        self.send(SourceCommand::Fetch { sql, silence }, out);
+        self.state = State::Fetching {
+            since: now,
+            has_rows: false,
+            proves_end,
+        };
+    }
+}

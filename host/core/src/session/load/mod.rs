@@ -1,0 +1,323 @@
+//! A snapshot that is written while it is read.
+//!
+//! ```text
+//!   slices at a held time ──> rows, by position ──> cache <──RowsWanted── sink
+//!             ^───────────── a position before the cache ─┘
+//! ```
+//!
+//! A slice always has the same rows in the same order. So a rewind, a retried write and a lost
+//! connection are one case: read the slice again, and skip to the position. A slice is drained at
+//! full speed, so that the server does not buffer for a slow sink; the next one waits for the sink.
+
+mod cache;
+mod rows;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::connection::{Connection, SourceError, Step};
+use super::{Command, Notice, Now, SessionConfig, SessionError, SourceEvent};
+use crate::chunk::Chunk;
+use crate::classify::{ErrorClass, Phase, classify, is_login_rejected};
+use crate::release::{STREAMED, Segment, SegmentId, Start};
+use crate::retry::Retries;
+use crate::server_error::ServerError;
+use crate::slice::{BucketOrdinals, Relation, Size, Slice};
+use crate::types::{Guarantee, Timestamp, View};
+use cache::Cache;
+
+/// What to load.
+#[derive(Debug)]
+pub(super) struct LoadPlan {
+    pub(super) views: Arc<[View]>,
+    /// For each view. One that needs no snapshot has size zero.
+    pub(super) relations: Vec<(Relation, Size)>,
+    pub(super) read_at: Timestamp,
+    /// The time that the rows stand for, which is later for scheduled views.
+    pub(super) as_of: Timestamp,
+    pub(super) result_limit: u64,
+    pub(super) marks_violations: bool,
+    /// Whether a first pass only counts. The server's count includes duplicates, and the sink is
+    /// promised the exact number of rows that it will pull.
+    pub(super) counts_first: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    BetweenSlices,
+    Reading,
+    Backoff { until: Now },
+}
+
+/// What a pass has seen so far.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    /// Rows for the sink, over all views.
+    position: u64,
+    /// Those of the current view.
+    rows: u64,
+    /// The server's rows behind them; a lower bound if there are key violations.
+    multiplicity: u64,
+    has_violations: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Load {
+    plan: LoadPlan,
+    connection: Connection,
+    state: State,
+    retries: Retries,
+    /// By view and in order.
+    slices: Vec<(usize, Slice)>,
+    /// The tally after each slice that this pass has finished.
+    finished: Vec<Tally>,
+    tally: Tally,
+    buckets: BucketOrdinals,
+    /// The rows of each view that the sink gets.
+    rows: Vec<u64>,
+    is_counting: bool,
+    /// The rows after those in the cache.
+    open: Option<Chunk>,
+    cache: Cache,
+    /// Rows below this position may have reached the sink, so their order must not change.
+    furthest: u64,
+    /// The row that the sink last asked for, and for how many bytes if it is still waiting.
+    cursor: u64,
+    wanted: Option<usize>,
+    /// Whether the sink has gone back beyond the cache. It is then likely to do so again.
+    has_missed: bool,
+    spill_quota: u64,
+}
+
+impl Load {
+    pub(super) fn new(
+        plan: LoadPlan,
+        connection: usize,
+        first_id: SegmentId,
+        config: &SessionConfig,
+    ) -> Self {
+        let mut load = Self {
+            connection: Connection::new(connection),
+            state: State::BetweenSlices,
+            retries: Retries::default(),
+            slices: Vec::new(),
+            finished: Vec::new(),
+            tally: Tally::default(),
+            buckets: BucketOrdinals::default(),
+            rows: plan.relations.iter().map(|(_, size)| size.rows).collect(),
+            is_counting: plan.counts_first,
+            open: None,
+            cache: Cache::new(first_id),
+            furthest: 0,
+            cursor: 0,
+            wanted: None,
+            has_missed: false,
+            spill_quota: config.spill_bytes.div_ceil(2),
+            plan,
+        };
+        for view in (0..load.rows.len()).filter(|view| load.rows[*view] > 0) {
+            // Whether a timestamp is sliced at all shows in its idempotency keys. So for events,
+            // only a refusal by the server may decide that.
+            let is_sliced =
+                load.planned_slices(view) > 1 && config.guarantee != Guarantee::AtLeastOnce;
+            let slices = load.split(view, Slice::WHOLE).filter(|_| is_sliced);
+            load.slices
+                .extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
+        }
+        load.is_counting &= !load.slices.is_empty();
+        load
+    }
+
+    fn planned_slices(&self, view: usize) -> u64 {
+        let (_, size) = self.plan.relations[view];
+        size.slices(self.plan.result_limit.min(self.spill_quota / 2))
+    }
+
+    fn split(&self, view: usize, slice: Slice) -> Option<Vec<(usize, Slice)>> {
+        let parts = if slice == Slice::WHOLE {
+            self.planned_slices(view)
+        } else {
+            2
+        };
+        let parts = self.plan.relations[view].0.split(slice, parts)?;
+        Some(parts.into_iter().map(|part| (view, part)).collect())
+    }
+
+    /// The view and slice to read; `None` at the end.
+    fn current(&self) -> Option<(usize, Slice)> {
+        self.slices.get(self.finished.len()).copied()
+    }
+
+    pub(super) fn is_counting(&self) -> bool {
+        self.is_counting
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.cache.spilled < self.spill_quota
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.cache.memory
+    }
+
+    pub(super) fn spilled_bytes(&self) -> u64 {
+        self.cache.spilled
+    }
+
+    /// The sink's position, and the number of rows.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        (self.cursor, self.rows.iter().sum())
+    }
+
+    pub(super) fn timeout(&self) -> Option<Now> {
+        match self.state {
+            State::Backoff { until } => Some(until),
+            State::BetweenSlices | State::Reading => None,
+        }
+    }
+
+    /// What stands for the rows in a write.
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = Segment> {
+        let views = self.rows.iter().zip(&self.plan.relations).zip(0..);
+        views
+            .map(|((rows, (_, size)), view)| Segment {
+                id: STREAMED,
+                view,
+                rows: *rows as usize,
+                bytes: size.bytes as usize,
+                min: self.plan.as_of,
+                max: self.plan.as_of,
+                chunk: None,
+            })
+            .filter(|segment| segment.rows > 0)
+    }
+
+    /// Frees everything, and fails a waiting request.
+    pub(super) fn close(mut self, reason: &str, out: &mut VecDeque<Command>) {
+        self.connection.disconnect(out);
+        self.cache.reset(0, out);
+        if self.wanted.is_some() {
+            out.push_back(Command::Rows(Err(reason.into())));
+        }
+    }
+
+    pub(super) fn request(&mut self, row: u64, max_bytes: usize, out: &mut VecDeque<Command>) {
+        (self.cursor, self.wanted) = (row, Some(max_bytes));
+        if row < self.cache.start() {
+            self.has_missed = true;
+            self.connection.disconnect(out);
+            self.state = State::BetweenSlices;
+            self.finished.retain(|tally| tally.position <= row);
+            self.open = None;
+            self.cache.reset(row, out);
+        }
+    }
+
+    /// Responds to the sink, frees memory and starts the next slice, as far as each is possible.
+    pub(super) fn pump(&mut self, now: Now, config: &SessionConfig, out: &mut VecDeque<Command>) {
+        // A quarter is left for the changes that arrive meanwhile.
+        let memory = config.memory_bytes / 4 * 3;
+        let disk_margin = self.spill_quota / 4;
+        let margin = disk_margin.min(memory as u64 / 2);
+        self.cache.evict(
+            self.cursor,
+            if self.has_missed { disk_margin } else { margin },
+            out,
+        );
+
+        let (ahead, current) = (self.cache.bytes_from(self.cursor), self.current());
+        let is_enough = |max: &mut usize| ahead > margin.min(*max as u64) || current.is_none();
+        if let Some(max_bytes) = self.wanted.take_if(is_enough) {
+            out.push_back(Command::Rows(Ok(self.cache.get(self.cursor, max_bytes))));
+        }
+        self.cache.spill(memory, out);
+
+        if self.timeout().is_some_and(|until| until <= now) {
+            self.state = State::BetweenSlices;
+        }
+        if let Some((view, slice)) = current
+            && self.state == State::BetweenSlices
+            && ahead <= disk_margin
+        {
+            self.state = State::Reading;
+            self.tally = self.finished.last().copied().unwrap_or_default();
+            self.buckets.reset();
+            let (start, end) = (
+                Start::SnapshotAt(self.plan.read_at),
+                self.plan.read_at.saturating_add(1),
+            );
+            self.connection.subscribe(
+                self.plan.relations[view]
+                    .0
+                    .subscribe(slice, start, Some(end)),
+                out,
+            );
+        }
+    }
+
+    /// Takes an event of the connection. After an error that is not final, a snapshot at another
+    /// time may succeed.
+    pub(super) fn handle(
+        &mut self,
+        now: Now,
+        event: SourceEvent,
+        jitter: f64,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        match self.connection.handle(now, event, config, out) {
+            Ok(Step::Ended) => {
+                self.state = State::BetweenSlices;
+                self.retries.reset();
+                self.finish_slice(config)
+            }
+            Ok(_) => Ok(()),
+            Err(SourceError::Server(phase, error)) => {
+                self.failed(now, phase, error, jitter, config, out)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn failed(
+        &mut self,
+        now: Now,
+        phase: Phase,
+        error: ServerError,
+        jitter: f64,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        use ErrorClass::{Canceled, CredentialsExpired, FellBehind, ResultTooLarge, Transient};
+        self.connection.disconnect(out);
+        self.state = State::BetweenSlices;
+        let class = classify(phase, error.code.as_deref(), &error.message);
+        let is_transient = matches!(class, Transient | FellBehind | CredentialsExpired)
+            || is_login_rejected(error.code.as_deref());
+        let error = SessionError::Server { class, error };
+        if is_transient && let Some(wait) = self.retries.next_wait(&config.retry, now, None, jitter)
+        {
+            self.state = State::Backoff {
+                until: now.saturating_add(wait),
+            };
+            let failures = self.retries.failures();
+            out.push_back(Command::Tell(Notice::Retrying {
+                error,
+                wait,
+                failures,
+                is_first: false,
+            }));
+            return Ok(());
+        }
+        let may_reorder = self.finished.last().map_or(0, |tally| tally.position) >= self.furthest;
+        match (class, self.current()) {
+            (ResultTooLarge, Some((view, slice))) if may_reorder => {
+                let (at, parts) = (self.finished.len(), self.split(view, slice).ok_or(error)?);
+                self.slices.splice(at..=at, parts);
+                Ok(())
+            }
+            (Canceled, _) => Err(SourceError::Final(error)),
+            _ => Err(SourceError::Temporary(error)),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Decodes and counts the rows of a slice.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{Load, Tally};
+use crate::chunk::Chunk;
+use crate::decode::{Decoded, Decoder, Fields};
+use crate::release::{CHUNK_BYTES, StreamError};
+use crate::session::connection::SourceError;
+use crate::session::reader::{key_violation, stream_error};
+use crate::session::{Command, SessionConfig, SessionError};
+
+impl Load {
+    /// Takes rows of the current slice, and returns how many were changes.
+    pub(in crate::session) fn handle_rows<R: Fields>(
+        &mut self,
+        names: &[String],
+        rows: impl IntoIterator<Item = R>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<u64, SourceError> {
+        let mut rows = rows.into_iter().peekable();
+        let is_expected = rows
+            .peek()
+            .is_some_and(|row| self.connection.accepts_row(row));
+        let Some((index, _)) = self.current().filter(|_| is_expected) else {
+            return Ok(0);
+        };
+        let broken = |error| stream_error(index, error, config);
+        let view = &self.plan.views[index];
+        let mut decoder =
+            Decoder::new(view, config.envelope, names).map_err(|error| broken(error.into()))?;
+        decoder.marks_violations = self.plan.marks_violations;
+        let open = self
+            .open
+            .get_or_insert_with(|| Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty)));
+        let tally = &mut self.tally;
+        let before = tally.position;
+        for row in rows {
+            let at = open.rows();
+            let decoded = decoder.decode(&row, open);
+            let (found, is_violation) = match decoded
+                .map_err(|error| broken(StreamError::from(error).at(&decoder, &row)))?
+            {
+                Decoded::Progress(_) => continue,
+                Decoded::Change(time) => (time, false),
+                Decoded::KeyViolation(time) => (time, true),
+            };
+            let expected = self.plan.read_at;
+            if found != expected {
+                return Err(broken(StreamError::WrongStart { expected, found }));
+            }
+            open.timestamps[at] = self.plan.as_of;
+            tally.multiplicity = tally.multiplicity.saturating_add(open.count(at));
+            if is_violation {
+                let letter =
+                    key_violation(Arc::new(open.slice(at..at + 1)), &self.plan.views, config)?;
+                if !self.plan.counts_first {
+                    let object = config.views[index].object.clone();
+                    return Err(SourceError::Temporary(SessionError::Recount(object)));
+                }
+                // These are durable before the write begins.
+                out.extend(self.is_counting.then_some(letter));
+                tally.has_violations = true;
+                if !self.plan.marks_violations {
+                    open.pop();
+                    continue;
+                }
+            }
+            if self.is_counting || tally.position < self.cache.end + at as u64 {
+                open.pop();
+            } else {
+                self.furthest = self.furthest.max(tally.position + 1);
+            }
+            let ordinal = decoder
+                .ordinal(&row, tally.rows as u32, &mut self.buckets)
+                .map_err(|error| broken(error.into()))?;
+            if let Some(slot) = open.ordinals.get_mut(at) {
+                *slot = ordinal;
+            }
+            tally.position += 1;
+            tally.rows += 1;
+        }
+        let (expected, found) = (self.rows[index], tally.rows);
+        if found > expected {
+            return Err(broken(StreamError::WrongCount { expected, found }));
+        }
+        // A view's last rows are withheld until it is proved complete, so the sink cannot commit.
+        let view_end = tally.position + (expected - found);
+        let has_last_row = self.cache.end + open.rows() as u64 >= view_end;
+        if !has_last_row && open.byte_len() >= CHUNK_BYTES.min(config.memory_bytes / 4) {
+            self.seal();
+        }
+        Ok(self.tally.position - before)
+    }
+
+    fn seal(&mut self) {
+        if let Some(chunk) = self.open.take().filter(|chunk| chunk.rows() > 0) {
+            self.cache.push(chunk);
+        }
+    }
+
+    pub(super) fn finish_slice(&mut self, config: &SessionConfig) -> Result<(), SourceError> {
+        let at = self.finished.len();
+        let (view, _) = self.slices[at];
+        if self
+            .slices
+            .get(at + 1)
+            .is_none_or(|(next, _)| *next != view)
+        {
+            self.check_count(view)
+                .map_err(|error| stream_error(view, error, config))?;
+            self.rows[view] = self.tally.rows;
+            self.seal();
+            self.tally = Tally {
+                position: self.tally.position,
+                ..Tally::default()
+            };
+        }
+        self.finished.push(self.tally);
+        if self.is_counting && self.current().is_none() {
+            self.is_counting = false;
+            self.finished.clear();
+        }
+        Ok(())
+    }
+
+    fn check_count(&self, view: usize) -> Result<(), StreamError> {
+        let expected = self.rows[view];
+        let found = if self.is_counting {
+            self.tally.multiplicity
+        } else {
+            self.tally.rows
+        };
+        let is_lower_bound = self.is_counting && self.tally.has_violations;
+        if found == expected || (is_lower_bound && found < expected) {
+            Ok(())
+        } else {
+            Err(StreamError::WrongCount { expected, found })
+        }
+    }
+}

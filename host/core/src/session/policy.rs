@@ -1,0 +1,119 @@
+//! How a session deals with short history, unproved keys and views that compute errors.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::{OnHistoryLoss, SessionConfig};
+use crate::catalog::{CatalogError, ResolvedObject};
+use crate::evolution::SchemaPolicy;
+use crate::types::Envelope;
+
+/// What to do about a key that Materialize has not proved unique.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum KeyCheck {
+    /// Report it at the start.
+    #[default]
+    Warn,
+    /// Detect duplicates with a second subscription, and restore a row whose key is unique again.
+    Watch,
+    /// Nothing.
+    Trust,
+}
+
+/// What to do when a view computes an error.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum OnViewError {
+    /// Stop.
+    #[default]
+    Stall,
+    /// Wait until the view is healthy, and take a new snapshot of it.
+    Wait,
+}
+
+/// Source-side settings of a session. The default needs nothing from the driver beyond
+/// [`SessionConfig::connections`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SourcePolicy {
+    /// Enables [holds](crate::hold) for objects with short retention, up to this age. The driver
+    /// must execute [`Command::HoldHistory`](super::Command::HoldHistory).
+    pub hold_limit: Option<Duration>,
+    /// Whether a held object gets a new snapshot when its history is lost, whatever
+    /// [`SessionConfig::on_history_loss`] says.
+    pub resnapshots_held: bool,
+    /// Whether an unavailable target is retried beyond the retry budget, up to the hold limit.
+    pub retries_while_held: bool,
+    /// What to do about unproved keys.
+    pub key_check: KeyCheck,
+    /// Whether the sink gets a key violation as a delete with count 2, in snapshots too, so that it
+    /// can keep a row on which other data depends.
+    pub marks_violations: bool,
+    /// What to do when a view computes an error.
+    pub on_view_error: OnViewError,
+    /// Whether the driver reads the catalog, for several sessions at once. It must execute
+    /// [`Command::Catalog`](super::Command::Catalog).
+    pub shares_catalog: bool,
+    /// Snapshots of more bytes are written while they are read, as are those that come near the
+    /// server's result limit or the spill limit. The driver must serve
+    /// [`STREAMED`](crate::release::STREAMED) segments.
+    pub stream_above: Option<u64>,
+    /// What to do about changed columns, views and sink settings.
+    pub schema: SchemaPolicy,
+}
+
+impl SourcePolicy {
+    /// The number of connections of a session: [`SessionConfig::connections`], and after those two
+    /// for each view whose key may be watched.
+    pub fn connections(&self, config: &SessionConfig) -> usize {
+        let watches = self.key_check == KeyCheck::Watch && config.envelope == Envelope::Upsert;
+        config.connections() + usize::from(watches) * 2 * config.views.len()
+    }
+
+    /// [`Self::connections`], and after those one that is open only during a streamed snapshot.
+    pub fn peak_connections(&self, config: &SessionConfig) -> usize {
+        self.connections(config) + usize::from(self.stream_above.is_some())
+    }
+
+    /// Whether holds retain this object's history, rather than its retention setting. A transaction
+    /// cannot span timelines.
+    pub fn holds(&self, found: &ResolvedObject, config: &SessionConfig) -> bool {
+        self.hold_limit.is_some()
+            && !found.object.has_own_timeline
+            && found.resumable_for() < config.commit_lag()
+    }
+
+    /// What to do when this object's history is lost.
+    pub fn on_history_loss(&self, found: &ResolvedObject, config: &SessionConfig) -> OnHistoryLoss {
+        let is_short = found.object.retention < config.commit_lag();
+        if self.resnapshots_held && is_short && self.holds(found, config) {
+            OnHistoryLoss::Resnapshot
+        } else {
+            config.on_history_loss
+        }
+    }
+
+    /// Refuses an object that a session could not resume.
+    pub(super) fn admit(
+        &self,
+        found: &ResolvedObject,
+        config: &SessionConfig,
+    ) -> Result<(), CatalogError> {
+        // A hold covers the object's indexes, too.
+        if self.holds(found, config) {
+            return Ok(());
+        }
+        found.object.check_index()?;
+        found.object.check_timeline(config.views.len())?;
+        if config.allow_short_retention {
+            return Ok(());
+        }
+        found
+            .object
+            .check_retention(&found.kind, config.commit_lag())
+    }
+}

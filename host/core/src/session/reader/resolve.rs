@@ -1,0 +1,306 @@
+//! Resolves the configured names before reading, and checks them periodically while reading.
+//!
+//! ```text
+//!   connect ──> look up all objects ──> ask for proved keys ──> wait for a hold ──> resolved
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{Outcome, Phase, Reader};
+use crate::catalog::{
+    BatchLookUp, CatalogError, Frontiers, LookUpResult, Names, ResolvedObject, Table,
+};
+use crate::classify::{self, ErrorClass, classify};
+use crate::hold::HoldTarget;
+use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
+use crate::session::connection::{SourceError, Step};
+use crate::session::{KeyCheck, Now, SessionConfig};
+use crate::types::{Envelope, Frontier};
+
+/// Time between two checks of how far the history reaches back and which objects have the names.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Reading starts without a hold if none is open after this long.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) enum Resolving {
+    Connecting,
+    Cluster,
+    Objects {
+        cluster: String,
+        look_up: Box<BatchLookUp>,
+    },
+    SharedLookUp,
+    Keys,
+    Hold {
+        until: Now,
+    },
+}
+
+impl Reader {
+    /// Takes a step of a view's connection while the objects are resolved.
+    pub(super) fn resolve(
+        &mut self,
+        now: Now,
+        view: usize,
+        step: Result<Step, SourceError>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<Outcome, SourceError> {
+        let Phase::Resolving(state) = &mut self.phase else {
+            return Ok(Outcome::Nothing);
+        };
+        let step = match step {
+            // A configured key works without its proof.
+            Err(SourceError::Server(phase, error))
+                if matches!(state, Resolving::Keys)
+                    && !config.views[view].key.is_empty()
+                    && classify(phase, error.code.as_deref(), &error.message)
+                        == ErrorClass::Fatal =>
+            {
+                Step::Response(Table::default())
+            }
+            step => step?,
+        };
+        let all_idle = self
+            .streams
+            .iter()
+            .all(|stream| stream.connection.is_idle());
+        let first = &mut self.streams[0].connection;
+        match (&mut *state, step) {
+            (Resolving::Connecting, Step::Idle) if all_idle && self.policy.shares_catalog => {
+                *state = Resolving::SharedLookUp;
+                self.request(CatalogRequest::LookUp(config.object_names()?), out);
+            }
+            (Resolving::Connecting, Step::Idle) if all_idle => {
+                first.query("SHOW cluster".into(), classify::Phase::SetUp, out);
+                *state = Resolving::Cluster;
+            }
+            (Resolving::Cluster, Step::Response(table)) => {
+                let cluster = table.text(0, 0).unwrap_or_default().into();
+                let look_up = Box::new(BatchLookUp::new(config.object_names()?));
+                first.query(look_up.query(), classify::Phase::SetUp, out);
+                *state = Resolving::Objects { cluster, look_up };
+            }
+            (Resolving::Objects { cluster, look_up }, Step::Response(table)) => {
+                match look_up.handle(&table, cluster) {
+                    None => first.query(look_up.query(), classify::Phase::SetUp, out),
+                    Some(results) => return self.looked_up(now, results, config, out),
+                }
+            }
+            (Resolving::Keys, Step::Response(plan)) => {
+                self.objects[view].set_keys(&plan);
+                return Ok(self.hold_if_keys_known(now, config, out));
+            }
+            _ => {}
+        }
+        Ok(Outcome::Nothing)
+    }
+
+    fn looked_up(
+        &mut self,
+        now: Now,
+        results: Vec<LookUpResult>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<Outcome, SourceError> {
+        let mut objects = Vec::new();
+        for (view, result) in results.into_iter().enumerate() {
+            let found = result.map_err(|error| match (error, self.objects.get(view)) {
+                (CatalogError::Unknown(_), Some(known)) => {
+                    CatalogError::Dropped(known.object.name()).into()
+                }
+                (error @ CatalogError::NoStorage(_), _) => SourceError::Temporary(error.into()),
+                (error, _) => error.into(),
+            })?;
+            self.policy.admit(&found, config)?;
+            out.push_back(Command::Tell(Notice::Resolved {
+                object: found.object.name(),
+                id: found.object.id.clone(),
+            }));
+            objects.push(found);
+        }
+        self.objects = objects;
+        self.phase = Phase::Resolving(Resolving::Keys);
+        for (view, found) in self.objects.iter().enumerate() {
+            let is_trusted =
+                self.policy.key_check == KeyCheck::Trust && !config.views[view].key.is_empty();
+            if config.envelope == Envelope::Upsert && !is_trusted {
+                // It names the object, so it fails in the same way as a DECLARE.
+                let connection = &mut self.streams[view].connection;
+                connection.query(found.keys_query(), classify::Phase::Declare, out);
+            }
+        }
+        Ok(self.hold_if_keys_known(now, config, out))
+    }
+
+    /// The hold comes before the epoch is claimed, so that it overlaps that of a predecessor.
+    fn hold_if_keys_known(
+        &mut self,
+        now: Now,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        if !self
+            .streams
+            .iter()
+            .all(|stream| stream.connection.is_idle())
+        {
+            return Outcome::Nothing;
+        }
+        self.report_once(config, out);
+        let held = self
+            .objects
+            .iter()
+            .filter(|found| self.policy.holds(found, config));
+        let targets: Vec<_> = held.map(|found| HoldTarget::from(&found.object)).collect();
+        let was_holding = std::mem::replace(&mut self.is_holding, !targets.is_empty());
+        if was_holding || self.is_holding {
+            out.push_back(Command::HoldHistory(targets));
+        }
+        if self.is_holding {
+            let until = now.saturating_add(HOLD_TIMEOUT);
+            self.phase = Phase::Resolving(Resolving::Hold { until });
+            return Outcome::Nothing;
+        }
+        self.phase = Phase::Resolved;
+        Outcome::Resolved
+    }
+
+    /// Ends the wait for a hold.
+    pub(in crate::session) fn hold_settled(&mut self) -> Outcome {
+        if !matches!(self.phase, Phase::Resolving(Resolving::Hold { .. })) {
+            return Outcome::Nothing;
+        }
+        self.phase = Phase::Resolved;
+        Outcome::Resolved
+    }
+
+    /// Reports how keys and history are handled, unless an earlier lookup has.
+    fn report_once(&mut self, config: &SessionConfig, out: &mut VecDeque<Command>) {
+        for (found, view) in self.objects.iter().zip(&config.views) {
+            let object = found.object.name();
+            let held = self
+                .policy
+                .holds(found, config)
+                .then(|| Notice::HoldingHistory {
+                    object: object.clone(),
+                    policy: self.policy.on_history_loss(found, config),
+                });
+            let key = if config.envelope != Envelope::Upsert {
+                None
+            } else if view.key.is_empty() {
+                found
+                    .proved_key()
+                    .map(|key| Notice::KeyInferred { object, key })
+            } else {
+                let is_valid = found.view(None, &view.key, config.envelope).is_ok();
+                let warns =
+                    is_valid && self.policy.key_check == KeyCheck::Warn && !found.proves(&view.key);
+                warns.then(|| Notice::KeyNotProved {
+                    object,
+                    key: view.key.clone(),
+                })
+            };
+            for notice in held.into_iter().chain(key) {
+                if !self.reported.contains(&notice) {
+                    self.reported.push(notice.clone());
+                    out.push_back(Command::Tell(notice));
+                }
+            }
+        }
+    }
+
+    fn request(&mut self, request: CatalogRequest, out: &mut VecDeque<Command>) {
+        self.catalog_request += 1;
+        let id = self.catalog_request;
+        out.push_back(Command::Catalog { id, request });
+    }
+
+    /// Takes the response to a [`Command::Catalog`].
+    pub(in crate::session) fn handle_catalog(
+        &mut self,
+        now: Now,
+        id: u64,
+        response: CatalogResponse,
+        committed: Option<Frontier>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        if id != self.catalog_request {
+            return Outcome::Nothing;
+        }
+        match response {
+            CatalogResponse::LookedUp(results) => results
+                .map_err(|error| SourceError::Server(classify::Phase::SetUp, error))
+                .and_then(|results| self.looked_up(now, results, config, out))
+                .unwrap_or_else(|error| self.failed(now, 0, error, config, out)),
+            CatalogResponse::Polled(frontiers, names) => {
+                self.schedule_poll(now, out);
+                if committed.is_some() && self.side.is_idle() {
+                    self.polled(&frontiers, &names, committed, config, out);
+                }
+                Outcome::Nothing
+            }
+        }
+    }
+
+    pub(super) fn object_ids(&self) -> Vec<String> {
+        self.objects
+            .iter()
+            .map(|found| found.object.id.clone())
+            .collect()
+    }
+
+    pub(super) fn schedule_poll(&mut self, now: Now, out: &mut VecDeque<Command>) {
+        if self.policy.shares_catalog {
+            self.request(CatalogRequest::Poll(self.object_ids()), out);
+        } else {
+            self.next_poll = Some(now.saturating_add(POLL_INTERVAL));
+        }
+    }
+
+    pub(super) fn polled(
+        &mut self,
+        frontiers: &BTreeMap<String, Frontiers>,
+        names: &Names,
+        committed: Option<Frontier>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        // The object was swapped, renamed or replaced. The stream would continue with the old
+        // object, without an error.
+        let mut objects = self.objects.iter().map(|found| &found.object);
+        if objects.any(|object| names.get(&object.id) != Some(&object.full_name)) {
+            self.look_up_again(out);
+            return;
+        }
+        for found in &self.objects {
+            let frontiers = frontiers.get(&found.object.id).copied();
+            self.report_margin(found, frontiers, committed, config, out);
+        }
+    }
+
+    pub(super) fn report_margin(
+        &self,
+        found: &ResolvedObject,
+        frontiers: Option<Frontiers>,
+        committed: Option<Frontier>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        // The margin says how long the sink could stop, and a hold does not outlast a stop.
+        if let Some((frontiers, committed)) = frontiers.zip(committed)
+            && !self.policy.holds(found, config)
+        {
+            let left = found.object.history_left(frontiers, committed);
+            out.push_back(Command::Tell(Notice::Margin {
+                object: found.object.name(),
+                margin_ms: left.clamp(i64::MIN.into(), i64::MAX.into()) as i64,
+                is_low: left < config.commit_lag().as_millis() as i128,
+            }));
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Decides whether a snapshot is streamed, and keeps its [`Load`] until the write has ended.
+//!
+//! ```text
+//!   estimate ──small──> one SUBSCRIBE for each view
+//!       └──large──> hold a time ──> count ──> load, beside subscriptions to the later changes
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{Outcome, Phase, Plan, Reader};
+use crate::classify::{self, ErrorClass, classify};
+use crate::session::connection::{SourceError, Step};
+use crate::session::load::{Load, LoadPlan};
+use crate::session::{Command, Notice, Now, SessionConfig, SessionError};
+use crate::slice::{self, Relation, Size};
+use crate::statements;
+use crate::types::{Envelope, Guarantee, Timestamp};
+
+/// The sizes of the views that need a snapshot.
+#[derive(Debug, Default)]
+pub(super) struct Sizes {
+    of_views: BTreeMap<usize, Size>,
+    result_limit: u64,
+}
+
+impl Reader {
+    /// Asks for the sizes: exactly at a held time, or else as an estimate.
+    pub(super) fn size(
+        &mut self,
+        mut plan: Plan,
+        as_of: Option<Timestamp>,
+        out: &mut VecDeque<Command>,
+    ) {
+        plan.sizes = Sizes::default();
+        for view in &plan.snapshots {
+            self.streams[*view].connection.query(
+                statements::RESULT_LIMIT.into(),
+                classify::Phase::SetUp,
+                out,
+            );
+        }
+        self.phase = Phase::Sizing(plan, as_of);
+    }
+
+    pub(super) fn sizing_step(
+        &mut self,
+        now: Now,
+        view: usize,
+        step: Result<Step, SourceError>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        let Phase::Sizing(plan, as_of) = &mut self.phase else {
+            return Ok(());
+        };
+        let size = match step {
+            Ok(Step::Response(table)) => {
+                plan.sizes.result_limit = slice::result_limit(&table)?;
+                let object = &self.objects[view].object;
+                let sql =
+                    statements::size(&statements::by_id(&object.id, &object.full_name), *as_of);
+                self.streams[view].connection.size(sql, out);
+                return Ok(());
+            }
+            Ok(Step::Sized(size)) => size,
+            Ok(_) => return Ok(()),
+            Err(SourceError::Server(phase, error)) => {
+                match classify(phase, error.code.as_deref(), &error.message) {
+                    // The subscription works without an estimate, or reports the cause itself.
+                    ErrorClass::Fatal | ErrorClass::StreamPoisoned if as_of.is_none() => {
+                        Size::default()
+                    }
+                    // Only the new hold is lost, and not the history since the last commit.
+                    class @ ErrorClass::HistoryLost => {
+                        return Err(SourceError::Temporary(SessionError::Server {
+                            class,
+                            error,
+                        }));
+                    }
+                    _ => return Err(SourceError::Server(phase, error)),
+                }
+            }
+            Err(error) => return Err(error),
+        };
+        plan.sizes.of_views.insert(view, size);
+        if plan.sizes.of_views.len() < plan.snapshots.len() {
+            return Ok(());
+        }
+        let (mut plan, as_of) = (std::mem::take(plan), *as_of);
+        if as_of.is_some() {
+            self.start(now, &plan, as_of, config, out);
+        } else {
+            let bytes = plan
+                .sizes
+                .of_views
+                .values()
+                .map(|size| size.bytes)
+                .fold(0, u64::saturating_add);
+            // Rows can be several times larger here than in the server's encoding.
+            let limit = (plan.sizes.result_limit / 2).min(config.spill_quota() / 8);
+            plan.is_streamed = self
+                .policy
+                .stream_above
+                .is_some_and(|above| bytes > above.min(limit));
+            self.hold_or_start(now, plan, config, out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_load(
+        &mut self,
+        sizes: &Sizes,
+        read_at: Timestamp,
+        as_of: Timestamp,
+        config: &SessionConfig,
+    ) {
+        let relation = |view| {
+            let size = sizes.of_views.get(&view).copied().unwrap_or_default();
+            (
+                Relation::new(&self.objects[view].object, &self.views[view], config),
+                size,
+            )
+        };
+        let plan = LoadPlan {
+            views: self.views.clone(),
+            relations: (0..self.views.len()).map(relation).collect(),
+            read_at,
+            as_of,
+            result_limit: sizes.result_limit,
+            marks_violations: self.policy.marks_violations,
+            // Duplicates are normal without a key, and events cannot be taken back.
+            counts_first: self.has_duplicates
+                || config.envelope == Envelope::Diff
+                || config.guarantee == Guarantee::AtLeastOnce,
+        };
+        // Apart from the ids of held segments, and of loads that the disk may not have forgotten yet.
+        self.loads = self.loads.wrapping_add(1);
+        let first_id = (1 << 63) | (u64::from(self.loads) << 40);
+        self.load = Some(Load::new(
+            plan,
+            self.policy.connections(config),
+            first_id,
+            config,
+        ));
+    }
+
+    /// Ends the load, and the hold of its time.
+    pub(super) fn end_load(&mut self, out: &mut VecDeque<Command>) {
+        if let Some(load) = self.load.take() {
+            load.close(INTERRUPTED, out);
+            if self.side.is_holding() {
+                self.side.disconnect(out);
+            }
+        }
+    }
+
+    /// Whether the write in flight can no longer get its rows.
+    pub(in crate::session) fn is_load_lost(&self) -> bool {
+        self.is_writing_load && self.load.is_none()
+    }
+
+    pub(in crate::session) fn load_progress(&self) -> Option<(u64, u64)> {
+        self.load.as_ref().map(Load::progress)
+    }
+
+    pub(in crate::session) fn load_timeout(&self) -> Option<Now> {
+        self.load.as_ref()?.timeout()
+    }
+
+    pub(in crate::session) fn request_rows(
+        &mut self,
+        row: u64,
+        max_bytes: usize,
+        out: &mut VecDeque<Command>,
+    ) {
+        match &mut self.load {
+            Some(load) => load.request(row, max_bytes, out),
+            None => out.push_back(Command::Rows(Err(INTERRUPTED.into()))),
+        }
+    }
+
+    pub(in crate::session) fn pump_load(
+        &mut self,
+        now: Now,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        if let Some(load) = &mut self.load {
+            load.pump(now, config, out);
+        }
+    }
+
+    /// Starts over at a new time. If the sink is writing, the session does so once it has returned.
+    pub(super) fn load_failed(
+        &mut self,
+        now: Now,
+        failure: SourceError,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        self.end_load(out);
+        let error = match failure {
+            SourceError::Temporary(error) => error,
+            other => return self.failed(now, 0, other, config, out),
+        };
+        if matches!(error, SessionError::Recount(_)) {
+            self.has_duplicates = true;
+        } else if self.load_failures == config.retry.attempts {
+            return Outcome::Failed(error);
+        } else {
+            self.load_failures += 1;
+        }
+        out.push_back(Command::Tell(Notice::Retrying {
+            error,
+            wait: Duration::ZERO,
+            failures: self.load_failures,
+            is_first: false,
+        }));
+        if !self.is_writing_load {
+            self.drop_held(out);
+            self.look_up_again(out);
+        }
+        Outcome::Nothing
+    }
+}
+
+const INTERRUPTED: &str = "the snapshot was interrupted";

@@ -1,0 +1,326 @@
+//! Routes the rows and events of each view's connections.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{Outcome, Phase, Reader};
+use crate::chunk::Chunk;
+use crate::classify::{ErrorClass, classify};
+use crate::decode::{Decoder, Fields};
+use crate::release::{Accepted, Segment, StreamError};
+use crate::scan::{NarrowError, Scan};
+use crate::session::command::{Command, DeadLetter, Notice, SourceEvent};
+use crate::session::connection::{Connection, SourceError, Step};
+use crate::session::key_watch::KeyWatch;
+use crate::session::{Now, OnKeyViolation, SessionConfig, SessionError};
+use crate::types::View;
+
+/// The subscription of one view.
+#[derive(Debug)]
+pub(super) struct ViewStream {
+    pub(super) connection: Connection,
+    pub(super) scan: Option<Scan>,
+    pub(super) watch: Option<KeyWatch>,
+    /// Whether a whole FETCH has passed since the last row.
+    pub(super) is_quiet: bool,
+    /// The columns of the result.
+    names: Vec<String>,
+    decoder: Option<Decoder>,
+}
+
+impl ViewStream {
+    pub(super) fn new(index: usize) -> Self {
+        Self {
+            connection: Connection::new(index),
+            scan: None,
+            watch: None,
+            is_quiet: false,
+            names: Vec::new(),
+            decoder: None,
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, out: &mut VecDeque<Command>) {
+        self.connection.disconnect(out);
+        if let Some(watch) = self.watch.take() {
+            watch.stop(out);
+        }
+        self.decoder = None;
+        self.scan = None;
+    }
+
+    /// Whether rows are waiting for the key watch.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.watch.as_ref().is_some_and(KeyWatch::is_blocked)
+    }
+}
+
+impl Reader {
+    /// The first of the two connections of a view's key watch.
+    pub(super) fn watch_connection(&self, view: usize) -> usize {
+        self.streams.len() + 1 + 2 * view
+    }
+
+    /// The view that a connection belongs to; `None` for the side connection.
+    pub(super) fn view_of(&self, connection: usize) -> Option<usize> {
+        let watch = connection.checked_sub(self.watch_connection(0));
+        Some(watch.map_or(connection, |offset| offset / 2))
+            .filter(|view| *view < self.streams.len())
+    }
+
+    pub(super) fn handle_view_event(
+        &mut self,
+        now: Now,
+        view: usize,
+        connection: usize,
+        event: SourceEvent,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<Outcome, SourceError> {
+        let stream = &mut self.streams[view];
+        if connection != view {
+            if let Some(watch) = &mut stream.watch {
+                watch.handle(now, connection, event, config, out)?;
+            }
+            self.drain_watch(view, config, out)?;
+            return Ok(Outcome::Nothing);
+        }
+        self.was_connected |= matches!(event, SourceEvent::Connected(Ok(())));
+        let step = stream.connection.handle(now, event, config, out);
+        if matches!(self.phase, Phase::Resolving(_)) {
+            return self.resolve(now, view, step, config, out);
+        }
+        if matches!(self.phase, Phase::Sizing(..)) {
+            self.sizing_step(now, view, step, config, out)?;
+            return Ok(Outcome::Nothing);
+        }
+        match (step, &mut stream.scan) {
+            (Err(SourceError::Server(phase, error)), Some(scan))
+                if classify(phase, error.code.as_deref(), &error.message)
+                    == ErrorClass::ResultTooLarge =>
+            {
+                let error = SessionError::Server {
+                    class: ErrorClass::ResultTooLarge,
+                    error,
+                };
+                scan.narrow().map_err(|cause| match cause {
+                    NarrowError::Indivisible => SourceError::Final(error),
+                    NarrowError::Interrupted => SourceError::Temporary(error),
+                })?;
+                stream.connection.disconnect(out);
+                stream.connection.subscribe(scan.statements(), out);
+            }
+            (Ok(Step::Ended), Some(scan)) if !scan.is_last_piece() => {
+                let progress = scan.advance(stream.names.len());
+                stream.connection.subscribe(scan.statements(), out);
+                if let Some(row) = progress {
+                    self.watch_or_accept(view, &row, config, out)?;
+                }
+            }
+            (Ok(Step::Ended), _) => self.end_if_drained(view, config, out)?,
+            (Ok(Step::Quiet), _) => self.quiet(view, out),
+            (Ok(_), _) => {}
+            (Err(error), _) => return Err(error),
+        }
+        Ok(Outcome::Nothing)
+    }
+
+    /// Takes rows of the FETCH that runs on a connection.
+    pub(in crate::session) fn handle_rows<R: Fields>(
+        &mut self,
+        now: Now,
+        connection: usize,
+        names: &[String],
+        rows: impl IntoIterator<Item = R>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        if connection == self.policy.connections(config) {
+            match self
+                .load
+                .as_mut()
+                .map_or(Ok(0), |load| load.handle_rows(names, rows, config, out))
+            {
+                Ok(changes) => self.changes_read += changes,
+                Err(error) => return self.load_failed(now, error, config, out),
+            }
+            return Outcome::Nothing;
+        }
+        let Some(view) = self.view_of(connection) else {
+            return Outcome::Nothing;
+        };
+        let stream = &mut self.streams[view];
+        let mut rows = rows.into_iter().peekable();
+        let handled = if connection != view {
+            let Some(watch) = &mut stream.watch else {
+                return Outcome::Nothing;
+            };
+            rows.try_for_each(|row| Ok(watch.push_duplicate(&row)?))
+        } else if rows
+            .peek()
+            .is_some_and(|row| stream.connection.accepts_row(row))
+        {
+            stream.is_quiet = false;
+            if stream.names != names {
+                stream.names = names.to_vec();
+                stream.decoder = None;
+            }
+            rows.try_for_each(|row| {
+                if self.streams[view]
+                    .scan
+                    .as_mut()
+                    .is_some_and(|scan| scan.accepts(&row))
+                {
+                    self.watch_or_accept(view, &row, config, out)?;
+                }
+                Ok(())
+            })
+        } else {
+            Ok(())
+        };
+        match handled.and_then(|()| self.drain_watch(view, config, out)) {
+            Ok(()) => Outcome::Nothing,
+            Err(error) => self.failed(now, view, error, config, out),
+        }
+    }
+
+    fn watch_or_accept(
+        &mut self,
+        view: usize,
+        row: &impl Fields,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        let watch = self.streams[view].watch.as_mut();
+        if watch.map_or(Ok(true), |watch| watch.passes(row))? {
+            self.accept(view, row, config, out)?;
+        }
+        Ok(())
+    }
+
+    /// Accepts the rows that no longer wait for the key watch.
+    fn drain_watch(
+        &mut self,
+        view: usize,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        loop {
+            let stream = &mut self.streams[view];
+            let Some(watch) = &mut stream.watch else {
+                return Ok(());
+            };
+            if let Some(statements) = watch.take_deferred() {
+                stream.connection.subscribe(statements, out);
+            }
+            match watch.pop(&stream.names, out) {
+                Some(row) => self.accept(view, &row, config, out)?,
+                None => return self.end_if_drained(view, config, out),
+            }
+        }
+    }
+
+    fn accept(
+        &mut self,
+        view: usize,
+        row: &(impl Fields + ?Sized),
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        let stream = &mut self.streams[view];
+        let broken = |error| stream_error(view, error, config);
+        let decoder = match &stream.decoder {
+            Some(decoder) => decoder,
+            None => {
+                let decoder = Decoder::new(&self.views[view], config.envelope, &stream.names);
+                let mut decoder = decoder.map_err(|error| broken(error.into()))?;
+                decoder.marks_violations = self.policy.marks_violations;
+                stream.decoder.insert(decoder)
+            }
+        };
+        let accepted = self.held[view].accept(decoder, row);
+        match accepted.map_err(|error| broken(error.at(decoder, row)))? {
+            Accepted::Nothing => {}
+            Accepted::Held => self.changes_read += 1,
+            Accepted::Advanced(_) => {
+                self.recovered();
+                self.has_advanced(view, config, out);
+            }
+            Accepted::KeyViolation(chunk) => {
+                out.push_back(key_violation(chunk, &self.views, config)?);
+                self.changes_read += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Between two refreshes, a scheduled view sends nothing, not even progress.
+    fn quiet(&mut self, view: usize, out: &mut VecDeque<Command>) {
+        self.streams[view].is_quiet = true;
+        if let Some(frontier) = self.closed()
+            && self.objects[view].is_scheduled()
+            && self.held[view].closed() == Some(frontier)
+        {
+            self.recovered();
+            out.push_back(Command::Tell(Notice::AwaitingRefresh { frontier }));
+        }
+    }
+
+    fn end_if_drained(
+        &mut self,
+        view: usize,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        let is_drained = |stream: &ViewStream| stream.connection.is_ended() && !stream.is_blocked();
+        if !is_drained(&self.streams[view]) {
+            return Ok(());
+        }
+        if let Some(watch) = self.streams[view].watch.take() {
+            watch.stop(out);
+        }
+        self.held[view]
+            .finish()
+            .map_err(|error| stream_error(view, error, config))?;
+        self.has_advanced(view, config, out);
+        if self.streams.iter().all(is_drained) {
+            self.disconnect(out);
+            self.phase = Phase::Ended;
+        }
+        Ok(())
+    }
+}
+
+/// The dead letter for a duplicated key, or the error if the policy is to stall.
+pub(in crate::session) fn key_violation(
+    chunk: Arc<Chunk>,
+    views: &Arc<[View]>,
+    config: &SessionConfig,
+) -> Result<Command, SessionError> {
+    if config.on_key_violation == OnKeyViolation::Stall {
+        return Err(SessionError::KeyViolation {
+            object: config.views[chunk.view as usize].object.clone(),
+            time: chunk.timestamps[0],
+        });
+    }
+    Ok(Command::DeadLetter(Box::new(DeadLetter {
+        views: views.clone(),
+        segments: vec![Segment::alone(chunk)],
+        category: "key-violation".into(),
+        message: "several rows have this key, so none of them is written: \
+                  source.key must be unique"
+            .into(),
+    })))
+}
+
+pub(in crate::session) fn stream_error(
+    view: usize,
+    error: StreamError,
+    config: &SessionConfig,
+) -> SourceError {
+    let object = config.views[view].object.clone();
+    match error {
+        StreamError::Refreshed => SourceError::Temporary(SessionError::Refreshed(object)),
+        error => SourceError::Final(SessionError::Stream { object, error }),
+    }
+}

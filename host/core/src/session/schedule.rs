@@ -1,0 +1,72 @@
+//! Decides when the sink is called: commits, heartbeats and maintenance.
+
+use std::time::Duration;
+
+use super::{Now, Session};
+use crate::hold;
+
+/// Unlike a commit, a heartbeat is not paced by the source.
+const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
+
+impl Session {
+    /// When the next commit may start, if there is something to commit.
+    pub(super) fn next_commit(&self) -> Option<Now> {
+        if !self.writer.is_ready() {
+            return None;
+        }
+        let closed = self.reader.closed()?;
+        // A snapshot replaces rows even if it does not advance the frontier.
+        let has_snapshot = self.reader.has_snapshot();
+        if !has_snapshot && self.reader.lower().is_some_and(|lower| closed <= lower) {
+            // Between refreshes nothing advances, so a heartbeat takes the place of idle commits.
+            let interval = self.config.idle_interval().max(MIN_HEARTBEAT);
+            return self
+                .reader
+                .awaits_refresh()
+                .then(|| self.writer.last_commit().saturating_add(interval));
+        }
+        // Three commits do not wait: a snapshot, the last one, and one with full buffers.
+        let at_once = has_snapshot || self.reader.is_ended() || self.reader.is_full(&self.config);
+        // Until the frontier passes the hold, a reconnect would need a snapshot.
+        let reaches_hold = self
+            .held_from
+            .zip(self.reader.lower())
+            .is_some_and(|(time, lower)| {
+                !hold::protects(time, lower) && hold::protects(time, closed)
+            });
+        let interval = if at_once {
+            Duration::ZERO
+        } else if self.reader.has_closed_rows() || reaches_hold || self.reader.is_scheduled() {
+            self.config.commit_interval
+        } else {
+            self.config.idle_interval()
+        };
+        Some(self.writer.last_commit().saturating_add(interval))
+    }
+
+    /// Maintenance comes before the next write, because under a steady load the sink would never be
+    /// idle.
+    pub(super) fn maintain_if_due(&mut self) {
+        let due = self.writer.next_maintenance(&self.config);
+        if self.ending.is_none() && due.is_some_and(|at| at <= self.now) {
+            self.writer.maintain(&mut self.commands);
+        }
+    }
+
+    pub(super) fn write_if_due(&mut self) {
+        if self.next_commit().is_none_or(|at| at > self.now) {
+            return;
+        }
+        let (config, out) = (&self.config, &mut self.commands);
+        let written = match self.reader.take(config.max_commit_bytes, out) {
+            Some((taken, lower)) => self.writer.write(taken, lower, config, out),
+            None if self.reader.awaits_refresh() => self.writer.heartbeat(config, out),
+            None => return,
+        };
+        if let Err(error) = written {
+            self.writer.stop();
+            self.fail(error);
+            self.pump();
+        }
+    }
+}

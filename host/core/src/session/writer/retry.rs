@@ -1,0 +1,60 @@
+//! Retries calls of the sink.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{Outcome, State, Then, Writer};
+use crate::batch::SinkError;
+use crate::session::command::{Command, Notice};
+use crate::session::{Now, OnFailure, SessionConfig, SessionError};
+
+impl Writer {
+    /// Schedules `then` after a failed call, or gives up.
+    pub(super) fn retry(
+        &mut self,
+        now: Now,
+        call: &'static str,
+        error: SinkError,
+        then: Then,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        let asked = match &error {
+            SinkError::Retryable(f) | SinkError::Unknown(f) => f
+                .retry_after_ms
+                .map(|ms| Duration::from_millis(u64::from(ms))),
+            _ => None,
+        };
+        let error = SessionError::of_sink(call, error);
+        if !matches!(
+            error,
+            SessionError::SinkRetryable(_)
+                | SessionError::SinkUnknown(_)
+                | SessionError::SinkTrapped(_)
+        ) {
+            return Outcome::Failed(error);
+        }
+        let jitter = self.entropy.unit();
+        let wait = self.retries.next_wait(&config.retry, now, asked, jitter);
+        // Stopping would release the holds, and so turn an outage into a new snapshot.
+        let outlasts = self.committed.is_some()
+            && config.on_failure == OnFailure::Stall
+            && !matches!(error, SessionError::SinkTrapped(_))
+            && now.saturating_sub(self.last_commit) < self.outage_limit;
+        let extended = || config.retry.backoff(self.retries.failures(), jitter);
+        let Some(wait) = wait.or_else(|| outlasts.then(extended)) else {
+            return self.give_up(error, then, config, out);
+        };
+        out.push_back(Command::Tell(Notice::Retrying {
+            error,
+            wait,
+            failures: self.retries.failures(),
+            is_first: !self.has_committed,
+        }));
+        self.state = State::Waiting {
+            until: now.saturating_add(wait),
+            then,
+        };
+        Outcome::Nothing
+    }
+}

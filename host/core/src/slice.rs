@@ -1,0 +1,170 @@
+//! Divides the rows of one timestamp by a hash, so that each part fits into `max_result_size`.
+
+use crate::catalog::{CatalogError, Object, Table};
+use crate::decode::Fields;
+use crate::release::Start;
+use crate::session::SessionConfig;
+use crate::statements::{self, LiveSubscribe};
+use crate::text::parse_unsigned;
+use crate::types::{Envelope, Frontier, Guarantee, View};
+
+/// A slice this narrow that is still too large consists of one row or key.
+const MAX_SLICES: u32 = 1 << 20;
+
+/// The narrowest slices of an event sink. Rows are numbered within them, see [`BucketOrdinals`].
+pub(crate) const BUCKETS: u32 = 1 << 12;
+
+/// The extra column in which the server reports a row's bucket.
+pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
+
+/// The rows whose hash is `index` modulo `modulus`, a power of two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Slice {
+    pub(crate) index: u32,
+    pub(crate) modulus: u32,
+}
+
+impl Slice {
+    pub(crate) const WHOLE: Self = Self {
+        index: 0,
+        modulus: 1,
+    };
+}
+
+/// An object as it is subscribed to.
+#[derive(Clone, Debug)]
+pub struct Relation {
+    sql: String,
+    /// Empty for the diff envelope.
+    key: Vec<String>,
+    /// The key if there is one, because the upsert envelope must see all of its rows together.
+    hashed: Vec<String>,
+    has_buckets: bool,
+}
+
+impl Relation {
+    /// The relation behind one view of a sink.
+    pub fn new(object: &Object, view: &View, config: &SessionConfig) -> Self {
+        let (key, hashed) = match config.envelope {
+            Envelope::Upsert => (view.key_names(), view.key_names()),
+            Envelope::Diff => (
+                Vec::new(),
+                view.columns.iter().map(|c| c.name.clone()).collect(),
+            ),
+        };
+        Self {
+            sql: statements::by_id(&object.id, &object.full_name),
+            key,
+            hashed,
+            has_buckets: config.guarantee == Guarantee::AtLeastOnce,
+        }
+    }
+
+    pub(crate) fn subscribe(
+        &self,
+        slice: Slice,
+        start: Start,
+        up_to: Option<Frontier>,
+    ) -> [String; 2] {
+        statements::subscribe_live(&LiveSubscribe {
+            of: if slice == Slice::WHOLE {
+                self.sql.clone()
+            } else {
+                statements::slice(&self.sql, &self.hashed, slice, self.has_buckets)
+            },
+            key: &self.key,
+            with_snapshot: start.is_snapshot(),
+            as_of: start.as_of(),
+            up_to,
+        })
+    }
+
+    /// Divides a slice into about `parts`, at least two. Returns `None` if it is indivisible.
+    pub(crate) fn split(&self, slice: Slice, parts: u64) -> Option<Vec<Slice>> {
+        let max = if self.has_buckets {
+            BUCKETS
+        } else {
+            MAX_SLICES
+        };
+        let parts = parts
+            .max(2)
+            .min((max / slice.modulus).into())
+            .next_power_of_two() as u32;
+        let part = |part| Slice {
+            index: slice.index + part * slice.modulus,
+            modulus: slice.modulus * parts,
+        };
+        (parts > 1).then(|| (0..parts).map(part).collect())
+    }
+}
+
+/// Numbers the rows of a sliced timestamp for an event sink.
+///
+/// A bucket lies within one slice of any slicing, and the server always sends its rows in the same
+/// order. So an ordinal made of the bucket and the position in it does not depend on the slicing.
+#[derive(Debug, Default)]
+pub(crate) struct BucketOrdinals(Vec<u32>);
+
+impl BucketOrdinals {
+    /// Above the ordinals of any unsliced timestamp, so that one key never names two changes.
+    pub(crate) const FIRST: u32 = 1 << 30;
+
+    /// Returns `None` if there is no such bucket, or it is full.
+    pub(crate) fn next(&mut self, bucket: u64) -> Option<u32> {
+        if self.0.is_empty() {
+            self.0.extend(Self::FIRST..Self::FIRST + BUCKETS);
+        }
+        let next = self.0.get_mut(usize::try_from(bucket).ok()?)?;
+        Some(std::mem::replace(next, next.checked_add(BUCKETS)?))
+    }
+
+    pub(crate) fn reset(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// The size of an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    /// Rows, including duplicates.
+    pub rows: u64,
+    /// Bytes in the server's encoding.
+    pub bytes: u64,
+}
+
+impl Size {
+    /// Parses the response to [`statements::size`].
+    pub fn parse(row: &(impl Fields + ?Sized)) -> Option<Self> {
+        if row.len() != 2 {
+            return None;
+        }
+        Some(Self {
+            rows: parse_unsigned(row.get(0)?)?,
+            bytes: row.get(1).map_or(Some(0), parse_unsigned)?,
+        })
+    }
+
+    /// How many slices of at most `limit` bytes it needs, with a margin for skew.
+    pub fn slices(self, limit: u64) -> u64 {
+        self.bytes
+            .div_ceil((limit - limit / 4).max(1))
+            .min(self.rows)
+    }
+}
+
+/// Parses the response to [`statements::RESULT_LIMIT`] into bytes.
+///
+/// # Errors
+/// Returns an error if it is not a byte size.
+pub fn result_limit(table: &Table) -> Result<u64, CatalogError> {
+    let parse = || {
+        let value = table.rows.first()?.first()?.as_deref()?;
+        let digits = value.trim_end_matches(char::is_alphabetic);
+        let unit = value[digits.len()..].trim_end_matches('B');
+        let power = ["", "k", "M", "G", "T"]
+            .iter()
+            .position(|known| *known == unit)?;
+        digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power))
+    };
+    parse().ok_or(CatalogError::Shape("max_result_size"))
+}

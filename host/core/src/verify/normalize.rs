@@ -1,0 +1,147 @@
+//! Changes that a sink makes to values on purpose. It names them in the pages that it reads back,
+//! and they are applied to both sides before the comparison.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::types::ColumnType;
+
+/// JSON that is nested deeper is compared as it is written.
+const MAX_DEPTH: usize = 128;
+
+/// One kind of change; see `wit/README.md`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Normalization {
+    ReplaceNul,
+    TrimEnd,
+    Decimal,
+    Float32,
+    Json,
+    Uuid,
+    /// One of a newer sink. The values are compared exactly.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Normalization {
+    /// Returns the normal form of a value of this type, or `None` if it stays as it is.
+    pub(super) fn apply(self, text: &str, ty: &ColumnType) -> Option<String> {
+        match self {
+            Self::ReplaceNul if *ty == ColumnType::Json => {
+                let parts = text
+                    .split(r"\\")
+                    .map(|part| part.replace(r"\u0000", "\u{fffd}"));
+                // The replacement can change the order of keys.
+                json(&parts.collect::<Vec<_>>().join(r"\\"), MAX_DEPTH)
+            }
+            Self::ReplaceNul => {
+                let replaced = text.replace('\0', "\u{fffd}");
+                let has_maps =
+                    matches!(ty, ColumnType::Other(name) if name == "map" || name == "list");
+                Some(if has_maps && replaced.contains('\u{fffd}') {
+                    sorted_maps(&replaced)?
+                } else {
+                    replaced
+                })
+            }
+            Self::TrimEnd => Some(text.trim_end_matches(' ').into()),
+            Self::Decimal => Some(numbers(text, decimal)),
+            Self::Float32 => Some(numbers(text, |number| {
+                Some(number.parse::<f32>().ok()?.to_string())
+            })),
+            Self::Json => json(text, MAX_DEPTH),
+            Self::Uuid => Some(text.replace(['-', '{', '}'], "").to_ascii_lowercase()),
+            Self::Unknown => None,
+        }
+    }
+}
+
+/// Rewrites a number, or each number of an array or vector.
+fn numbers(text: &str, normal: impl Fn(&str) -> Option<String>) -> String {
+    const DELIMITERS: [char; 5] = ['{', '}', '[', ']', ','];
+    let mut out = String::with_capacity(text.len());
+    for part in text.split_inclusive(DELIMITERS) {
+        let (number, delimiter) = part.split_at(part.trim_end_matches(DELIMITERS).len());
+        let number = number.trim().trim_matches('"');
+        out += normal(number).as_deref().unwrap_or(number);
+        out += delimiter;
+    }
+    out
+}
+
+/// One spelling for each decimal number, with all of its digits.
+fn decimal(text: &str) -> Option<String> {
+    let float: f64 = text.parse().ok()?;
+    if !text.contains(|c: char| c.is_ascii_digit()) {
+        return Some(float.to_string());
+    }
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let text = text.trim_start_matches(['+', '-']);
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{whole}{fraction}");
+    let digits = digits.trim_end_matches('0');
+    let exponent =
+        i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - digits.len() as i64;
+    Some(match (digits.trim_start_matches('0'), exponent) {
+        ("", _) => "0".into(),
+        (digits, 0) => format!("{sign}{digits}"),
+        (digits, _) => format!("{sign}{digits}e{exponent}"),
+    })
+}
+
+/// JSON without whitespace, with sorted keys and one spelling for each string and number.
+fn json(text: &str, depth: usize) -> Option<String> {
+    let Some(depth) = depth.checked_sub(1) else {
+        return Some(text.into());
+    };
+    let nested = |value: &RawValue| RawValue::from_string(json(value.get(), depth)?).ok();
+    let text = text.trim();
+    match text.as_bytes().first()? {
+        b'{' => {
+            let entries: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+            let entries = entries
+                .into_iter()
+                .map(|(key, value)| Some((key, nested(value)?)));
+            serde_json::to_string(&entries.collect::<Option<BTreeMap<_, _>>>()?).ok()
+        }
+        b'[' => {
+            let values: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+            serde_json::to_string(&values.into_iter().map(nested).collect::<Option<Vec<_>>>()?).ok()
+        }
+        b'"' => serde_json::to_string(&serde_json::from_str::<String>(text).ok()?).ok(),
+        _ => decimal(text).or_else(|| Some(text.into())),
+    }
+}
+
+/// Sorts the entries of each map in Materialize's text of a map or list.
+fn sorted_maps(text: &str) -> Option<String> {
+    // For each open brace: the items so far, and whether they are entries of a map.
+    let mut open = vec![(vec![String::new()], false)];
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for character in text.chars() {
+        match (character, is_quoted) {
+            ('{', false) => open.push((vec![String::new()], false)),
+            (',', false) => open.last_mut()?.0.push(String::new()),
+            ('}', false) => {
+                let (mut items, is_map) = open.pop()?;
+                if is_map {
+                    items.sort_unstable();
+                }
+                *open.last_mut()?.0.last_mut()? += &format!("{{{}}}", items.join(","));
+            }
+            _ => {
+                let (items, is_map) = open.last_mut()?;
+                let item = items.last_mut()?;
+                item.push(character);
+                *is_map |= !is_quoted && item.ends_with("=>");
+                is_quoted ^= character == '"' && !is_escaped;
+                is_escaped = character == '\\' && !is_escaped;
+            }
+        }
+    }
+    Some(open.pop().filter(|_| open.is_empty())?.0.join(","))
+}

@@ -1,0 +1,212 @@
+//! The steps of the demo.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use simulators::materialize::{ReplayOptions, Speed};
+use simulators::{materialize, turbopuffer};
+use tempfile::TempDir;
+use tokio::process::Child;
+
+use crate::program::{API_KEY, Program};
+use crate::proof;
+use crate::recording::Recording;
+use crate::target::Target;
+
+/// The replay speed: the recording's 90 seconds take three.
+const SPEED: f64 = 30.0;
+
+/// The recorded time between two progress lines.
+const STEP_MS: u64 = 15_000;
+
+/// The longest wait for a commit, or for the worker to stop.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The simulated servers. They stop when this is dropped.
+pub struct Demo {
+    materialize: materialize::Server,
+    turbopuffer: turbopuffer::Server,
+    target: Target,
+    folder: TempDir,
+}
+
+/// The state of the target at the end.
+#[non_exhaustive]
+pub struct Outcome {
+    /// The view.
+    pub object: String,
+    /// The number of its rows.
+    pub rows: usize,
+    /// The committed frontier.
+    pub frontier: u64,
+    /// The time from the first worker's start to the end of the stream.
+    pub elapsed: Duration,
+    /// The namespace that readers use.
+    pub namespace: String,
+    /// The number of requests that the target received.
+    pub requests: usize,
+    /// How the target differs from the view.
+    pub differences: Vec<String>,
+}
+
+impl Demo {
+    /// Starts the servers.
+    ///
+    /// # Errors
+    /// Returns an error if there is no free port or temporary folder.
+    pub async fn start() -> Result<Self> {
+        let options = turbopuffer::Options {
+            api_key: Some(API_KEY.into()),
+            ..Default::default()
+        };
+        let turbopuffer = turbopuffer::Server::start(options).await?;
+        Ok(Self {
+            materialize: materialize::Server::start(materialize::Options::default()).await?,
+            target: Target::new(turbopuffer.url())?,
+            turbopuffer,
+            folder: tempfile::tempdir().context("cannot create a folder; check TMPDIR")?,
+        })
+    }
+
+    /// Runs the demo once with the `mz-wasm-sink` at `path`, and calls `report` with each line of
+    /// progress. `rows` grows the stream.
+    ///
+    /// # Errors
+    /// Returns an error if a worker or `verify` fails.
+    pub async fn run(
+        &self,
+        path: &Path,
+        rows: Option<u64>,
+        report: &dyn Fn(&str),
+    ) -> Result<Outcome> {
+        let (folder, to) = (self.folder.path(), self.turbopuffer.url());
+        let program = Program {
+            path,
+            folder,
+            materialize_url: self.materialize.url(),
+        };
+        report(&format!(
+            "Materialize (simulated)  {}",
+            program.materialize_url
+        ));
+        report(&format!("turbopuffer (simulated)  {to}"));
+        // Compiles the component before the replay's clock starts.
+        program.output(&["inspect", "turbopuffer"]).await?;
+
+        let recording = Recording::extract(folder)?;
+        let control = self.materialize.control();
+        let speed = rows.map_or(Speed::Times(SPEED), |_| Speed::Max);
+        let object = control.replay(&recording.path, ReplayOptions { speed, rows })?;
+        let end = control
+            .recording_end(&object)?
+            .context("the recording has no end")?;
+        program.configure(&object, &recording.key, &to)?;
+        let announce = |command| {
+            report("");
+            report(&format!("$ mz-wasm-sink {command}"));
+            [command]
+        };
+        let follow = async |worker: &mut Child, steps_left: [u64; 3], mut frontier: u64| {
+            for steps in steps_left {
+                // Each step needs a new commit, even if the stream has ended already.
+                let wanted = end.saturating_sub(steps * STEP_MS).max(frontier + 1);
+                let namespace;
+                (frontier, namespace) = self.await_commit(&program, worker, wanted).await?;
+                let count = self.target.documents(&namespace, &recording).await?.len();
+                report(&format!("committed {frontier}: {count} rows in the target"));
+                if frontier >= end {
+                    break;
+                }
+            }
+            anyhow::Ok(())
+        };
+
+        let started = Instant::now();
+        let mut worker = program.spawn(&announce("run"))?;
+        follow(&mut worker, [5, 4, 3], 0).await?;
+        worker.kill().await?;
+        report("killed the worker with SIGKILL; the next one resumes from its checkpoint");
+        let (checkpoint, _) = self.committed().await?;
+        worker = program.spawn(&announce("run"))?;
+        follow(&mut worker, [2, 1, 0], checkpoint).await?;
+        let elapsed = started.elapsed();
+        program
+            .output(&announce("verify"))
+            .await?
+            .lines()
+            .for_each(report);
+        stop(worker).await?;
+
+        let (frontier, namespace) = self.committed().await?;
+        let expected = proof::expected(&control, &object, frontier, &recording)?;
+        let found = self.target.documents(&namespace, &recording).await?;
+        Ok(Outcome {
+            object,
+            rows: expected.len(),
+            frontier,
+            elapsed,
+            namespace,
+            requests: self.turbopuffer.requests().len(),
+            differences: proof::compare(&expected, &found),
+        })
+    }
+
+    /// Shell commands that show the view and the target.
+    pub fn queries(&self, outcome: &Outcome) -> [String; 2] {
+        let Outcome {
+            object, namespace, ..
+        } = outcome;
+        let (source, target) = (self.materialize.url(), self.turbopuffer.url());
+        let query = r#"{"rank_by":["id","asc"],"limit":5,"include_attributes":true}"#;
+        [
+            format!("psql '{source}' -c 'SELECT * FROM {object} LIMIT 5'"),
+            format!(
+                "curl -s -H 'Authorization: Bearer {API_KEY}' -d '{query}' {target}/v2/namespaces/{namespace}/query"
+            ),
+        ]
+    }
+
+    async fn committed(&self) -> Result<(u64, String)> {
+        self.target
+            .committed()
+            .await?
+            .context("nothing was committed")
+    }
+
+    /// Waits until the frontier reaches `wanted`, and returns it with the active namespace.
+    async fn await_commit(
+        &self,
+        program: &Program<'_>,
+        worker: &mut Child,
+        wanted: u64,
+    ) -> Result<(u64, String)> {
+        let (mut last, mut advanced) = (0, Instant::now());
+        loop {
+            program.ensure_running(worker)?;
+            match self.target.committed().await? {
+                Some(commit) if commit.0 >= wanted => return Ok(commit),
+                Some((frontier, _)) if frontier > last => {
+                    (last, advanced) = (frontier, Instant::now())
+                }
+                _ => ensure!(
+                    advanced.elapsed() < TIMEOUT,
+                    "nothing was committed for {TIMEOUT:?}"
+                ),
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+async fn stop(mut worker: Child) -> Result<()> {
+    let id = worker.id().context("the worker has ended")?;
+    kill(Pid::from_raw(id.try_into()?), Signal::SIGTERM)?;
+    let status = tokio::time::timeout(TIMEOUT, worker.wait())
+        .await
+        .context("the worker did not stop")??;
+    ensure!(status.success(), "the worker stopped with {status}");
+    Ok(())
+}

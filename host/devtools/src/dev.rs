@@ -1,0 +1,263 @@
+//! The session behind `mz-wasm-sink dev`.
+
+mod isolation;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
+use mz_sink_driver::{ReadBack as _, Sink as _};
+use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::{Deployment, Failure, Worker, WorkerContext, load, random_seed};
+use mz_sink_source::Session;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::emulation::{Emulation, Server};
+use crate::read_back::ReadableSink;
+
+/// How often the clock of the simulated Materialize advances.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Rows of each view that `rows;` requests from a real target.
+const PAGE_ROWS: u32 = 100;
+
+/// A simulated Materialize with a sink that reads it, across restarts of its worker.
+pub struct DevSession {
+    component: ComponentPlace,
+    deployment: Deployment,
+    /// The views for which a real target was found unused.
+    claimed: Option<Vec<View>>,
+    running: Option<WorkerTask>,
+    on_failure: fn(Failure),
+    session: Session,
+    servers: Vec<Server>,
+    _materialize: simulators::materialize::Server,
+    _folder: tempfile::TempDir,
+}
+
+impl DevSession {
+    /// Starts the servers and loads the sink. `on_failure` is called whenever a worker fails.
+    ///
+    /// # Errors
+    /// When a server cannot start, or the component or configuration is invalid.
+    pub async fn start(
+        component: ComponentPlace,
+        emulation: &Emulation,
+        on_failure: fn(Failure),
+    ) -> Result<Self, Failure> {
+        let options = simulators::materialize::Options {
+            tick: TICK,
+            ..simulators::materialize::Options::default()
+        };
+        let materialize = simulators::materialize::Server::start(options).await;
+        let materialize = materialize.map_err(|error| Failure::failed("emulator", error))?;
+        let run = format!("dev{:06x}", random_seed() & 0xff_ffff);
+        let folder = tempfile::tempdir().map_err(|error| Failure::failed("emulator", error))?;
+        let (mut config, servers) = emulation.start(&run).await?;
+        isolation::isolate(&mut config, &run, folder.path());
+        config.materialize.url = materialize.url();
+        config.source.allow_short_retention = true;
+        config.commit.idle_interval = TICK;
+        let names = Names {
+            url: "the URL".into(),
+            password: "the password".into(),
+        };
+        let connect = ConnectOptions::parse(names, &materialize.url(), None);
+        let connect = connect.map_err(|error| Failure::failed("emulator", error))?;
+        let session = Session::connect(&connect).await;
+        let session = session.map_err(|error| Failure::failed("emulator", error))?;
+        Ok(Self {
+            deployment: Deployment::load(&component, config, None).await?,
+            component,
+            claimed: None,
+            running: None,
+            on_failure,
+            session,
+            servers,
+            _materialize: materialize,
+            _folder: folder,
+        })
+    }
+
+    /// The configuration after isolation.
+    pub fn config(&self) -> &Config {
+        &self.deployment.config
+    }
+
+    /// A connection to the simulated Materialize.
+    pub fn materialize(&self) -> &Session {
+        &self.session
+    }
+
+    /// The lines of the banner that say where the sink writes.
+    ///
+    /// # Errors
+    /// When a connection setting is invalid.
+    pub fn targets(&self) -> Result<String, Failure> {
+        let (config, servers) = (self.config(), &self.servers);
+        let mut lines = String::new();
+        for server in servers {
+            lines += &format!("The target is {} (in memory)\n", server.url());
+        }
+        if servers.is_empty() {
+            for grant in &config.grants.http {
+                lines += &format!("The target is the REAL server {}\n", grant.url);
+            }
+        }
+        for (name, connection) in &config.postgres {
+            let options = load::connect_source(&Arc::new(config.clone()), name, connection)?();
+            let options = options.map_err(|error| Failure::usage("config", error))?;
+            lines += &format!(
+                "The target is the REAL PostgreSQL server {} (postgres.{name})\n",
+                options.target()
+            );
+        }
+        if isolation::has_real_target(config) {
+            let names = config
+                .source
+                .views()
+                .into_iter()
+                .filter_map(|view| view.name);
+            let names = names.collect::<Vec<_>>().join(", ");
+            lines += &format!(
+                "This session writes {names} as the sink {}.\n",
+                config.sink_id
+            );
+        }
+        Ok(lines)
+    }
+
+    /// The rows of each view in the emulators.
+    pub fn emulated_rows(&self) -> String {
+        let views = self.config().source.views();
+        let lines = views.iter().filter_map(|view| {
+            let own = view.object.rsplit('.').next().unwrap_or_default();
+            let name = view.name.as_deref().unwrap_or(own);
+            let rows = self.servers.iter().find_map(|server| server.rows(name))?;
+            Some(format!("{name}: {}\n", one_line(&rows)))
+        });
+        lines.collect()
+    }
+
+    /// Starts a worker if none runs: the objects did not exist yet, or the sink has failed.
+    /// Returns the reason if it cannot start yet.
+    ///
+    /// # Errors
+    /// When the target is in use, or the sink cannot be loaded.
+    pub async fn ensure_running(&mut self) -> Result<Option<SessionError>, Failure> {
+        if self
+            .running
+            .as_ref()
+            .is_some_and(|running| !running.has_ended())
+        {
+            return Ok(None);
+        }
+        let views = match isolation::views(&self.deployment).await {
+            Ok(views) => views,
+            Err(error) => return Ok(Some(error)),
+        };
+        if self.claimed.is_none() && isolation::has_real_target(&self.deployment.config) {
+            isolation::claim(&self.deployment, &views).await?;
+            self.claimed = Some(views);
+        }
+        self.running =
+            Some(WorkerTask::start(&self.component, self.config(), self.on_failure).await?);
+        Ok(None)
+    }
+
+    /// The response to `rows;`.
+    ///
+    /// # Errors
+    /// When the sink cannot be instantiated.
+    pub async fn rows(&self) -> Result<String, Failure> {
+        let emulated = self.emulated_rows();
+        if !emulated.is_empty() {
+            return Ok(emulated);
+        }
+        let Some(views) = &self.claimed else {
+            return Ok("no rows to show\n".into());
+        };
+        let mut sink = isolation::readable(&self.deployment)?;
+        let read = read_back(&mut sink, views).await;
+        sink.close().await;
+        Ok(read.unwrap_or_else(|error| {
+            let error = SessionError::of_sink("read-back", error);
+            format!("error: {}\n", one_line(&error.to_string()))
+        }))
+    }
+
+    /// Gives the last statement time to reach the target.
+    pub async fn settle(&self) {
+        tokio::time::sleep(3 * TICK).await;
+    }
+
+    /// Stops the worker and cleans a real target. Returns whether nothing is left there.
+    ///
+    /// # Errors
+    /// When the sink cannot be instantiated.
+    pub async fn finish(&mut self) -> Result<bool, Failure> {
+        if let Some(running) = self.running.take() {
+            running.stop().await;
+        }
+        match self.claimed.take() {
+            Some(views) => isolation::release(&self.deployment, &views).await,
+            None => Ok(true),
+        }
+    }
+}
+
+/// The first rows that a real target has of each view.
+async fn read_back(sink: &mut ReadableSink, views: &[View]) -> Result<String, SinkError> {
+    sink.open(views).await?;
+    let mut lines = String::new();
+    for (view, index) in views.iter().zip(0..) {
+        let Some(page) = sink.rows(index, None, PAGE_ROWS).await? else {
+            return Ok(
+                "the sink cannot read its target: export `read-back`, or set `test.read`\n".into(),
+            );
+        };
+        let more = page.next.map_or("", |_| " (first page)");
+        lines += &format!("{}: {}{more}\n", view.name, one_line(&page.rows));
+    }
+    Ok(lines)
+}
+
+/// A worker.
+struct WorkerTask {
+    task: JoinHandle<()>,
+    shutdown: watch::Sender<bool>,
+}
+
+impl WorkerTask {
+    async fn start(
+        component: &ComponentPlace,
+        config: &Config,
+        on_failure: fn(Failure),
+    ) -> Result<Self, Failure> {
+        let worker = Worker::prepare(component, config.clone(), WorkerContext::default()).await?;
+        let (shutdown, asked) = watch::channel(false);
+        let task = tokio::spawn(async move {
+            match worker.run(asked).await {
+                Err(error) if error.code() == "unknown-object" => {}
+                Err(error) => on_failure(error),
+                Ok(()) => {}
+            }
+        });
+        Ok(Self { task, shutdown })
+    }
+
+    fn has_ended(&self) -> bool {
+        self.task.is_finished()
+    }
+
+    async fn stop(self) {
+        self.shutdown.send_replace(true);
+        // The task has reported any failure.
+        let _ = self.task.await;
+    }
+}

@@ -1,0 +1,178 @@
+//! In-memory servers that replace the target, for `test` and `dev`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use mz_sink_config::{ComponentPlace, Config, Emulator};
+use mz_sink_runtime::Failure;
+
+/// The value of unset environment variables, if the target is an emulator.
+const SECRET: &str = "a-secret-of-the-test";
+
+/// A configuration whose target can be replaced by emulators.
+pub struct Emulation {
+    file: PathBuf,
+    text: String,
+    /// By the URL prefix that each reprefixes.
+    emulators: BTreeMap<String, Emulator>,
+}
+
+impl Emulation {
+    /// Reads a configuration. `target` reprefixes everything that is granted; otherwise the configuration says
+    /// what is emulated.
+    ///
+    /// # Errors
+    /// When the configuration cannot be used.
+    pub fn read(file: &Path, target: Option<Emulator>) -> Result<Self, Failure> {
+        let text = read(file)?;
+        let config = parse(&text, file, true)?;
+        let emulators = match target {
+            None => config.test.emulate.clone(),
+            Some(target) => {
+                let grants = config.grants.http.iter();
+                grants.map(|grant| (grant.url.clone(), target)).collect()
+            }
+        };
+        if target.is_some() && emulators.is_empty() {
+            let message = "is empty, so that the sink could not reach an emulator; add the URL that \
+                           it uses";
+            return Err(Failure::usage(
+                "config",
+                config.wrong("grants.http", message),
+            ));
+        }
+        let is_emulated = |url: &str| {
+            let mut prefixes = emulators.keys().map(|prefix| prefix.trim_end_matches('/'));
+            prefixes.any(|prefix| {
+                let rest = url.strip_prefix(prefix);
+                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            })
+        };
+        let mut grants = config.grants.http.iter();
+        if !emulators.is_empty()
+            && let Some(grant) = grants.find(|grant| !is_emulated(&grant.url))
+        {
+            let message = format!(
+                "does not have {}, which the sink may reach: the test would write to the real \
+                 server; add it, such as with \"receiver\", which takes every request",
+                grant.url
+            );
+            return Err(Failure::usage(
+                "config",
+                config.wrong("test.emulate", message),
+            ));
+        }
+        Ok(Self {
+            file: file.to_owned(),
+            text,
+            emulators,
+        })
+    }
+
+    /// The component that a configuration names.
+    ///
+    /// # Errors
+    /// When the configuration cannot be used.
+    pub fn named_component(file: &Path) -> Result<Option<ComponentPlace>, Failure> {
+        Ok(parse(&read(file)?, file, true)?.named_component().cloned())
+    }
+
+    /// The configuration, before any server is started.
+    ///
+    /// # Errors
+    /// When the configuration cannot be used. A real target needs its secrets.
+    pub fn config(&self) -> Result<Config, Failure> {
+        parse(&self.text, &self.file, !self.emulators.is_empty())
+    }
+
+    /// Starts the servers, and returns the configuration with which requests go to them. `run` takes the
+    /// place of `{{run}}`.
+    ///
+    /// # Errors
+    /// When the configuration cannot be used, or a server cannot be started.
+    pub async fn start(&self, run: &str) -> Result<(Config, Vec<Server>), Failure> {
+        let text = self.text.replace("{{run}}", run);
+        let mut config = parse(&text, &self.file, !self.emulators.is_empty())?;
+        let mut servers = Vec::new();
+        for (url, emulator) in &self.emulators {
+            let server = Server::start(*emulator).await?;
+            config.test.stand_ins.insert(url.clone(), server.url());
+            servers.push(server);
+        }
+        Ok((config, servers))
+    }
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(file)
+        .map_err(|error| Failure::usage("config", format!("{}: {error}", file.display())))
+}
+
+/// Reads a configuration. What only a real run needs may be missing.
+fn parse(text: &str, file: &Path, is_emulated: bool) -> Result<Config, Failure> {
+    let env = |name: &str| match std::env::var(name) {
+        Ok(value) => Some(value),
+        Err(_) if name == "MATERIALIZE_URL" => Some("postgres://test@localhost/test".into()),
+        Err(_) => None,
+    };
+    let config = Config::parse(text, file, env).and_then(Config::for_test);
+    let config = config.map_err(|error| Failure::usage("config", error))?;
+    Ok(if is_emulated {
+        config.with_placeholder_secrets(SECRET)
+    } else {
+        config
+    })
+}
+
+/// A running server. It ends when this is dropped.
+pub enum Server {
+    /// See [`Emulator::Kv`].
+    Kv(simulators::kv::Server),
+    /// See [`Emulator::Turbopuffer`].
+    Turbopuffer(simulators::turbopuffer::Server),
+    /// See [`Emulator::Receiver`].
+    Receiver(simulators::receiver::Server),
+}
+
+impl Server {
+    async fn start(emulator: Emulator) -> Result<Self, Failure> {
+        let started = match emulator {
+            Emulator::Kv => simulators::kv::Server::start(simulators::kv::Options::default())
+                .await
+                .map(Self::Kv),
+            Emulator::Turbopuffer => {
+                simulators::turbopuffer::Server::start(simulators::turbopuffer::Options::default())
+                    .await
+                    .map(Self::Turbopuffer)
+            }
+            Emulator::Receiver => simulators::receiver::Server::start()
+                .await
+                .map(Self::Receiver),
+        };
+        started.map_err(|error| {
+            let text = format!("cannot start a server on this machine: {error}");
+            Failure::failed("emulator", text)
+        })
+    }
+
+    /// The URL for clients.
+    pub fn url(&self) -> String {
+        match self {
+            Self::Kv(server) => server.url(),
+            Self::Turbopuffer(server) => server.url(),
+            Self::Receiver(server) => server.url(),
+        }
+    }
+
+    /// The rows of a view as a JSON array, if the server can tell: the values of a key-value store
+    /// whose keys begin with the name of the view and a slash.
+    pub fn rows(&self, view: &str) -> Option<String> {
+        let Self::Kv(server) = self else { return None };
+        let prefix = format!("{view}/");
+        let all = server.all();
+        let values = all.values().flat_map(|store| &store.values);
+        let rows = values.filter(|(key, _)| key.starts_with(&prefix));
+        let rows: Vec<_> = rows.map(|(_, row)| row.get()).collect();
+        Some(format!("[{}]", rows.join(",")))
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs the commands of `[test]`, which prepare, read and clean a target.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use mz_sink_core::types::{ColumnType, View};
+use serde_json::json;
+
+/// Runs a program with this input, and returns what it prints.
+///
+/// # Errors
+/// When it cannot be started, or fails. What it says about that goes to standard error.
+pub(crate) async fn run(command: &[String], input: Vec<u8>) -> Result<String, String> {
+    let (program, arguments) = command.split_first().ok_or("names no program")?;
+    let mut process = Command::new(program);
+    process.args(arguments).stdin(Stdio::piped());
+    process.stdout(Stdio::piped()).stderr(Stdio::inherit());
+    let program = program.clone();
+    let ran = tokio::task::spawn_blocking(move || {
+        let mut child = process.spawn()?;
+        if let Some(mut stdin) = child.stdin.take() {
+            // A program need not read it.
+            let _ = stdin.write_all(&input);
+        }
+        child.wait_with_output()
+    });
+    let ran = ran.await.map_err(|error| error.to_string())?;
+    let ran = ran.map_err(|error| format!("{program}: {error}"))?;
+    if !ran.status.success() {
+        return Err(format!("{program} ended with {}", ran.status));
+    }
+    Ok(String::from_utf8_lossy(&ran.stdout).into_owned())
+}
+
+/// Runs a program with views as its input.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) async fn run_with_views(command: &[String], views: &[View]) -> Result<(), String> {
+    let views = views.iter().map(|view| {
+        let columns = view.columns.iter().map(|column| {
+            json!({ "name": column.name, "type": sql(&column.ty), "nullable": column.nullable })
+        });
+        let key = view.key.iter().map(|at| &view.columns[*at].name);
+        json!({
+            "name": view.name,
+            "key": key.collect::<Vec<_>>(),
+            "columns": columns.collect::<Vec<_>>(),
+        })
+    });
+    let views = views.collect::<Vec<_>>();
+    run(command, json!(views).to_string().into_bytes())
+        .await
+        .map(drop)
+}
+
+/// The type as PostgreSQL and Materialize write it.
+fn sql(ty: &ColumnType) -> &str {
+    match ty {
+        ColumnType::Boolean => "boolean",
+        ColumnType::Int16 => "smallint",
+        ColumnType::Int32 => "integer",
+        ColumnType::Int64 => "bigint",
+        ColumnType::Uint16 => "uint2",
+        ColumnType::Uint32 => "uint4",
+        ColumnType::Uint64 => "uint8",
+        ColumnType::Float32 => "real",
+        ColumnType::Float64 => "double precision",
+        ColumnType::Numeric(_) => "numeric",
+        ColumnType::Bytes => "bytea",
+        ColumnType::Uuid => "uuid",
+        ColumnType::Json => "jsonb",
+        ColumnType::Date => "date",
+        ColumnType::Time => "time",
+        ColumnType::Timestamp => "timestamp",
+        ColumnType::TimestampTz => "timestamptz",
+        ColumnType::Interval => "interval",
+        ColumnType::MzTimestamp => "mz_timestamp",
+        ColumnType::Other(name) => name,
+        _ => "text",
+    }
+}

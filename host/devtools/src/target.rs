@@ -1,0 +1,187 @@
+//! The sink under test, and the target of each run.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_config::{ComponentPlace, Config, Emulator};
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::types::View;
+use mz_sink_kit::{Facts, Target};
+use mz_sink_runtime::deployment::load_component;
+use mz_sink_runtime::{Failure, Sandboxed, checkpoints, load};
+use mz_sink_sandbox::interpose::Interposer;
+use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
+
+use crate::emulation::{Emulation, Server};
+use crate::hooks;
+use crate::read_back::{ReadableSink, Reader};
+
+/// The time limits of one call. A run needs a fraction of this.
+const CALL: Duration = Duration::from_secs(20);
+const CPU: Duration = Duration::from_secs(10);
+
+/// The idle timeout of transactions, so that a new worker does not wait long for a stalled one.
+const TRANSACTION: Duration = Duration::from_secs(1);
+
+/// The same for a COPY, which counts as one statement.
+const STATEMENT: Duration = Duration::from_secs(3);
+
+/// A sink under test.
+pub struct SinkUnderTest {
+    component: SinkComponent,
+    name: String,
+    facts: Facts,
+    is_leased: bool,
+    schema_policy: SchemaPolicy,
+    config_schema: String,
+    emulation: Emulation,
+    scenarios: Option<PathBuf>,
+}
+
+/// Where one run writes.
+pub struct RunTarget {
+    run: String,
+    config: Config,
+    capabilities: Capabilities,
+    servers: Arc<Vec<Server>>,
+}
+
+impl SinkUnderTest {
+    /// Loads the component and its configuration.
+    pub async fn prepare(
+        place: &ComponentPlace,
+        file: &Path,
+        target: Option<Emulator>,
+    ) -> Result<Self, Failure> {
+        let emulation = Emulation::read(file, target)?;
+        let config = emulation.config()?;
+        let (component, inspection) = load_component(place, &config, None).await?;
+        Ok(Self {
+            name: format!("{} {}", inspection.name, inspection.version),
+            is_leased: checkpoints::is_leased(&inspection),
+            schema_policy: mz_sink_runtime::deployment::schema_policy(&config, &inspection),
+            facts: Facts {
+                guarantee: inspection.guarantee,
+                envelope: config.source.envelope.unwrap_or(inspection.envelope),
+                netted: inspection.netted,
+                has_maintenance: component.has_maintenance(),
+                digest: inspection.digest,
+            },
+            config_schema: inspection.config_schema,
+            component,
+            emulation,
+            scenarios: config.test.scenarios,
+        })
+    }
+
+    /// The sink's name and version.
+    pub fn name(&self) -> String {
+        if self.is_leased {
+            format!(
+                "{} (leased: not tested with requests delayed past the lease)",
+                self.name
+            )
+        } else {
+            self.name.clone()
+        }
+    }
+
+    /// The directory with scenarios of the author.
+    pub fn scenarios(&self) -> Option<&Path> {
+        self.scenarios.as_deref()
+    }
+}
+
+impl Target for SinkUnderTest {
+    type Sink = ReadableSink;
+    type Place = RunTarget;
+
+    fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    fn schema_policy(&self) -> SchemaPolicy {
+        self.schema_policy.clone()
+    }
+
+    fn is_leased(&self) -> bool {
+        self.is_leased
+    }
+
+    async fn place(&self, run: &str) -> Result<RunTarget, String> {
+        let refused = |error: Failure| error.text().to_owned();
+        let (mut config, servers) = self.emulation.start(run).await.map_err(refused)?;
+        for connection in config.postgres.values_mut() {
+            connection.idle_timeout = connection.idle_timeout.min(TRANSACTION);
+            connection.statement_timeout = connection.statement_timeout.min(STATEMENT);
+        }
+        Ok(RunTarget {
+            run: run.into(),
+            capabilities: mz_sink_runtime::capabilities::configure(&config).map_err(refused)?,
+            config,
+            servers: Arc::new(servers),
+        })
+    }
+
+    async fn prepare(&self, place: &RunTarget, views: &[View]) -> Result<(), String> {
+        match &place.config.test.prepare {
+            None => Ok(()),
+            Some(command) => hooks::run_with_views(command, views)
+                .await
+                .map_err(|error| format!("test.prepare: {error}")),
+        }
+    }
+
+    async fn clean(&self, place: &RunTarget, views: &[View]) -> bool {
+        match &place.config.test.clean {
+            None => false,
+            Some(command) => hooks::run_with_views(command, views).await.is_ok(),
+        }
+    }
+
+    fn sink(
+        &self,
+        place: &RunTarget,
+        interposer: Arc<dyn Interposer>,
+    ) -> Result<ReadableSink, String> {
+        let config = &place.config;
+        let limits = load::limits(config);
+        let mut sink = PluginSink::new(
+            self.component.clone(),
+            PluginOptions {
+                limits: Limits {
+                    call_timeout: limits.call_timeout.min(CALL),
+                    idle_timeout: limits.idle_timeout.min(CALL),
+                    cpu_timeout: limits.cpu_timeout.min(CPU),
+                    ..limits
+                },
+                capabilities: place.capabilities.clone(),
+                sink_id: self.sink_id(place),
+                config_json: load::sink_settings(config, &self.config_schema),
+            },
+        );
+        sink.interpose(interposer);
+        let reader = match &config.test.read {
+            Some(command) => Reader::Command(command.clone()),
+            None => Reader::Sink(place.servers.clone()),
+        };
+        Ok(ReadableSink::new(Sandboxed(sink), reader))
+    }
+
+    fn view_name(&self, place: &RunTarget, view: &str) -> String {
+        if self.is_new(place) {
+            view.into()
+        } else {
+            format!("{}_{view}", place.run)
+        }
+    }
+
+    fn sink_id(&self, place: &RunTarget) -> String {
+        format!("{}-{}", place.config.sink_id, place.run)
+    }
+
+    fn is_new(&self, place: &RunTarget) -> bool {
+        !place.servers.is_empty() && place.config.postgres.is_empty()
+    }
+}

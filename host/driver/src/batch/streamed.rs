@@ -1,0 +1,66 @@
+//! Gets the rows of a streamed snapshot from the run loop.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use mz_sink_core::batch::PullError;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::session::{Event, StreamedRows};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Part, load};
+use crate::spill::Spill;
+
+/// Carries [`Event::RowsWanted`] to the run loop.
+pub(crate) type RowRequests = mpsc::UnboundedSender<(Event, oneshot::Sender<StreamedRows>)>;
+
+/// The last response. Positions count only streamed rows.
+#[derive(Default)]
+pub(super) struct Streamed {
+    chunks: Vec<(u64, Arc<Chunk>)>,
+    pending: Option<oneshot::Receiver<StreamedRows>>,
+    error: Option<PullError>,
+}
+
+impl Streamed {
+    /// The chunk with `row` and the row's index in it; `None` if it has to be requested.
+    pub(super) fn get(&self, row: u64) -> Option<Result<(Arc<Chunk>, usize), PullError>> {
+        let mut chunks = self.chunks.iter();
+        match chunks.find(|(first, chunk)| (*first..first + chunk.rows() as u64).contains(&row)) {
+            Some((first, chunk)) => Some(Ok((chunk.clone(), (row - first) as usize))),
+            None => self.error.clone().map(Err),
+        }
+    }
+
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        row: u64,
+        max_bytes: usize,
+        requests: &RowRequests,
+        spill: &Spill,
+    ) -> Poll<()> {
+        while self.get(row).is_none() {
+            self.chunks.clear();
+            let pending = self.pending.get_or_insert_with(|| {
+                let (reply_to, response) = oneshot::channel();
+                // If the run loop has ended, the response says so.
+                let _ = requests.send((Event::RowsWanted { row, max_bytes }, reply_to));
+                response
+            });
+            let response = ready!(Pin::new(pending).poll(context));
+            self.pending = None;
+            let response = response.unwrap_or_else(|_| Err("the worker has ended".into()));
+            self.error = self.store(response, spill).err();
+        }
+        Poll::Ready(())
+    }
+
+    fn store(&mut self, response: StreamedRows, spill: &Spill) -> Result<(), PullError> {
+        for (first, segment) in response.map_err(PullError::SourceLost)? {
+            self.chunks.push((first, load(&Part::of(&segment), spill)?));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads a subscription of any size for a command, on one connection and without retries.
+
+use std::time::Duration;
+
+use mz_sink_core::classify::{ErrorClass, Phase};
+use mz_sink_core::decode::Fields;
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements;
+use tokio::time::Instant;
+
+use crate::disk::blocking;
+use crate::look_up::{run, server_error};
+use crate::source::{BlockEnd, RowBlock, Source};
+
+/// How long a FETCH waits for rows.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// If the server sends neither a row nor an end for this long, it counts as dead.
+const SILENCE: Duration = Duration::from_secs(600);
+
+/// Takes the rows of a [`Cursor`].
+pub(crate) trait Consumer {
+    type Error: From<SessionError>;
+
+    /// Called before the first row, and when the columns change.
+    fn columns(&mut self, names: &[String]) -> Result<(), Self::Error>;
+
+    /// May block.
+    fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
+}
+
+pub(crate) struct Cursor<'a, S: Source> {
+    source: &'a mut S,
+    scan: Scan,
+    names: Vec<String>,
+    /// When the running FETCH began.
+    since: Instant,
+    has_rows: bool,
+    proves_end: bool,
+}
+
+impl<'a, S: Source> Cursor<'a, S> {
+    pub(crate) async fn open(source: &'a mut S, scan: Scan) -> Result<Self, SessionError> {
+        let mut cursor = Self {
+            source,
+            scan,
+            names: Vec::new(),
+            since: Instant::now(),
+            has_rows: false,
+            proves_end: false,
+        };
+        cursor.declare().await?;
+        Ok(cursor)
+    }
+
+    pub(crate) fn is_last_piece(&self) -> bool {
+        self.scan.is_last_piece()
+    }
+
+    /// Replaces a subscription that has failed.
+    pub(crate) async fn reopen(&mut self, scan: Scan) -> Result<(), SessionError> {
+        self.scan = scan;
+        self.next_piece().await
+    }
+
+    async fn next_piece(&mut self) -> Result<(), SessionError> {
+        run(self.source, "ROLLBACK").await?;
+        self.declare().await
+    }
+
+    async fn declare(&mut self) -> Result<(), SessionError> {
+        for statement in self.scan.statements() {
+            self.source
+                .run(&statement)
+                .await
+                .map_err(|error| server_error(Phase::Declare, error))?;
+        }
+        self.fetch(true).await
+    }
+
+    async fn fetch(&mut self, proves_end: bool) -> Result<(), SessionError> {
+        (self.since, self.has_rows, self.proves_end) = (Instant::now(), false, proves_end);
+        let sql = if proves_end {
+            statements::fetch_or_end()
+        } else {
+            statements::fetch(FETCH_TIMEOUT)
+        };
+        self.source
+            .fetch(&sql)
+            .await
+            .map_err(|error| server_error(Phase::Fetch, error))
+    }
+
+    /// Passes on the next rows, if any come soon. Returns false at the end of the subscription.
+    pub(crate) async fn step<C: Consumer>(&mut self, consumer: &mut C) -> Result<bool, C::Error> {
+        let mut block = S::Block::default();
+        let end = self.source.next_block(&mut block, SILENCE).await;
+        let end = match end.map_err(|error| server_error(Phase::Fetch, error)) {
+            Err(SessionError::Server {
+                class: ErrorClass::ResultTooLarge,
+                ..
+            }) if self.scan.narrow().is_ok() => {
+                self.next_piece().await?;
+                return Ok(true);
+            }
+            end => end?,
+        };
+
+        if block.rows().next().is_some() {
+            self.has_rows = true;
+            if self.names != block.names() {
+                self.names = block.names().to_vec();
+                consumer.columns(&self.names)?;
+            }
+            blocking(|| {
+                block
+                    .rows()
+                    .filter(|row| self.scan.accepts(row))
+                    .try_for_each(|row| consumer.row(&row))
+            })?;
+        }
+        if end == BlockEnd::More {
+            return Ok(true);
+        }
+        if self.has_rows || !self.proves_end {
+            // An empty FETCH returns at once if the stream has ended.
+            self.fetch(!self.has_rows && self.since.elapsed() < FETCH_TIMEOUT / 2)
+                .await?;
+        } else if self.scan.is_last_piece() {
+            run(self.source, "COMMIT").await?;
+            return Ok(false);
+        } else {
+            if let Some(row) = self.scan.advance(self.names.len()) {
+                consumer.row(&row)?;
+            }
+            self.next_piece().await?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,135 @@
+//! Holds history for any number of sinks that connect as one role. [`mz_sink_core::hold`] decides
+//! which read transactions they need, and one task keeps those open.
+
+mod task;
+mod transaction;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mz_sink_core::hold::{HoldTarget, ResumePoint};
+use mz_sink_core::session::Event;
+use mz_sink_core::types::Timestamp;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+
+use crate::progress::Progress;
+use crate::source::Source;
+
+/// The holds of one role on one cluster. It connects only while a lease has objects to hold.
+#[derive(Clone)]
+pub struct HistoryHolds {
+    registry: Arc<Registry>,
+    /// Aborts the task, and so releases all holds, when the last handle or lease is dropped.
+    _task: Arc<JoinSet<()>>,
+}
+
+/// One worker's claim on history. After the worker has ended, its last hold stays until the lease is
+/// dropped or the age limit is reached, so that a successor can resume.
+pub struct HoldLease {
+    holds: HistoryHolds,
+    id: u64,
+}
+
+#[derive(Default)]
+struct Registry {
+    leases: Mutex<BTreeMap<u64, LeaseState>>,
+    next_id: AtomicU64,
+    requested: Notify,
+}
+
+struct LeaseState {
+    targets: Vec<HoldTarget>,
+    limit: Duration,
+    resume: ResumePoint,
+    /// Closed when the worker has ended.
+    events: mpsc::UnboundedSender<Event>,
+    progress: Arc<Progress>,
+    /// Whether the task has yet to see this request.
+    is_new: bool,
+    /// The last value of [`Event::HistoryHeld`].
+    reported: Option<Option<Timestamp>>,
+}
+
+impl Registry {
+    fn leases(&self) -> MutexGuard<'_, BTreeMap<u64, LeaseState>> {
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl HistoryHolds {
+    /// Starts the task on the current runtime. `new_source` returns an unconnected source.
+    pub fn spawn<S: Source>(
+        new_source: impl FnMut() -> S + Send + 'static,
+        cluster: Option<String>,
+    ) -> Self {
+        let registry = Arc::new(Registry::default());
+        let opener = transaction::Opener::new(Box::new(new_source), cluster);
+        let mut task = JoinSet::new();
+        task.spawn(task::HoldTask::new(registry.clone(), opener).run());
+        Self {
+            registry,
+            _task: Arc::new(task),
+        }
+    }
+
+    /// A lease for one worker.
+    pub fn lease(&self) -> Arc<HoldLease> {
+        Arc::new(HoldLease {
+            holds: self.clone(),
+            id: self.registry.next_id.fetch_add(1, Relaxed),
+        })
+    }
+}
+
+impl HoldLease {
+    /// Replaces the objects to hold. The response arrives on `events`.
+    pub(crate) fn hold(
+        &self,
+        targets: Vec<HoldTarget>,
+        limit: Duration,
+        resume: ResumePoint,
+        events: mpsc::UnboundedSender<Event>,
+        progress: Arc<Progress>,
+    ) {
+        let state = LeaseState {
+            targets,
+            limit,
+            resume,
+            events,
+            progress,
+            is_new: true,
+            reported: None,
+        };
+        self.holds.registry.leases().insert(self.id, state);
+        self.holds.registry.requested.notify_one();
+    }
+
+    pub(crate) fn advance(&self, resume: ResumePoint) {
+        if let Some(state) = self.holds.registry.leases().get_mut(&self.id) {
+            state.resume = resume;
+        }
+    }
+
+    /// Whether a hold covers all objects of this lease.
+    pub fn is_holding(&self) -> bool {
+        let leases = self.holds.registry.leases();
+        leases
+            .get(&self.id)
+            .is_some_and(|state| state.reported.flatten().is_some())
+    }
+
+    pub(crate) fn release(&self) {
+        if let Some(state) = self.holds.registry.leases().remove(&self.id) {
+            state.progress.set_hold(None);
+        }
+    }
+}
+
+impl Drop for HoldLease {
+    fn drop(&mut self) {
+        self.release();
+    }
+}

@@ -1,0 +1,234 @@
+//! Requests of two lease holders never overlap. Time is virtual.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::View;
+use mz_sink_driver::{CheckpointStore, Checkpointed, LeaseTerms, Sink};
+use tokio::time::{Instant, sleep};
+
+/// How long a request may be delayed, according to the manual.
+const MARGIN: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct State {
+    checkpoint: Option<String>,
+    /// Each request, with its worker.
+    requests: Vec<(u64, Instant)>,
+    /// This worker cannot reach the store.
+    partitioned: Option<u64>,
+    loses_commit: bool,
+}
+
+/// The store and the sink of one worker. The sink sends ten rows a second, one per request.
+#[derive(Clone, Default)]
+struct Fake {
+    worker: u64,
+    state: Arc<Mutex<State>>,
+}
+
+impl Fake {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    async fn claim(&self, worker: u64) -> Worker {
+        let fake = Self {
+            worker,
+            ..self.clone()
+        };
+        let mut sink = Checkpointed::leased(fake.clone(), fake, LeaseTerms::default());
+        let stored = sink.open(&[]).await.unwrap();
+        sink.write(batch(worker, 0), stored, format!("claim {worker}"))
+            .await
+            .unwrap();
+        sink
+    }
+
+    fn requests(&self, worker: u64) -> Vec<Instant> {
+        self.state()
+            .requests
+            .iter()
+            .filter(|(by, _)| *by == worker)
+            .map(|(_, at)| *at)
+            .collect()
+    }
+}
+
+type Worker = Checkpointed<Fake, Fake>;
+
+async fn write(worker: &mut Worker, rows: u64) -> Result<(), SinkError> {
+    let epoch = worker.sink.worker;
+    worker
+        .write(
+            batch(epoch, rows),
+            Some(format!("claim {epoch}")),
+            format!("batch {epoch}"),
+        )
+        .await
+}
+
+impl Sink for Fake {
+    async fn open(&mut self, _: &[View]) -> Result<Option<String>, SinkError> {
+        Ok(None)
+    }
+
+    async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        Ok(None)
+    }
+
+    async fn write(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        _: Option<String>,
+        _: String,
+    ) -> Result<(), SinkError> {
+        let rows = rows.info().rows;
+        for _ in 0..rows {
+            self.state().requests.push((self.worker, Instant::now()));
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+
+    async fn close(&mut self) {}
+}
+
+impl CheckpointStore for Fake {
+    async fn read(&mut self) -> Result<Option<String>, SinkError> {
+        if self.state().partitioned == Some(self.worker) {
+            std::future::pending::<()>().await;
+        }
+        let found = self.state().checkpoint.clone();
+        // The response is already old when it arrives.
+        sleep(Duration::from_millis(900)).await;
+        Ok(found)
+    }
+
+    async fn prepare(&mut self, expected: Option<&str>, _: &str) -> Result<(), SinkError> {
+        let found = self.read().await?;
+        if found.as_deref() == expected {
+            Ok(())
+        } else {
+            Err(SinkError::Conflict(found))
+        }
+    }
+
+    async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
+        let mut state = self.state();
+        if std::mem::take(&mut state.loses_commit) {
+            return Err(SinkError::Unknown(Failure {
+                code: "lost".into(),
+                message: String::new(),
+                retry_after_ms: None,
+            }));
+        }
+        if state.checkpoint.as_deref() != expected {
+            return Err(SinkError::Conflict(state.checkpoint.clone()));
+        }
+        state.checkpoint = Some(next.into());
+        Ok(())
+    }
+
+    async fn remove(&mut self, _: &str) -> Result<(), SinkError> {
+        unreachable!()
+    }
+}
+
+struct Batch(BatchInfo);
+
+fn batch(epoch: u64, rows: u64) -> Box<Batch> {
+    Box::new(Batch(BatchInfo {
+        lower: 0,
+        upper: rows,
+        committed: None,
+        generation: 1,
+        epoch,
+        rows,
+        bytes: 0,
+        snapshot_of: Vec::new(),
+    }))
+}
+
+impl BatchRows for Batch {
+    fn info(&self) -> &BatchInfo {
+        &self.0
+    }
+
+    fn next(&mut self, _: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
+        unreachable!()
+    }
+
+    fn rewind(&mut self) {}
+
+    fn reject(&mut self, _: u64, _: &str, _: &str) -> Result<u64, PullError> {
+        unreachable!()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_worker_stops_well_before_its_successor_starts() {
+    for fault in ["none", "partition", "kill", "pause"] {
+        for after_ms in (1000..4000).step_by(130) {
+            let world = Fake::default();
+            let mut old = world.claim(1).await;
+            let mut writing = Box::pin(write(&mut old, 1000));
+            tokio::time::timeout(Duration::from_millis(after_ms), &mut writing)
+                .await
+                .unwrap_err();
+            let takeover = async {
+                let mut new = world.claim(2).await;
+                world.state().partitioned = (fault != "none").then_some(1);
+                write(&mut new, 1).await.unwrap();
+            };
+            match fault {
+                "kill" => {
+                    drop(writing);
+                    takeover.await;
+                }
+                "pause" => {
+                    takeover.await;
+                    writing.await.unwrap_err();
+                }
+                _ => assert!(tokio::join!(writing, takeover).0.is_err()),
+            }
+            assert!(
+                *world.requests(1).last().unwrap() + MARGIN <= world.requests(2)[0],
+                "{fault} after {after_ms} ms"
+            );
+            assert_eq!(world.state().checkpoint.as_deref(), Some("batch 2"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_write_renews_its_lease_and_is_not_repeated_for_a_lost_commit() {
+    let world = Fake::default();
+    let mut worker = world.claim(1).await;
+    world.state().loses_commit = true;
+    assert!(matches!(
+        write(&mut worker, 1000).await,
+        Err(SinkError::Unknown(_))
+    ));
+    write(&mut worker, 1000).await.unwrap();
+    assert_eq!(world.requests(1).len(), 1000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_waits_for_the_requests_of_the_failed_attempt() {
+    let world = Fake::default();
+    let mut worker = world.claim(1).await;
+    let partition = async {
+        sleep(Duration::from_secs(2)).await;
+        world.state().partitioned = Some(1);
+    };
+    let (failed, ()) = tokio::join!(write(&mut worker, 100), partition);
+    assert!(matches!(failed, Err(SinkError::Trapped(failure)) if failure.code == "lease-expired"));
+    let sent = world.requests(1).len();
+    world.state().partitioned = None;
+    write(&mut worker, 100).await.unwrap();
+    let requests = world.requests(1);
+    assert!(requests[sent - 1] + MARGIN <= requests[sent]);
+}

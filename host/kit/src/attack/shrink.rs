@@ -1,0 +1,115 @@
+//! Makes a scenario smaller, as long as it shows the same mistake.
+
+use std::time::{Duration, Instant};
+
+use super::Arena;
+use crate::fault::Point;
+use crate::problem::{Diagnosis, diagnose};
+use crate::scenario::{Scenario, Step};
+use crate::target::Target;
+
+/// The time for one finding.
+const TIME: Duration = Duration::from_secs(5);
+
+/// A mistake, and what happened.
+type Shown = (Diagnosis, Vec<String>);
+
+/// The smallest scenario that was found, and what it shows.
+pub(crate) async fn shrink<T: Target>(
+    arena: &Arena<T>,
+    scenario: &Scenario,
+    points: &[Point],
+    first: Shown,
+) -> (Scenario, Diagnosis, Vec<String>) {
+    let until = Instant::now() + TIME;
+    let (mut small, mut shown) = (scenario.clone(), first);
+    // Most mistakes need only the first steps.
+    for steps in 1..scenario.steps.len() {
+        let shorter = Scenario {
+            steps: scenario.steps[..steps].to_vec(),
+            ..scenario.clone()
+        };
+        if let Some(found) = again(arena, &shorter, points, &shown, until).await {
+            (small, shown) = (shorter, found);
+            break;
+        }
+    }
+    // Then changes are left out: first many at once, and in the end one by one.
+    let mut part = changes(&small).div_ceil(2);
+    while part > 0 && Instant::now() < until {
+        let mut at = 0;
+        while at < changes(&small) {
+            let smaller = without(&small, at, part);
+            match again(arena, &smaller, points, &shown, until).await {
+                Some(found) => (small, shown) = (smaller, found),
+                None => at += part,
+            }
+        }
+        part /= 2;
+    }
+    (small, shown.0, shown.1)
+}
+
+/// Plays a scenario. `None` if it does not show the same mistake.
+async fn again<T: Target>(
+    arena: &Arena<T>,
+    scenario: &Scenario,
+    points: &[Point],
+    (diagnosis, _): &Shown,
+    until: Instant,
+) -> Option<Shown> {
+    if Instant::now() >= until {
+        return None;
+    }
+    let left = until.saturating_duration_since(Instant::now());
+    let played = tokio::time::timeout(left, arena.play(scenario, points)).await;
+    let played = played.ok()?;
+    let found = diagnose(scenario, points, played.problem?);
+    (found.rule == diagnosis.rule).then_some((found, played.trace))
+}
+
+fn changes(scenario: &Scenario) -> usize {
+    let batches = scenario.steps.iter().map(|step| match step {
+        Step::Batch(times) => times.iter().map(Vec::len).sum(),
+        _ => 0,
+    });
+    batches.sum()
+}
+
+/// The scenario without `count` changes from `from` on.
+fn without(scenario: &Scenario, from: usize, count: usize) -> Scenario {
+    let mut smaller = scenario.clone();
+    let mut at = 0;
+    for step in &mut smaller.steps {
+        if let Step::Batch(times) = step {
+            for changes in times.iter_mut() {
+                changes.retain(|_| {
+                    at += 1;
+                    !(from + 1..=from + count).contains(&at)
+                });
+            }
+        }
+    }
+    smaller
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_left_out_of_all_batches() {
+        let text =
+            "view v (id bigint) key (id)\nbatch\n+ v [{n}] for 1..3\nbatch\n+ v [4]\nthen\n+ v [5]";
+        let scenario = Scenario::parse("s", text).expect("a scenario");
+        assert_eq!(changes(&scenario), 5);
+        let smaller = without(&scenario, 2, 2);
+        assert_eq!(changes(&smaller), 3);
+        assert!(
+            smaller
+                .to_string()
+                .ends_with("+ v [\"2\"]\nbatch\nthen\n+ v [\"5\"]\n"),
+            "{smaller}"
+        );
+    }
+}

@@ -1,0 +1,96 @@
+//! Per-instance accounting that the sandbox shares with capabilities.
+
+mod account;
+mod handles;
+
+use std::time::Instant;
+
+use crate::budget::{Budget, Held, Permit};
+use crate::interpose::Interposed;
+use crate::limits::{Exceeded, Limit, Limits};
+
+pub(crate) use account::Account;
+pub use account::Counts;
+use handles::Handles;
+
+/// The memory budget, handles and log of an instance.
+///
+/// It has no access to the call's clocks, so a server's responses never count as progress.
+pub struct HostState {
+    pub(crate) account: Account,
+    pub(crate) handles: Handles,
+    /// The last denial in this call, for the operator.
+    pub(crate) denial: Option<String>,
+    /// Covers the last host call's result, which is copied to the guest after that call returns.
+    pub(crate) result_permit: Permit,
+}
+
+impl HostState {
+    pub(crate) fn new(account: Account) -> Self {
+        Self {
+            handles: Handles::new(account.budget.nothing()),
+            denial: None,
+            result_permit: account.budget.nothing(),
+            account,
+        }
+    }
+
+    /// A state without an instance, for testing a capability's host functions.
+    pub fn detached(limits: Limits) -> Self {
+        Self::new(Account::new(limits, 0, "test"))
+    }
+
+    /// The sink's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.account.limits
+    }
+
+    /// The budget for all host memory that is held for the sink.
+    pub fn budget(&self) -> &Budget {
+        &self.account.budget
+    }
+
+    /// The fault injector, if any. Every call to a target must go through it.
+    pub fn interposer(&self) -> Interposed {
+        self.account.interposer.clone()
+    }
+
+    /// Records the usage of a limit.
+    ///
+    /// # Errors
+    /// Returns an error if `wanted` exceeds `allowed`.
+    pub fn check(&self, limit: Limit, wanted: u64, allowed: u64) -> Result<(), Exceeded> {
+        self.account.usage.check(limit, wanted, allowed)
+    }
+
+    /// Allocates a resource handle.
+    ///
+    /// # Errors
+    /// Returns an error if `limits.handles` or the budget is exhausted.
+    pub fn new_handle(&mut self) -> Result<u32, Exceeded> {
+        let (live, allowed) = (self.handles.live() + 1, self.limits().handles);
+        self.check(Limit::Handles, live as u64, allowed as u64)?;
+        self.handles.give()
+    }
+
+    /// Releases a handle.
+    pub fn drop_handle(&mut self) {
+        self.handles.dropped();
+    }
+
+    /// Unwraps a host call's result, which stays charged to the budget until the next one.
+    pub fn hand_over<T>(&mut self, held: Held<T>) -> T {
+        let (value, permit) = held.into_parts();
+        self.result_permit = permit;
+        value
+    }
+
+    /// Reports a denial to the operator. The guest does not see `message`.
+    pub fn deny(&mut self, code: &str, message: String) {
+        if let Some(interposer) = &self.account.interposer {
+            interposer.denied(&message);
+        }
+        self.account.log().denied(Instant::now(), code, &message);
+        self.denial = Some(message);
+    }
+}

@@ -1,0 +1,97 @@
+//! Counts for all instances of a sink together, so that a new instance after a trap does not reset
+//! them. [`Counts`] also outlast a worker.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use crate::budget::Budget;
+use crate::interpose::Interposed;
+use crate::limits::{Exceeded, Limit, Limits, Usage};
+use crate::log::GuestLog;
+use mz_sink_scheduler::Share;
+
+/// One host call may have at least so many bytes of arguments, even if requests must be smaller.
+/// Log lines and pages of `read-back` need it. Only `limits.host_memory` can lower this.
+const LEAST_BROUGHT: usize = 16 << 20;
+
+/// What a sink has used of the limits that last longer than one worker: those for a day, and those
+/// since the start. Clones share the counts.
+#[derive(Clone, Debug, Default)]
+pub struct Counts {
+    log: Arc<Mutex<GuestLog>>,
+    refused: Arc<AtomicU64>,
+}
+
+impl Counts {
+    /// Whether both are the same counts.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.refused, &other.refused)
+    }
+}
+
+/// The limits of a sink and what its instances have used of them. Clones share the counts.
+#[derive(Clone)]
+pub(crate) struct Account {
+    pub(crate) limits: Limits,
+    pub(crate) usage: Arc<Usage>,
+    pub(crate) budget: Budget,
+    pub(crate) interposer: Interposed,
+    /// Its share of the processor, if it has to take turns with other sinks.
+    pub(crate) processor: Option<Share>,
+    /// Largest size of the arguments of one host call, in bytes, if the host may hold twice as
+    /// much.
+    largest_call: usize,
+    counts: Counts,
+}
+
+impl Account {
+    /// For a sink whose requests have at most `request_bytes`.
+    pub(crate) fn new(limits: Limits, request_bytes: usize, sink_id: &str) -> Self {
+        let usage = Arc::<Usage>::default();
+        let mut account = Self {
+            limits,
+            budget: Budget::new(limits.host_memory, usage.clone()),
+            usage,
+            // A request that is too large must reach the host, so that the host can say so.
+            largest_call: request_bytes.saturating_mul(2).max(LEAST_BROUGHT),
+            processor: None,
+            interposer: None,
+            counts: Counts::default(),
+        };
+        account.set_counts(sink_id, Counts::default());
+        account
+    }
+
+    /// Goes on with the counts of earlier workers.
+    pub(crate) fn set_counts(&mut self, sink_id: &str, counts: Counts) {
+        self.counts = counts;
+        let limits = &self.limits;
+        self.log()
+            .limit(sink_id, limits.log_lines_per_second, limits.log_per_day);
+    }
+
+    /// Largest size of the arguments of one host call, in bytes.
+    pub(crate) fn brought_along(&self) -> usize {
+        self.largest_call.min(self.limits.host_memory / 2)
+    }
+
+    /// The log of the sink. No step under the lock leaves it half changed.
+    pub(crate) fn log(&self) -> MutexGuard<'_, GuestLog> {
+        self.counts
+            .log
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn tell_dropped_lines(&self) {
+        self.log().tell_dropped(Instant::now());
+    }
+
+    /// Counts a row that the sink rejects. Fails when there were too many.
+    pub(crate) fn refuse(&self) -> Result<(), Exceeded> {
+        let rows = self.counts.refused.fetch_add(1, Relaxed) + 1;
+        let allowed = self.limits.reject_rows_in_all;
+        self.usage.check(Limit::RejectRowsInAll, rows, allowed)
+    }
+}

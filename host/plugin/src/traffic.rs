@@ -1,0 +1,93 @@
+//! Request and byte counters of a sink, for metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// The outcome of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestOutcome {
+    /// A status below 400.
+    Accepted,
+    /// A status from 400 to 499.
+    Rejected,
+    /// A status from 500 on.
+    ServerError,
+    /// No answer, or only a part of it.
+    NoAnswer,
+    /// The host refused to send it, because of a grant, a limit or a mistake in it.
+    NotSent,
+}
+
+impl RequestOutcome {
+    /// All of them.
+    pub const ALL: [Self; 5] = [
+        Self::Accepted,
+        Self::Rejected,
+        Self::ServerError,
+        Self::NoAnswer,
+        Self::NotSent,
+    ];
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Rejected => "rejected",
+            Self::ServerError => "server-error",
+            Self::NoAnswer => "no-answer",
+            Self::NotSent => "not-sent",
+        }
+    }
+}
+
+/// The requests of a sink since it was made.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    outcomes: [AtomicU64; RequestOutcome::ALL.len()],
+    sent: AtomicU64,
+    received: AtomicU64,
+}
+
+impl Traffic {
+    /// How many requests ended like this.
+    pub fn requests(&self, outcome: RequestOutcome) -> u64 {
+        self.outcomes[outcome as usize].load(Relaxed)
+    }
+
+    /// Bytes of request bodies.
+    pub fn sent(&self) -> u64 {
+        self.sent.load(Relaxed)
+    }
+
+    /// Bytes of response bodies, as the server sent them.
+    pub fn received(&self) -> u64 {
+        self.received.load(Relaxed)
+    }
+
+    /// Counts a finished request.
+    pub fn record(&self, outcome: RequestOutcome) {
+        self.outcomes[outcome as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Counts request body bytes.
+    pub fn record_sent(&self, bytes: usize) {
+        self.sent.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// Counts response body bytes.
+    pub fn record_received(&self, bytes: usize) {
+        self.received.fetch_add(bytes as u64, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_outcomes_are_in_their_place() {
+        for (place, outcome) in RequestOutcome::ALL.into_iter().enumerate() {
+            assert_eq!(outcome as usize, place);
+        }
+    }
+}

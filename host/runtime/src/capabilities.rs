@@ -1,0 +1,29 @@
+//! Registers the capabilities of this host.
+
+use mz_sink_config::Config;
+use mz_sink_http::HttpClient;
+use mz_sink_sandbox::{Capabilities, CapabilityRegistry, Registration, SetupError};
+
+use crate::failure::Failure;
+use crate::traces;
+
+/// Every capability that a component may import.
+pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&[
+    Registration::of::<HttpClient>(),
+    Registration::of::<mz_sink_postgres::PostgresClient>(),
+]);
+
+/// Builds the capabilities of one sink. Reads the secrets.
+///
+/// # Errors
+/// Returns an error if a grant or a secret is invalid.
+pub fn configure(config: &Config) -> Result<Capabilities, Failure> {
+    let mut capabilities = CAPABILITIES
+        .configure(config)
+        .map_err(|error| match error {
+            SetupError::Config(error) => error.into(),
+            SetupError::Failed { code, message } => Failure::failed(code, message),
+        })?;
+    capabilities.update(|http: &mut HttpClient| http.set_trace_headers(traces::headers()));
+    Ok(capabilities)
+}

@@ -1,0 +1,90 @@
+//! Checks that need no connection: component, grants, secrets, files.
+
+use std::fs::OpenOptions;
+use std::path::Path;
+
+use mz_sink_core::check::{Finding, Level};
+
+use super::report::Report;
+use crate::capabilities::CAPABILITIES;
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+use crate::machine;
+
+pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), Failure> {
+    let inspection = &deployment.inspection;
+    let text = format!(
+        "{} {}, contract materialize:sink@{}, {}",
+        inspection.name, inspection.version, inspection.wit_version, inspection.digest
+    );
+    report.add(Finding::ok("component", "", text))?;
+    let config = &deployment.config;
+    for finding in CAPABILITIES.check_grants(config, &inspection.imports) {
+        report.add(finding)?;
+    }
+    report.add(mz_sink_http::check_secrets(config))?;
+    for unset in config.unset_variables() {
+        report.add(Finding::bad("config", "", Level::Error, unset))?;
+    }
+    for warning in config.warnings() {
+        report.add(Finding::bad("config", "", Level::Warning, warning))?;
+    }
+    let letters = &deployment.config.dead_letter.path;
+    report.add(match letters {
+        None => Finding::bad(
+            "dead-letters",
+            "",
+            Level::Warning,
+            "rows that the sink rejects are only named in the log; set dead_letter.path to keep \
+             them",
+        ),
+        Some(path) => writable("dead-letters", path),
+    })?;
+    let warnings = deployment.config.limits.warnings(machine::memory());
+    if warnings.is_empty() {
+        report.add(Finding::ok(
+            "limits",
+            "",
+            "are consistent and fit this machine",
+        ))?;
+    }
+    for warning in warnings {
+        report.add(Finding::bad("limits", "", Level::Warning, warning))?;
+    }
+    let spill = deployment.config.buffer.dir.clone();
+    let spill = spill.unwrap_or_else(std::env::temp_dir);
+    report.add(folder("buffer", &spill))
+}
+
+/// Checks a file without changing it. If the file does not exist yet, its folder is checked.
+fn writable(check: &'static str, path: &Path) -> Finding {
+    let shown = path.display().to_string();
+    if path.exists() && !path.is_file() {
+        let text = "is not a regular file; choose another path";
+        return Finding::bad(check, &shown, Level::Error, text);
+    }
+    if path.exists() {
+        return match OpenOptions::new().append(true).open(path) {
+            Ok(_) => Finding::ok(check, &shown, "can be written"),
+            Err(error) => Finding::bad(check, &shown, Level::Error, unwritable(&error)),
+        };
+    }
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    let found = folder(check, parent.unwrap_or(Path::new(".")));
+    match found.level {
+        Level::Ok => Finding::ok(check, &shown, "can be created"),
+        _ => found,
+    }
+}
+
+fn folder(check: &'static str, folder: &Path) -> Finding {
+    let shown = folder.display().to_string();
+    match mz_sink_driver::SpillFiles::open(folder.into()) {
+        Ok(_) => Finding::ok(check, &shown, "can be written"),
+        Err(error) => Finding::bad(check, &shown, Level::Error, unwritable(&error)),
+    }
+}
+
+fn unwritable(error: &std::io::Error) -> String {
+    format!("cannot be written: {error}; check the path and who may write there")
+}

@@ -1,0 +1,57 @@
+//! Preflight checks of a deployment, its source and its target.
+
+mod local;
+mod report;
+mod source;
+mod target;
+
+use crate::capabilities::CAPABILITIES;
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+pub use report::Report;
+
+/// Which checks to skip. By default all run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CheckOptions {
+    /// Do not read the objects to check that their keys are unique.
+    pub skip_data: bool,
+    /// Do not open the sink to check the target and its checkpoint.
+    pub skip_target: bool,
+}
+
+/// Runs the checks and adds their findings to `report`.
+///
+/// # Errors
+/// Returns an error if a check cannot be set up or the report's callback fails. A failed check is a
+/// finding, not an error.
+pub async fn run(
+    deployment: &Deployment,
+    options: CheckOptions,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    local::check(deployment, report)?;
+    for finding in CAPABILITIES.preflight(&deployment.config).await {
+        report.add(finding)?;
+    }
+    let session = deployment.session();
+    let mut source = deployment.source();
+    let policy = deployment.source_policy();
+    let seen = source::check(&mut source, &session, &policy, options.skip_data, report).await?;
+    let resumes = match (&seen, options.skip_target) {
+        (_, true) => {
+            report.skipped(&["target", "checkpoint"], "not asked for")?;
+            None
+        }
+        (None, _) => {
+            report.skipped(&["target", "checkpoint"], "the views are not known")?;
+            None
+        }
+        (Some(seen), false) => target::check(deployment, &session, seen, report).await?,
+    };
+    match &seen {
+        Some(seen) => {
+            source::probe_subscriptions(&mut source, &session, &policy, seen, resumes, report).await
+        }
+        None => report.skipped(&["subscribe"], "the views are not known"),
+    }
+}

@@ -1,0 +1,49 @@
+//! Collects findings.
+
+use mz_sink_core::check::Finding;
+
+use crate::failure::Failure;
+
+type OnFinding = dyn FnMut(&Finding) -> Result<(), Failure> + Send;
+
+/// The findings of a check run.
+pub struct Report {
+    on_finding: Box<OnFinding>,
+    findings: Vec<Finding>,
+}
+
+impl Report {
+    /// Creates an empty report that calls `on_finding` as each check completes.
+    pub fn new(on_finding: impl FnMut(&Finding) -> Result<(), Failure> + Send + 'static) -> Self {
+        Self {
+            on_finding: Box::new(on_finding),
+            findings: Vec::new(),
+        }
+    }
+
+    /// The findings so far, in order.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Adds a finding.
+    ///
+    /// # Errors
+    /// Returns the callback's error.
+    pub fn add(&mut self, finding: Finding) -> Result<(), Failure> {
+        (self.on_finding)(&finding)?;
+        self.findings.push(finding);
+        Ok(())
+    }
+
+    /// Reports checks that were skipped.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    pub fn skipped(&mut self, checks: &[&'static str], why: &str) -> Result<(), Failure> {
+        for check in checks {
+            self.add(Finding::skipped(check, "", why))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Checks in Materialize: the connection, the objects, their keys, and whether they can be read.
+
+use std::time::Duration;
+
+use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::check::{self, Finding, Level, RetentionSupport, Seen};
+use mz_sink_core::classify::{ErrorClass, Phase};
+use mz_sink_core::plural::counted;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{OnHistoryLoss, SessionConfig, SessionError, SourcePolicy};
+use mz_sink_core::statements::{self, LiveSubscribe, by_id};
+use mz_sink_core::types::{Envelope, Frontier};
+use mz_sink_driver::{Source, look_up};
+
+use super::report::Report;
+use crate::failure::Failure;
+use crate::materialize::Materialize;
+
+/// The search for a duplicate key reads the whole object. This time is enough for most objects.
+const KEY_LIMIT: &str = "30s";
+
+/// A subscription sends its first row within this time if its cluster works.
+const FIRST_ROW: Duration = Duration::from_secs(10);
+
+/// Checks the objects; `None` when a run could not use all of them.
+pub(super) async fn check(
+    source: &mut Materialize,
+    session: &SessionConfig,
+    policy: &SourcePolicy,
+    no_data: bool,
+    report: &mut Report,
+) -> Result<Option<Vec<Seen>>, Failure> {
+    let cluster = match look_up::connect(source, session.cluster.as_deref()).await {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            report.add(check::failed("connection", "", &error))?;
+            let later = ["object", "index", "retention", "timeline", "key"];
+            report.skipped(&later, "there is no connection")?;
+            return Ok(None);
+        }
+    };
+    report.add(match source.version() {
+        Some(version) => {
+            let text = format!("Materialize {version}, cluster {cluster}");
+            Finding::ok("connection", "", text)
+        }
+        None => Finding::bad(
+            "connection",
+            "",
+            Level::Error,
+            "the server is not Materialize; check materialize.url",
+        ),
+    })?;
+    let results = async { look_up::look_up_all(source, &session.object_names()?, &cluster).await };
+    let results = match results.await {
+        Ok(results) => results,
+        Err(error) => {
+            report.add(check::failed("object", "", &error))?;
+            return Ok(None);
+        }
+    };
+    let mut support = RetentionSupport::Unknown;
+    let mut seen = Vec::new();
+    for (mut configured, result) in session.views.iter().cloned().zip(results) {
+        let mut found = match result {
+            Ok(found) => found,
+            Err(error) => {
+                report.add(check::failed("object", &configured.object, &error.into()))?;
+                continue;
+            }
+        };
+        let (object, kind) = (found.object.clone(), found.kind.clone());
+        let text = format!(
+            "{}, {}",
+            kind.to_lowercase(),
+            counted(object.columns.len(), "column", "columns")
+        );
+        report.add(Finding::ok("object", &object.name(), text))?;
+        if support == RetentionSupport::Unknown {
+            let probe = statements::probe_retention(&object.full_name);
+            support = RetentionSupport::from_probe(&source.run(&probe).await);
+        }
+        for finding in check::resumability(&found, support, session, policy) {
+            report.add(finding)?;
+        }
+        if session.envelope == Envelope::Upsert {
+            // A configured key works without its proof.
+            let proved = look_up::prove_keys(source, &mut found).await;
+            if configured.key.is_empty() {
+                if let Err(error) = proved {
+                    report.add(check::failed("key", &object.name(), &error))?;
+                    continue;
+                }
+                configured.key = found.proved_key().unwrap_or_default();
+            }
+        }
+        match check::view(&object, &configured, session) {
+            Err(finding) => report.add(finding)?,
+            Ok((view, finding)) => {
+                if session.envelope == Envelope::Upsert {
+                    let key = if no_data {
+                        Finding::skipped("key", &object.name(), "not asked for")
+                    } else {
+                        key(source, &object, &view.key_names()).await
+                    };
+                    report.add(key)?;
+                    report.add(check::key_proof(&found, &configured.key, policy))?;
+                }
+                if let Some(finding) = finding {
+                    report.add(finding)?;
+                }
+                seen.push(Seen { object, kind, view });
+            }
+        }
+    }
+    Ok((seen.len() == session.views.len()).then_some(seen))
+}
+
+/// Whether a key is unique now.
+async fn key(
+    source: &mut Materialize,
+    object: &mz_sink_core::catalog::Object,
+    key: &[String],
+) -> Finding {
+    let limit = format!("SET statement_timeout = '{KEY_LIMIT}'");
+    let answer = match look_up::run(source, &limit).await {
+        Ok(_) => look_up::run(source, &check::doubled_key(object, key)).await,
+        Err(error) => Err(error),
+    };
+    // The statements that follow may take longer; if this one fails, so do they.
+    let _ = look_up::run(source, "SET statement_timeout = 0").await;
+    match answer {
+        Ok(answer) => check::key(object, &answer),
+        Err(error) => Finding {
+            level: Level::Warning,
+            message: format!("it was not possible to check whether it is unique: {error}"),
+            remedy: Some(format!(
+                "check it by hand: {}",
+                check::doubled_key(object, key)
+            )),
+            ..Finding::ok("key", &object.name(), "")
+        },
+    }
+}
+
+/// Starts each subscription as a run does, but without its snapshot. The server checks privileges,
+/// the cluster and the history only when rows are requested.
+pub(super) async fn probe_subscriptions(
+    source: &mut Materialize,
+    session: &SessionConfig,
+    policy: &SourcePolicy,
+    seen: &[Seen],
+    resumes: Option<Frontier>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    for seen in seen {
+        let object = &seen.object;
+        let key: &[String] = match session.envelope {
+            Envelope::Upsert => &seen.view.key_names(),
+            Envelope::Diff => &[],
+        };
+        let statements = match resumes {
+            Some(frontier) => statements::subscribe(
+                &object.id,
+                &object.full_name,
+                session.envelope,
+                key,
+                Start::Resume(frontier),
+                None,
+            ),
+            None => statements::subscribe_live(&LiveSubscribe {
+                of: by_id(&object.id, &object.full_name),
+                key,
+                with_snapshot: false,
+                as_of: None,
+                up_to: None,
+            }),
+        };
+        let tried = first_row(source, &statements).await;
+        // A failed transaction has to be rolled back, too.
+        let _ = look_up::run(source, "ROLLBACK").await;
+        let name = object.name();
+        let found = ResolvedObject::new(object.clone(), seen.kind.clone());
+        report.add(match tried {
+// Without retention, the history can expire between two checks.
+Err(SessionError::Server { class: ErrorClass::HistoryLost, .. }) if policy.on_history_loss(&found, session) != OnHistoryLoss::Stall => {
+let text = "the history since the last commit has just expired, so a run cannot resume from it";
+Finding::bad("subscribe", &name, Level::Warning, text)
+}
+            Ok(true) => {
+                let text = match resumes {
+                    Some(_) => "can be read from the last commit on",
+                    None => "can be read",
+                };
+                Finding::ok("subscribe", &name, text)
+            }
+            Ok(false) => Finding::bad(
+                "subscribe",
+                &name,
+                Level::Error,
+                format!(
+                    "nothing came within {FIRST_ROW:?}; check that the cluster has replicas and \
+                     is not overloaded"
+                ),
+            ),
+            Err(error) => check::failed("subscribe", &name, &error),
+        })?;
+    }
+    source.disconnect().await;
+    Ok(())
+}
+
+/// Whether a subscription sends its first row in time.
+async fn first_row(
+    source: &mut Materialize,
+    [begin, declare]: &[String; 2],
+) -> Result<bool, SessionError> {
+    look_up::run(source, begin).await?;
+    let declared = source.run(declare).await;
+    declared.map_err(|error| look_up::server_error(Phase::Declare, error))?;
+    let fetched = source.run(&statements::fetch_one(FIRST_ROW)).await;
+    let rows = fetched.map_err(|error| look_up::server_error(Phase::Fetch, error))?;
+    Ok(!rows.rows.is_empty())
+}

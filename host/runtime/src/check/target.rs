@@ -1,0 +1,59 @@
+//! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
+
+use mz_sink_core::check::{self, Finding, Level, Seen};
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::types::{Frontier, Guarantee, View};
+use mz_sink_driver::{Sink, open_to_write};
+
+use super::report::Report;
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+
+/// Opens the sink and reads its checkpoint; gives the frontier from which a run would resume.
+pub(super) async fn check(
+    deployment: &Deployment,
+    session: &SessionConfig,
+    seen: &[Seen],
+    report: &mut Report,
+) -> Result<Option<Frontier>, Failure> {
+    let mut sink = match deployment.sink() {
+        Ok(sink) => sink,
+        Err(failure) => {
+            report.add(Finding::bad("target", "", Level::Error, failure.text()))?;
+            report.skipped(&["checkpoint"], "the sink is not open")?;
+            return Ok(None);
+        }
+    };
+    let views: Vec<View> = seen.iter().map(|seen| seen.view.clone()).collect();
+    let opened = open_to_write(&mut sink, &views).await;
+    sink.close().await;
+    let stored = match opened {
+        Ok(stored) => stored,
+        Err(error) => {
+            report.add(check::failed(
+                "target",
+                "",
+                &SessionError::of_sink("open", error),
+            ))?;
+            report.skipped(&["checkpoint"], "the sink is not open")?;
+            return Ok(None);
+        }
+    };
+    report.add(Finding::ok("target", "", "the sink can be opened"))?;
+    let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
+    if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
+        let text = "this sink sends events and may not be able to keep a checkpoint; if a run says \
+                    so, set checkpoint.store";
+        report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
+    }
+    let (findings, resumes) = check::checkpoint_with(
+        stored.as_deref(),
+        session,
+        &deployment.source_policy(),
+        seen,
+    );
+    for finding in findings {
+        report.add(finding)?;
+    }
+    Ok(resumes)
+}

@@ -1,0 +1,124 @@
+//! Operator commands that rewrite a sink's checkpoint.
+
+use std::time::SystemTime;
+
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::steer::{Operator, SteerError, accept_changes};
+use mz_sink_core::types::Guarantee;
+use mz_sink_driver::{CommandFailure, SteerFailure};
+use mz_sink_driver::{Source as _, look_up};
+
+use crate::deployment::Deployment;
+use crate::escape::one_line;
+use crate::failure::Failure;
+use crate::random::random_seed;
+
+/// Requests a new snapshot of `views`, or of all views if empty, with their current columns, keys and
+/// settings. Returns a summary.
+///
+/// # Errors
+/// Returns an error if nothing is committed yet or the checkpoint cannot be written.
+pub async fn request_snapshot(
+    deployment: &Deployment,
+    views: &[String],
+) -> Result<String, Failure> {
+    let asked = update(deployment, |stored, configured| {
+        let found = stored.ok_or(SteerError::NothingCommitted)?;
+        let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
+        accept_changes(&found, &configured, views, operator())
+    });
+    let asked = asked.await?;
+    let views = asked.views.iter().filter(|view| view.needs_snapshot);
+    let views: Vec<_> = views.map(|view| view.name.as_str()).collect();
+    Ok(format!(
+        "a new snapshot of {} starts with the next commit of the sink (within commit.idle_interval), or when \
+         it is started. {}",
+        one_line(&views.join(", ")),
+        snapshot_effect(deployment)
+    ))
+}
+
+/// Replaces the checkpoint of a sink by what `decide` returns.
+pub async fn update(
+    deployment: &Deployment,
+    decide: impl Fn(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
+) -> Result<Checkpoint, Failure> {
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let session = deployment.session();
+    let steered = mz_sink_driver::steer(&mut source, &mut sink, &session, decide);
+    steered.await.map_err(|error| match &error {
+        SteerFailure::Session(cause) => session_failure(cause),
+        SteerFailure::Write(cause) => write_failure(cause),
+        _ => Failure::failed("checkpoint", error),
+    })
+}
+
+/// What a new snapshot means for the target.
+pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
+    match deployment.inspection.guarantee {
+        Guarantee::AtLeastOnce => {
+            "This sink sends events: it sends every row again as it is now, and never what was \
+             deleted since the last commit."
+        }
+        _ if crate::checkpoints::is_leased(&deployment.inspection) => {
+            "Its rows replace those in the target, which can be incomplete meanwhile."
+        }
+        _ => "Its rows replace those in the target, which stay until then.",
+    }
+}
+
+/// Identifies this command in the checkpoint that it writes.
+pub fn operator() -> Operator {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    Operator {
+        command: random_seed(),
+        beyond: now.unwrap_or_default().as_secs(),
+    }
+}
+
+/// Converts a session error, keeping its code.
+pub fn session_failure(error: &SessionError) -> Failure {
+    if error.needs_operator() {
+        Failure::needs_operator(error.code(), error)
+    } else {
+        Failure::failed(error.code(), error)
+    }
+}
+
+/// Converts the error of a command's write.
+pub fn write_failure(error: &CommandFailure) -> Failure {
+    match error {
+        CommandFailure::Session(cause) => session_failure(cause),
+        _ => Failure::needs_operator("conflict", error),
+    }
+}
+
+/// How long the sink could be stopped and still resume from `committed`, in milliseconds, computed as
+/// a worker does. `None` if the history of all objects is only held while a worker runs.
+///
+/// # Errors
+/// Returns an error if the catalog cannot be read.
+pub async fn history_left(
+    deployment: &Deployment,
+    standing: &mz_sink_driver::Standing,
+    committed: u64,
+) -> Result<Option<i128>, SessionError> {
+    let (mut source, session) = (deployment.source(), deployment.session());
+    let cluster = look_up::connect(
+        &mut source,
+        deployment.config.materialize.cluster.as_deref(),
+    )
+    .await?;
+    let objects = look_up::look_up_all(&mut source, &session.object_names()?, &cluster).await?;
+    source.disconnect().await;
+    let mut margins = Vec::new();
+    for (found, frontiers) in objects.into_iter().zip(&standing.frontiers) {
+        let found = found?;
+        let left = found.object.history_left(*frontiers, committed);
+        if left < 0 || !deployment.source_policy().holds(&found, &session) {
+            margins.push(left);
+        }
+    }
+    Ok(margins.into_iter().min())
+}

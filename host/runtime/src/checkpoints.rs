@@ -1,0 +1,100 @@
+//! Where the checkpoint of a sink is kept.
+
+use std::sync::Arc;
+
+use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
+use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::types::Guarantee;
+use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
+use mz_sink_sandbox::Inspection;
+
+use crate::failure::Failure;
+use crate::load;
+
+/// Whether a sink relies on the host's lease, because its target has no compare-and-set.
+pub fn is_leased(inspection: &Inspection) -> bool {
+    let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
+    inspection.guarantee == Guarantee::Convergent
+        && schema.is_ok_and(|schema| schema["mz:leased"] == true)
+}
+
+/// Joins a sink and its checkpoint, which either the sink or the host stores.
+///
+/// # Errors
+/// Returns an error if `checkpoint.store` is unusable, missing for a leased sink, or not needed.
+pub fn attach<S>(
+    sink: S,
+    config: &Config,
+    inspection: &Inspection,
+) -> Result<Checkpointed<S, Checkpoints>, Failure> {
+    let wrong = |text: &str| Failure::usage("config", config.wrong("checkpoint.store", text));
+    if is_leased(inspection) {
+        let place = config.checkpoint.store.as_ref().ok_or_else(|| wrong("is missing, and this sink cannot keep a checkpoint in its target; set it, for example to \
+                 \"materialize:public.sink_checkpoints\""))?;
+        return Ok(Checkpointed::leased(
+            sink,
+            open(config, place)?,
+            LeaseTerms::default(),
+        ));
+    }
+    let is_offered = config.checkpoint.is_offered;
+    let keeper = match (&config.checkpoint.store, inspection.guarantee) {
+        (Some(place), Guarantee::AtLeastOnce) if is_offered => {
+            Keeper::HostIfNeeded(open(config, place)?)
+        }
+        (Some(place), Guarantee::AtLeastOnce) => Keeper::Host(open(config, place)?),
+        (None, Guarantee::AtLeastOnce) => Keeper::SinkToBeSeen,
+        (Some(_), _) if !is_offered => {
+            return Err(wrong(
+                "is for sinks that keep no checkpoint, and this one keeps its own in the target; remove it \
+                 (a keyed sink without one has \"mz:leased\": true in its configuration schema)",
+            ));
+        }
+        _ => Keeper::Sink,
+    };
+    Ok(Checkpointed::new(sink, keeper))
+}
+
+fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
+    let wrong = |text: String| Failure::usage("config", config.wrong("checkpoint.store", text));
+    if let Some(table) = place.materialize_table() {
+        let (sink_id, cluster) = (config.sink_id.clone(), config.materialize.cluster.clone());
+        let config = config.clone();
+        let connect = Arc::new(move || {
+            let password = config
+                .materialize_password()
+                .map_err(|error| error.to_string())?;
+            ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
+                .map_err(|error| error.to_string())
+        });
+        let store = PostgresCheckpoint::in_materialize(sink_id, &table, cluster, connect);
+        return Ok(Checkpoints::Postgres(Box::new(store)));
+    }
+    Ok(match place {
+        CheckpointStore::File(path) => {
+            let file = FileCheckpoint::new(path.clone());
+            file.check().map_err(wrong)?;
+            Checkpoints::File(file)
+        }
+        CheckpointStore::Postgres(name) => {
+            let connection = config.postgres.get(name);
+            let connection = connection
+                .ok_or_else(|| wrong(format!("there is no [postgres.{name}]; add it")))?;
+            let connect = load::connect_source(&Arc::new(config.clone()), name, connection)?;
+            let sink_id = config.sink_id.clone();
+            let store = PostgresCheckpoint::new(sink_id, name.clone(), connect);
+            Checkpoints::Postgres(Box::new(store))
+        }
+    })
+}
+
+/// Describes the checkpoint's location for messages.
+pub fn location(config: &Config, inspection: &Inspection) -> String {
+    match &config.checkpoint.store {
+        Some(place) if inspection.guarantee == Guarantee::AtLeastOnce || is_leased(inspection) => {
+            place.to_string()
+        }
+        _ => "in the target".into(),
+    }
+}

@@ -1,0 +1,203 @@
+//! Lists, replays and discards dead letters.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::dead_letter::{Entry, Selection};
+use mz_sink_core::replay::Replayed;
+use mz_sink_core::session::SessionError;
+use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure};
+
+use crate::checkpoint_ops::write_failure;
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+use crate::random::random_seed;
+
+/// The file that a configuration names.
+pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
+    config.dead_letter.path.clone().ok_or_else(|| {
+        let missing =
+            "is not set, so rejected rows were only named in the log; set it to keep them";
+        Failure::usage("config", config.wrong("dead_letter.path", missing))
+    })
+}
+
+/// The dead letters of a sink; `None` if its configuration keeps none.
+///
+/// # Errors
+/// Returns an error if the file cannot be read.
+pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
+    let Some(path) = &config.dead_letter.path else {
+        return Ok(None);
+    };
+    if !path.exists() {
+        return Ok(Some(Vec::new()));
+    }
+    let file = LetterFile::read(path).map_err(file_failure)?;
+    let entries = file.letters.entries.into_iter();
+    let own = entries.filter(|entry| entry.sink_id == config.sink_id);
+    Ok(Some(own.collect()))
+}
+
+/// Returns the selected entries, or an error if an id is unknown or ambiguous.
+pub fn entries(letters: &LetterFile, selection: &Selection) -> Result<Vec<Entry>, Failure> {
+    let chosen = selection.of(&letters.letters.entries);
+    let chosen = chosen.map_err(|e| Failure::usage("arguments", e))?;
+    Ok(chosen.into_iter().cloned().collect())
+}
+
+/// Converts an error of the dead-letter file.
+pub fn file_failure(error: LetterFileError) -> Failure {
+    Failure::failed("dead-letter", error)
+}
+
+/// `1 dead letter`, `2 dead letters`.
+pub fn counted(count: usize) -> String {
+    match count {
+        1 => "1 dead letter".into(),
+        _ => format!("{count} dead letters"),
+    }
+}
+
+/// Some dead letters of a sink, or all of them if no id is given. Other sinks may use the same file.
+fn of_sink(letters: &LetterFile, config: &Config, ids: &[String]) -> Result<Vec<Entry>, Failure> {
+    let selection = Selection {
+        ids: ids.to_vec(),
+        sink_id: Some(config.sink_id.clone()),
+        ..Selection::default()
+    };
+    entries(letters, &selection)
+}
+
+/// Discards the given dead letters, or all if `ids` is empty, and returns a summary. The sink must
+/// be stopped.
+///
+/// # Errors
+/// Returns an error if the file cannot be rewritten; nothing is removed then.
+pub fn discard_ids(config: &Config, ids: &[String]) -> Result<String, Failure> {
+    let mut file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
+    let chosen = of_sink(&file, config, ids)?;
+    remove(&mut file, &chosen)
+}
+
+/// Removes entries from a locked file and returns a summary.
+pub fn remove(file: &mut LetterFile, chosen: &[Entry]) -> Result<String, Failure> {
+    let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
+    file.keep_only(|entry| !ids.contains(&entry.id))
+        .map_err(file_failure)?;
+    Ok(format!("{} discarded", counted(chosen.len())))
+}
+
+/// Replays the given dead letters, or all if `ids` is empty, and returns a summary. The sink must
+/// be stopped.
+///
+/// # Errors
+/// Returns an error if they could not be written; they stay in the file then.
+pub async fn replay_ids(
+    component: &ComponentPlace,
+    config: &Config,
+    ids: &[String],
+) -> Result<String, Failure> {
+    let mut file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
+    let chosen = of_sink(&file, config, ids)?;
+    if chosen.is_empty() {
+        return Ok("no dead letters".into());
+    }
+    let replaying = replay_from(&mut file, component, config.clone(), chosen, false);
+    let (text, _) = replaying.await?;
+    Ok(text.trim_end().replace('\n', "; "))
+}
+
+/// Replays entries and removes those that were written. Returns a summary, and whether all were
+/// written.
+pub async fn replay_from(
+    file: &mut LetterFile,
+    component: &ComponentPlace,
+    config: Config,
+    chosen: Vec<Entry>,
+    is_dry_run: bool,
+) -> Result<(String, bool), Failure> {
+    let replayed = replay(component, config, chosen, is_dry_run).await?;
+    let done: BTreeSet<_> = replayed_entries(&replayed)
+        .filter(|(replayed, entry)| replayed.stays(entry).is_none())
+        .map(|(_, entry)| entry.id.clone())
+        .collect();
+    if !is_dry_run {
+        file.keep_only(|entry| !done.contains(&entry.id))
+            .map_err(file_failure)?;
+    }
+    Ok(report(&replayed, done.len(), is_dry_run))
+}
+
+async fn replay(
+    component: &ComponentPlace,
+    config: Config,
+    chosen: Vec<Entry>,
+    is_dry_run: bool,
+) -> Result<Vec<Replayed>, Failure> {
+    let deployment = Deployment::load(component, config, None).await?;
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    mz_sink_driver::replay(
+        &mut source,
+        &mut sink,
+        &deployment.session(),
+        random_seed(),
+        chosen,
+        is_dry_run,
+    )
+    .await
+    .map_err(replay_failure)
+}
+
+/// Converts the error of a replay.
+pub fn replay_failure(error: ReplayFailure) -> Failure {
+    match &error {
+        ReplayFailure::Session(
+            cause @ SessionError::Server {
+                class: ErrorClass::HistoryLost,
+                ..
+            },
+        ) => Failure::failed(
+            cause.code(),
+            "the object cannot be read any more as it was at the committed frontier: run the sink \
+             until it has committed more, pause it with `mz-wasm-sink pause`, and try again",
+        ),
+        ReplayFailure::Session(cause) if cause.needs_operator() => {
+            Failure::needs_operator(cause.code(), cause)
+        }
+        ReplayFailure::Session(cause) => Failure::failed(cause.code(), cause),
+        ReplayFailure::Write(cause) => write_failure(cause),
+        _ => Failure::failed("dead-letter", error),
+    }
+}
+
+/// All entries, each with the replay of its view.
+pub fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
+    let all = replayed.iter();
+    all.flat_map(|replayed| replayed.entries.iter().map(move |entry| (replayed, entry)))
+}
+
+fn report(replayed: &[Replayed], done: usize, is_dry_run: bool) -> (String, bool) {
+    let rows = match replayed.iter().map(Replayed::rows_written).sum() {
+        1 => "1 row".to_string(),
+        rows => format!("{rows} rows"),
+    };
+    let what = if is_dry_run {
+        "would be replayed"
+    } else {
+        "replayed"
+    };
+    let mut text = format!("{} {what} with {rows}\n", counted(done));
+    let mut stay = std::collections::BTreeMap::new();
+    for (replayed, entry) in replayed_entries(replayed) {
+        if let Some(why) = replayed.stays(entry) {
+            *stay.entry(why).or_insert(0) += 1;
+        }
+    }
+    for (why, count) in &stay {
+        text += &format!("{} kept: {why}\n", counted(*count));
+    }
+    (text, stay.is_empty())
+}

@@ -1,0 +1,209 @@
+//! A sink with its configuration and its component: what commands that open both ends need.
+
+use mz_sink_checkpoints::Checkpoints;
+use mz_sink_config::{ComponentPlace, Config, HistoryLoss, KeyViolation, NewColumns, WriteFailure};
+use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::{
+    OnFailure, OnHistoryLoss, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig,
+};
+use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_driver::Checkpointed;
+use mz_sink_sandbox::{Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
+
+use crate::capabilities::{self, CAPABILITIES};
+use crate::failure::Failure;
+use crate::materialize::Materialize;
+use crate::sandbox::Sandboxed;
+use crate::{checkpoints, fetch, load};
+
+/// The component in the sandbox, with its checkpoint.
+pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
+
+/// A loaded component and its metadata.
+pub type LoadedComponent = (SinkComponent, Inspection);
+
+/// A sink with its configuration and its component.
+pub struct Deployment {
+    /// The configuration. Its `[sink]` table is valid for the component.
+    pub config: Config,
+    /// The component's metadata.
+    pub inspection: Inspection,
+    component: SinkComponent,
+    connect: ConnectOptions,
+}
+
+impl Deployment {
+    /// Loads the component, into a given engine if there is one. Makes no connection, unless the
+    /// component has to be fetched.
+    ///
+    /// # Errors
+    /// When the component, the configuration or the password cannot be used.
+    pub async fn load(
+        component: &ComponentPlace,
+        config: Config,
+        engine: Option<&Engine>,
+    ) -> Result<Self, Failure> {
+        Self::with(load_component(component, &config, engine).await?, config)
+    }
+
+    /// The same with a component that was loaded before, and checked with this configuration.
+    ///
+    /// # Errors
+    /// When the password cannot be used.
+    pub fn with((component, inspection): LoadedComponent, config: Config) -> Result<Self, Failure> {
+        let connect = connect_options(&config)?;
+        Ok(Self {
+            config,
+            inspection,
+            component,
+            connect,
+        })
+    }
+
+    /// The component in the sandbox, with what is granted to it. Reads the secrets.
+    ///
+    /// # Errors
+    /// When a grant, a secret or the place of the checkpoint cannot be used.
+    pub fn sink(&self) -> Result<DeployedSink, Failure> {
+        let config = &self.config;
+        let sink = PluginSink::new(
+            self.component.clone(),
+            PluginOptions {
+                limits: load::limits(config),
+                capabilities: capabilities::configure(config)?,
+                sink_id: config.sink_id.clone(),
+                config_json: load::sink_settings(config, &self.inspection.config_schema),
+            },
+        );
+        checkpoints::attach(Sandboxed(sink), config, &self.inspection)
+    }
+
+    /// The component, to be used again.
+    pub fn loaded(&self) -> LoadedComponent {
+        (self.component.clone(), self.inspection.clone())
+    }
+
+    /// Creates an unconnected source.
+    pub fn source(&self) -> Materialize {
+        let password_file = self.config.materialize.password_file.clone();
+        Materialize::new(self.connect.clone(), password_file)
+    }
+
+    /// How the worker deals with short history, keys and view errors.
+    pub fn source_policy(&self) -> SourcePolicy {
+        let mut policy = self.config.source_policy(self.inspection.guarantee);
+        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
+        policy.marks_violations = schema.is_ok_and(|schema| schema["mz:key-violations"] == true);
+        policy.schema = schema_policy(&self.config, &self.inspection);
+        policy
+    }
+
+    /// The configuration of the protocol core.
+    pub fn session(&self) -> SessionConfig {
+        let has_maintenance = self.component.has_maintenance();
+        session_config(&self.config, &self.inspection, has_maintenance)
+    }
+}
+
+/// Loads and inspects a component, and validates the `[sink]` table against its schema.
+///
+/// # Errors
+/// When one of them cannot be used.
+pub async fn load_component(
+    component: &ComponentPlace,
+    config: &Config,
+    engine: Option<&Engine>,
+) -> Result<LoadedComponent, Failure> {
+    CAPABILITIES.check_sections(config)?;
+    let file = fetch::file(component, Some(config)).await?;
+    let component = load::component(&file, config, engine)?;
+    let inspection = component
+        .inspect()
+        .await
+        .map_err(|e| Failure::usage("component", e))?;
+    config
+        .check_sink(&inspection.config_schema)
+        .map_err(|e| Failure::usage("config", e))?;
+    Ok((component, inspection))
+}
+
+/// Which changes of views and settings a component follows with this configuration.
+pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
+    let on_change = config.source_policy(inspection.guarantee).schema.on_change;
+    SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink)
+}
+
+/// The connection options for Materialize.
+///
+/// # Errors
+/// When the URL or the password cannot be used.
+pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
+    let password = config
+        .materialize_password()
+        .map_err(|e| Failure::usage("config", e))?;
+    ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
+        .map_err(|e| Failure::usage("config", config.refused_url(e)))
+}
+
+fn session_config(
+    config: &Config,
+    inspection: &Inspection,
+    has_maintenance: bool,
+) -> SessionConfig {
+    let envelope = config.source.envelope.unwrap_or(inspection.envelope);
+    // A sink that asks for the upsert envelope takes a key as a promise: one change for each value.
+    // Only a sink for events does not: to it, a key says which changes must stay in order.
+    let has_key = inspection.envelope == Envelope::Diff
+        || envelope == Envelope::Upsert
+        || inspection.guarantee == Guarantee::AtLeastOnce;
+    let views = config.source.views().into_iter().map(|view| ViewConfig {
+        object: view.object,
+        name: view.name,
+        key: if has_key { view.key } else { Vec::new() },
+    });
+    SessionConfig {
+        sink_id: config.sink_id.clone(),
+        component_digest: inspection.digest.clone(),
+        views: views.collect(),
+        envelope,
+        guarantee: inspection.guarantee,
+        netted: inspection.netted && inspection.envelope == Envelope::Upsert,
+        cluster: config.materialize.cluster.clone(),
+        up_to: config.source.up_to,
+        allow_short_retention: config.source.allow_short_retention,
+        identity: IdentityPolicy {
+            refollow: config.source.refollow,
+            ignore_new_columns: config.source.on_new_columns == NewColumns::Ignore,
+        },
+        on_history_loss: match config.source.on_history_loss {
+            HistoryLoss::Stall => OnHistoryLoss::Stall,
+            HistoryLoss::Resnapshot => OnHistoryLoss::Resnapshot,
+            HistoryLoss::SkipToNow => OnHistoryLoss::SkipToNow,
+        },
+        on_key_violation: match config.source.on_key_violation {
+            KeyViolation::Reject => OnKeyViolation::Reject,
+            KeyViolation::Stall => OnKeyViolation::Stall,
+        },
+        on_failure: match config.retry.on_failure {
+            WriteFailure::Stall => OnFailure::Stall,
+            WriteFailure::Skip => OnFailure::Skip,
+        },
+        commit_interval: config.commit.interval,
+        idle_commit_interval: config.commit.idle_interval,
+        max_commit_bytes: config.commit.max_bytes as usize,
+        memory_bytes: config.buffer.memory as usize,
+        spill_bytes: config.buffer.spill,
+        maintenance_interval: has_maintenance.then_some(config.commit.maintenance_interval),
+        retry: RetryPolicy {
+            attempts: config.retry.attempts,
+            min_backoff: config.retry.min_backoff,
+            max_backoff: config.retry.max_backoff,
+            reset_after: config.retry.reset_after,
+        },
+        stop_within: config.limits.stop_within,
+        take_over_after: None,
+    }
+}

@@ -1,0 +1,133 @@
+//! Resolves a component to a local file, fetching it from a registry if needed.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mz_sink_config::{ComponentPlace, Config, Image, Registry};
+use mz_sink_http::AddressRules;
+use mz_sink_registry::{FetchError, Login, Options, PublicKey};
+
+use crate::failure::Failure;
+use crate::load;
+
+/// The file of a component, which is fetched if it is in a registry and was not fetched before.
+///
+/// # Errors
+/// Returns an error if it cannot be fetched.
+pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<PathBuf, Failure> {
+    let image = match place {
+        ComponentPlace::File(path) => return Ok(path.clone()),
+        ComponentPlace::Image(image) => image,
+    };
+    let options = options(image, config)?;
+    let proxy = config.map(mz_sink_http::proxy).transpose()?.flatten();
+    let proxy = proxy.map(|proxy| mz_sink_registry::Proxy {
+        url: proxy.url().clone(),
+        applies_to: Arc::new(move |host| proxy.applies_to(host)),
+    });
+    let fetched = mz_sink_registry::fetch_via(options, proxy).await;
+    fetched.map(|fetched| fetched.file).map_err(|error| {
+        let code = match error {
+            FetchError::TooLarge { .. } => "component-limit",
+            _ => "registry",
+        };
+        let text = format!("{image}: {error}");
+        if error.may_pass() {
+            Failure::failed(code, text)
+        } else {
+            Failure::usage(code, text)
+        }
+    })
+}
+
+fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
+    let component = config.map(|config| config.component.clone());
+    let component = component.unwrap_or_default();
+    let limits = config.map(|config| config.limits.component.clone());
+    let limits = limits.unwrap_or_default();
+    let cache = component.cache_dir.or_else(load::default_cache_dir);
+    let folder = component
+        .fetched_dir
+        .or_else(|| Some(cache?.join("fetched")));
+    let folder = folder.ok_or_else(|| {
+        let text = "there is no folder for components from registries; set component.cache_dir or \
+                    the environment variable HOME";
+        Failure::usage("config", text)
+    })?;
+    let options = Options {
+        registry: image.registry.clone(),
+        repository: image.repository.clone(),
+        digest: image.digest.clone(),
+        login: None,
+        public_key: None,
+        certificates: None,
+        may_reach: Arc::new(|_| false),
+        folder,
+        folder_size: component.cache_size,
+        component_size: limits.size,
+        timeout: limits.fetch_timeout,
+    };
+    let registry = match config {
+        Some(config) => config.registry(image).map(|found| Some((config, found?))),
+        None => Ok(None),
+    };
+    let registry = registry.map_err(|error| Failure::usage("config", error))?;
+    match registry {
+        Some((config, (name, registry))) => with(options, config, name, registry),
+        None => Ok(Options {
+            may_reach: may_reach(AddressRules::default()),
+            ..options
+        }),
+    }
+}
+
+/// Adds what the configuration says about the registry.
+fn with(
+    options: Options,
+    config: &Config,
+    name: &str,
+    registry: &Registry,
+) -> Result<Options, Failure> {
+    let wrong = |field: &str, message: String| {
+        let field = format!("registries.{name}.{field}");
+        Failure::usage("config", config.wrong(&field, message))
+    };
+    let refused = |error| Failure::usage("config", config.refused(error));
+    let field = format!("registries.{name}.private");
+    let addresses = AddressRules::parse(&field, &registry.private, &config.grants.nat64);
+    let public_key = registry.public_key.as_deref().map(key).transpose();
+    let login = registry.username.clone().map(|username| {
+        let (config, registry) = (config.clone(), registry.clone());
+        let password = move || {
+            config
+                .registry_password(&registry)
+                .map_err(|e| e.to_string())
+        };
+        Login {
+            username,
+            password: Arc::new(password),
+        }
+    });
+    Ok(Options {
+        login,
+        public_key: public_key.map_err(|message| wrong("public_key", message))?,
+        certificates: registry.certificates.clone(),
+        may_reach: may_reach(addresses.map_err(refused)?),
+        ..options
+    })
+}
+
+fn key(path: &Path) -> Result<PublicKey, String> {
+    let shown = path.display();
+    let pem = std::fs::read(path);
+    let pem = pem.map_err(|error| format!("cannot read {shown}: {error}; check the path"))?;
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+    PublicKey::from_pem(pem).map_err(|reason| {
+        format!("{shown} cannot be used: {reason}; name a key of `cosign generate-key-pair`")
+    })
+}
+
+/// The addresses to which a registry may lead.
+fn may_reach(rules: AddressRules) -> mz_sink_registry::MayReach {
+    Arc::new(move |address| rules.allow(address))
+}

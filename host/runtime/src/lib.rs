@@ -1,0 +1,49 @@
+//! Assembles and runs one sink worker. This is the entry point for using the host as a library.
+//!
+//! ```text
+//!  Config + component ──> Deployment ──┬─> Worker: Materialize ─> driver ─> sandboxed sink
+//!                                      └─> preflight checks
+//! ```
+//!
+//! This crate does not parse options, print, handle signals or restart workers. It logs through
+//! `tracing`. A program that embeds it must call [`compile_if_requested`] first:
+//!
+//! ```no_run
+#![doc = include_str!("../examples/embed.rs")]
+//! ```
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod capabilities;
+pub mod check;
+pub mod checkpoint_ops;
+pub mod checkpoints;
+mod compiler;
+pub mod dead_letters;
+pub mod deployment;
+pub mod escape;
+mod failure;
+pub mod fetch;
+pub mod live;
+pub mod load;
+pub mod machine;
+pub mod materialize;
+mod notices;
+mod random;
+mod sandbox;
+pub mod scaffold;
+mod traces;
+mod upstream;
+pub mod verify;
+mod worker;
+
+pub use compiler::compile_if_requested;
+pub use deployment::Deployment;
+pub use failure::Failure;
+pub use mz_sink_builtins::Builtin;
+pub use mz_sink_config::{ComponentPlace, Config};
+pub use random::random_seed;
+pub use sandbox::Sandboxed;
+pub use traces::set_trace_propagator;
+pub use upstream::{UpstreamPool, UpstreamSlot};
+pub use worker::{Worker, WorkerContext};

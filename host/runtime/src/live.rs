@@ -1,0 +1,75 @@
+//! Resolves the query or object of a subscription that has no checkpoint, as in `tail`.
+
+use mz_sink_core::catalog::LookUp;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements::{by_id, by_query};
+use mz_sink_core::types::Column;
+use mz_sink_driver::look_up;
+
+use crate::materialize::Materialize;
+
+/// Words that a query begins with.
+const QUERY_KEYWORDS: [&str; 5] = ["select", "with", "values", "table", "show"];
+
+/// Returns the relation to subscribe to, and its columns if it is an object.
+///
+/// # Errors
+/// When the object cannot be found or read.
+pub async fn resolve(
+    source: &mut Materialize,
+    query_or_name: &str,
+    cluster: &str,
+) -> Result<(String, Option<Vec<Column>>), SessionError> {
+    if is_query(query_or_name) {
+        return Ok((by_query(query_or_name), None));
+    }
+    let mut look_up = LookUp::live(query_or_name)?;
+    loop {
+        let response = look_up::run(source, &look_up.query()).await?;
+        if let Some(object) = look_up.answer(&response, cluster)? {
+            let columns = object.columns.iter().map(|(column, _)| column.clone());
+            return Ok((
+                by_id(&object.id, &object.full_name),
+                Some(columns.collect()),
+            ));
+        }
+    }
+}
+
+fn is_query(text: &str) -> bool {
+    let text = text.trim_start();
+    let word = text.split(|c: char| !c.is_ascii_alphabetic()).next();
+    let word = word.unwrap_or_default().to_ascii_lowercase();
+    // An object can have such a name, but then nothing follows.
+    let is_alone = text.len() == word.len();
+    text.starts_with('(') || (!is_alone && QUERY_KEYWORDS.contains(&word.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_query;
+
+    #[test]
+    fn a_query_is_told_from_a_name() {
+        for query in [
+            "SELECT 1",
+            " select *\nfrom t",
+            "(SELECT 1)",
+            "VALUES (1)",
+            "with a as (select 1) select 2",
+            "TABLE t",
+        ] {
+            assert!(is_query(query), "{query}");
+        }
+        for name in [
+            "t",
+            "public.t",
+            "selected",
+            "\"select\"",
+            "values",
+            "db.schema.\"T 1\"",
+        ] {
+            assert!(!is_query(name), "{name}");
+        }
+    }
+}

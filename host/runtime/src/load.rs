@@ -1,0 +1,226 @@
+//! What several commands need: the configuration, and the component with its grants.
+
+use std::path::{Path, PathBuf};
+
+use mz_sink_builtins::Builtin;
+use mz_sink_config::{self as config, ComponentPlace, Config};
+use mz_sink_sandbox::{
+    Compiler, CompilerProcess, ComponentLimits, Engine, EngineOptions, Limits, LoadError,
+    SinkComponent,
+};
+
+use crate::capabilities::CAPABILITIES;
+use crate::failure::Failure;
+
+pub use mz_sink_http::rate;
+pub use mz_sink_postgres::connect_source;
+
+/// The default name of a configuration file.
+pub const CONFIG_FILE: &str = "mz-wasm-sink.toml";
+
+/// The default configuration: [`CONFIG_FILE`] beside the component, or else in the working directory.
+pub fn config_of(component: &ComponentPlace) -> PathBuf {
+    let local = PathBuf::from(CONFIG_FILE);
+    let ComponentPlace::File(path) = component else {
+        return local;
+    };
+    let beside = path.with_file_name(CONFIG_FILE);
+    if beside.exists() || !local.exists() {
+        beside
+    } else {
+        local
+    }
+}
+
+/// Reads the configuration: the one given, or that of the component.
+pub fn config(component: &ComponentPlace, given: Option<&Path>) -> Result<Config, Failure> {
+    let path = given.map_or_else(|| config_of(component), Path::to_path_buf);
+    Config::load(&path, |name| std::env::var(name).ok()).map_err(|e| Failure::usage("config", e))
+}
+
+/// Loads the component. If the configuration pins a digest, the component must have it.
+pub fn component(
+    path: &Path,
+    config: &Config,
+    engine: Option<&Engine>,
+) -> Result<SinkComponent, Failure> {
+    load(
+        path,
+        Some(config),
+        config.component.digest.as_deref(),
+        engine,
+    )
+}
+
+/// Loads a component with any digest. The configuration, if there is one, gives the cache and the
+/// limits.
+pub fn component_only(path: &Path, config: Option<&Config>) -> Result<SinkComponent, Failure> {
+    load(path, config, None, None)
+}
+
+fn load(
+    path: &Path,
+    config: Option<&Config>,
+    pinned: Option<&str>,
+    shared: Option<&Engine>,
+) -> Result<SinkComponent, Failure> {
+    let wrong = |field: &str, message: &dyn ToString| match config {
+        Some(config) => Failure::usage("component", config.wrong(field, message.to_string())),
+        None => Failure::usage("component", message.to_string()),
+    };
+    let component = config.map(|config| config.component.clone());
+    let component = component.unwrap_or_default();
+    let limits = config.map(|config| config.limits.component.clone());
+    let limits = limits.unwrap_or_default();
+    let is_own_dir = component.cache_dir.is_some();
+    let (compiler, limits) = (compiler(&limits)?, structure(&limits));
+    let engine = match shared {
+        Some(engine) => Ok(engine.with_limits(compiler, limits)),
+        None => Engine::new(EngineOptions {
+            cache_dir: component.cache_dir.or_else(default_cache_dir),
+            cache_size: component.cache_size,
+            compiler,
+            limits,
+            pool: None,
+        }),
+    };
+    let engine = engine.map_err(|error| match &error {
+        LoadError::CacheDirectory { .. } if is_own_dir => wrong("component.cache_dir", &error),
+        _ => Failure::usage(error.code(), error),
+    })?;
+    let engine = engine.with_capabilities(CAPABILITIES);
+    let loaded = match Builtin::resolve(path) {
+        Some(builtin) => {
+            let bytes = builtin
+                .component()
+                .map_err(|error| Failure::failed("component", error))?;
+            SinkComponent::from_bytes(&engine, path, bytes, pinned)
+        }
+        None => SinkComponent::load_pinned(&engine, path, pinned),
+    };
+    loaded.map_err(|error| match &error {
+        LoadError::Read { .. } if path.extension().is_none() && !path.exists() => {
+            let text = format!("{error}; the built-in sinks are {}", Builtin::names());
+            Failure::usage(error.code(), text)
+        }
+        LoadError::Digest { pinned, found, .. } => {
+            let message = format!(
+                "pins {pinned}, but {} is {found}; change the pin if you trust it",
+                path.display()
+            );
+            wrong("component.digest", &message)
+        }
+        _ => Failure::usage(error.code(), error),
+    })
+}
+
+fn structure(limits: &config::ComponentLimits) -> ComponentLimits {
+    ComponentLimits {
+        size: limits.size,
+        nesting: limits.nesting,
+        modules: limits.modules,
+        functions: limits.functions,
+        types: limits.types,
+        imports: limits.imports,
+        exports: limits.exports,
+        definitions: limits.definitions,
+        instances: limits.instances,
+        instance_size: limits.instance_size,
+        memories: limits.memories,
+        tables: limits.tables,
+        table_elements: limits.table_elements,
+    }
+}
+
+/// The component is not trusted, so another process of this program compiles it.
+fn compiler(limits: &config::ComponentLimits) -> Result<Compiler, Failure> {
+    // On Linux this path is the running program, even if its file was replaced.
+    let running = PathBuf::from("/proc/self/exe");
+    let program = if running.exists() {
+        running
+    } else {
+        std::env::current_exe().map_err(|error| Failure::failed("compiler", error))?
+    };
+    Ok(Compiler::Process(CompilerProcess {
+        program,
+        arguments: vec!["compile".into()],
+        memory: limits.compile_memory,
+        timeout: limits.compile_timeout,
+        compiled_size: limits.compiled_size,
+    }))
+}
+
+/// The folder in the user's cache.
+pub fn default_cache_dir() -> Option<PathBuf> {
+    let base = std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .or_else(|| std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache")))?;
+    Some(base.join("mz-wasm-sink").join("components"))
+}
+
+/// The sink's own settings as JSON. The contract does not tell a sink that `source.envelope` overrides
+/// its choice, so a sink that has to know declares the setting `source_envelope`.
+pub fn sink_settings(config: &Config, schema_json: &str) -> String {
+    const SETTING: &str = "source_envelope";
+    let mut settings = config.sink.clone();
+    if let Some(envelope) = config.source.envelope
+        && let Ok(schema) = serde_json::from_str::<serde_json::Value>(schema_json)
+        && schema["properties"][SETTING]["readOnly"] == true
+    {
+        settings[SETTING] = serde_json::json!(envelope);
+    }
+    settings.to_string()
+}
+
+/// The limits of the sandbox.
+pub fn limits(config: &Config) -> Limits {
+    let limits = &config.limits;
+    Limits {
+        memory: limits.memory as usize,
+        renew_above: limits.renew_above as usize,
+        host_memory: limits.host_memory as usize,
+        cpu_timeout: limits.cpu_timeout,
+        idle_timeout: limits.idle_timeout,
+        call_timeout: limits.call_timeout,
+        http_exchanges: limits.http_exchanges,
+        handles: limits.handles,
+        random: limits.random,
+        log_lines_per_second: limits.log_lines_per_second,
+        log_per_day: limits.log_per_day,
+        reject_rows: limits.reject_rows,
+        reject_bytes: limits.reject_bytes,
+        reject_rows_in_all: limits.reject_rows_in_all,
+        ..Limits::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use mz_sink_sandbox::Limit;
+
+    #[test]
+    fn the_defaults_of_the_configuration_are_those_of_the_sandbox() {
+        let config = Config::parse(mz_sink_config::EXAMPLE, Path::new("f"), |_| None);
+        assert_eq!(limits(&config.unwrap()), Limits::default());
+    }
+
+    #[test]
+    fn every_limit_of_a_running_sink_is_in_the_table_with_its_metric() {
+        let table = include_str!("../../config/src/limits.md");
+        for limit in Limit::ALL {
+            let name = limit.setting().trim_start_matches("component.");
+            let setting = format!("| `{name}` |");
+            let row = table.lines().find(|line| line.starts_with(&setting));
+            let metric = format!("| `{}` |", limit.metric());
+            assert!(row.unwrap().ends_with(&metric), "{metric}");
+        }
+    }
+
+    #[test]
+    fn the_defaults_for_components_are_those_of_the_sandbox() {
+        let configured = structure(&config::ComponentLimits::default());
+        assert_eq!(configured, ComponentLimits::default());
+    }
+}

@@ -1,0 +1,249 @@
+//! Writes the notices of the session to the log. They never contain row values.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use mz_sink_core::catalog::Change;
+use mz_sink_core::check::unproved_key;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError};
+
+use crate::escape::one_line;
+
+/// The most lines about retries in [`PERIOD`]. A tenant can set waits of a millisecond.
+const RETRIES: usize = 10;
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Puts notices into the log.
+pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
+    let mut retries = VecDeque::new();
+    let mut untold = 0_u32;
+    move |notice| match notice {
+        Notice::Retrying { .. } if !is_told(&mut retries, Instant::now()) => untold += 1,
+        Notice::Resolved { object, id } => tracing::info!(%sink_id, %object, %id, "found"),
+        Notice::KeyInferred { object, key } => {
+            tracing::info!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
+        }
+        Notice::KeyNotProved { object, key } => {
+            tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
+        }
+        Notice::HoldingHistory { object, policy } => tracing::info!(
+            %sink_id,
+            %object,
+            "the object retains too little history, so this process holds it while it runs; after a \
+             stop, {}",
+            match policy {
+                OnHistoryLoss::Resnapshot => "the object is read again",
+                OnHistoryLoss::SkipToNow => "the changes in between are skipped",
+                OnHistoryLoss::Stall => "the sink may need `mz-wasm-sink resnapshot`",
+            }
+        ),
+        Notice::AwaitingRefresh { frontier } => {
+            tracing::trace!(%sink_id, frontier, "waiting for the next refresh");
+        }
+        Notice::ViewFailed { object } => tracing::warn!(
+            %sink_id,
+            %object,
+            "the object computed an error: waiting until it is healthy, then taking a new snapshot"
+        ),
+        Notice::Claimed { epoch, frontier } => {
+            tracing::info!(%sink_id, epoch, frontier, "claimed the sink");
+        }
+        Notice::Subscribing { object, start } => match start {
+            Start::Snapshot => tracing::info!(%sink_id, %object, "subscribing, with a snapshot"),
+            Start::SnapshotAt(as_of) => {
+                tracing::info!(%sink_id, %object, as_of, "subscribing, with a snapshot");
+            }
+            Start::Resume(frontier) => {
+                tracing::info!(%sink_id, %object, frontier, "resuming from the last commit");
+            }
+        },
+        Notice::Committed { rows, frontier, .. } => {
+            tracing::debug!(%sink_id, rows, frontier, "committed");
+        }
+        Notice::Retrying {
+            error,
+            wait: full_wait,
+            failures,
+            is_first,
+        } => {
+            let wait =
+                humantime::format_duration(Duration::from_millis(full_wait.as_millis() as u64));
+            let asked = asked(error).filter(|asked| asked > full_wait);
+            let asked = asked.map(|asked| {
+                let asked = humantime::format_duration(asked);
+                format!(" (the target asked to wait {asked}, which is too long)")
+            });
+            let untold = Some(std::mem::take(&mut untold)).filter(|untold| *untold > 0);
+            tracing::warn!(
+                %sink_id,
+                code = %error.code(),
+                %wait,
+                failures,
+                untold,
+                "trying again{}{}: {}",
+                if *is_first { " (nothing was committed since the start)" } else { "" },
+                asked.unwrap_or_default(),
+                one_line(&error.cause())
+            );
+        }
+        Notice::ObjectChanged { object, change } => object_changed(&sink_id, object, change),
+        Notice::HistoryLost { object, policy } => tracing::warn!(
+            %sink_id,
+            %object,
+            "the history since the last commit is gone: {}",
+            match policy {
+                OnHistoryLoss::Resnapshot => {
+                    "taking a new snapshot of the object. To avoid this, start the next process \
+                     before stopping the previous one, keep pauses well below source.hold_limit, \
+                     or give the object enough RETAIN HISTORY \
+                     (`mz-wasm-sink check` says how on this server)"
+                }
+                OnHistoryLoss::SkipToNow => "what changed in between never reaches the target",
+                OnHistoryLoss::Stall => "stopping",
+            }
+        ),
+        Notice::Margin {
+            object,
+            margin_ms,
+            is_low: false,
+        } => tracing::debug!(%sink_id, %object, margin_ms, "history behind the last commit"),
+        // Another notice says what is done about it.
+        Notice::Margin {
+            object,
+            margin_ms: margin_ms @ ..0,
+            ..
+        } => {
+            tracing::warn!(
+                %sink_id,
+                %object,
+                margin_ms,
+                "the history no longer reaches back to the last commit"
+            );
+        }
+        Notice::Margin {
+            object, margin_ms, ..
+        } => tracing::warn!(
+            %sink_id,
+            %object,
+            margin_ms,
+            "the history reaches back only a little further than the last commit, so the sink \
+             could not resume after a longer stop; raise RETAIN HISTORY on the object"
+        ),
+        Notice::MarginUnknown { error } => tracing::debug!(
+            %sink_id,
+            "how far the history reaches is not known: {}",
+            one_line(&error.to_string())
+        ),
+        Notice::MaintenanceFailed { error } => tracing::warn!(
+            %sink_id,
+            "the sink's maintenance failed and will be tried again later: {}",
+            one_line(&error.to_string())
+        ),
+        Notice::Skipped {
+            rows,
+            lower,
+            upper,
+            error,
+        } => tracing::error!(
+            %sink_id,
+            code = %error.code(),
+            rows,
+            lower,
+            upper,
+            "a batch was skipped, and its rows are dead letters: {}",
+            one_line(&error.to_string())
+        ),
+        Notice::ComponentChanged { from, to } => {
+            tracing::info!(%sink_id, %from, %to, "the component changed since the last run");
+        }
+        Notice::NotAwaited => tracing::warn!(
+            %sink_id,
+            "the sink did not answer in time, so the program ends without waiting for it; the next \
+             start reads from the target what was committed"
+        ),
+        Notice::StandingBy { epoch, patience } => tracing::info!(
+            %sink_id,
+            epoch,
+            "another worker or a command writes to this target; standing by until it has written nothing \
+             for {}",
+            humantime::format_duration(*patience)
+        ),
+        Notice::TakenByCommand { epoch } => tracing::info!(
+            %sink_id,
+            epoch,
+            "a command has claimed this sink; resuming after it"
+        ),
+        Notice::ClaimLost { epoch } => {
+            tracing::warn!(%sink_id, epoch, "another worker has written before this one could take over; trying again");
+        }
+        // A notice that this program does not know is not important for an operator.
+        other => tracing::debug!(%sink_id, notice = ?other, "another notice"),
+    }
+}
+
+/// Whether another line may follow those in `earlier`.
+fn is_told(earlier: &mut VecDeque<Instant>, now: Instant) -> bool {
+    while earlier
+        .front()
+        .is_some_and(|at| now.duration_since(*at) >= PERIOD)
+    {
+        earlier.pop_front();
+    }
+    let is_told = earlier.len() < RETRIES;
+    if is_told {
+        earlier.push_back(now);
+    }
+    is_told
+}
+
+/// The pause that a target asked for.
+fn asked(error: &SessionError) -> Option<Duration> {
+    match error {
+        SessionError::SinkRetryable(failed) | SessionError::SinkUnknown(failed) => {
+            let ms = failed.failure.retry_after_ms?;
+            Some(Duration::from_millis(ms.into()))
+        }
+        _ => None,
+    }
+}
+
+fn object_changed(sink_id: &str, object: &str, change: &Change) {
+    match change {
+        Change::Replaced { from, to } => {
+            tracing::info!(%sink_id, %object, %from, %to, "a replacement was applied");
+        }
+        Change::SnapshotAsked => tracing::info!(
+            %sink_id,
+            %object,
+            "a new snapshot was asked for; it replaces the rows in the target"
+        ),
+        Change::Refollowed { from, to } => tracing::warn!(
+            %sink_id,
+            %object,
+            %from,
+            %to,
+            "another object has the name now: taking a snapshot of it, because source.refollow is \
+             set"
+        ),
+        Change::Added => {
+            tracing::info!(%sink_id, %object, "a view was added: taking a snapshot of it")
+        }
+        Change::Removed => {
+            tracing::warn!(%sink_id, %object, "a view was removed: any of its rows that remain in the target are no longer updated")
+        }
+        Change::Followed {
+            difference,
+            takes_snapshot,
+        } => {
+            tracing::warn!(%sink_id, %object, ?difference, snapshot = takes_snapshot, "following a schema change")
+        }
+        Change::NewColumns { names } => tracing::warn!(
+            %sink_id,
+            %object,
+            columns = %names.join(", "),
+            "columns were added, and are left out"
+        ),
+        other => tracing::debug!(%sink_id, %object, change = ?other, "another notice"),
+    }
+}

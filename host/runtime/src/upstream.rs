@@ -1,0 +1,83 @@
+//! The connections to Materialize that workers share: history holds and the catalog.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use mz_sink_driver::{HistoryHolds, HoldLease, SharedCatalog, SourceOptions};
+
+use crate::deployment::Deployment;
+use crate::random::random_seed;
+
+/// How long a worker's lease outlasts the start of its successor.
+const OVERLAP: Duration = Duration::from_secs(60);
+
+struct Upstream {
+    /// Workers share connections only if they would log in identically.
+    login: mz_sink_config::Materialize,
+    holds: HistoryHolds,
+    catalog: Option<SharedCatalog>,
+}
+
+/// The shared connections of one tenant.
+#[derive(Clone, Default)]
+pub struct UpstreamPool(Arc<Mutex<Vec<Weak<Upstream>>>>);
+
+/// One sink's use of shared connections. It outlives the sink's workers, so that history stays held
+/// across a restart or a pause.
+#[derive(Default)]
+pub struct UpstreamSlot {
+    pool: UpstreamPool,
+    shares_catalog: bool,
+    current: Mutex<Option<(Arc<Upstream>, Arc<HoldLease>)>>,
+}
+
+impl UpstreamSlot {
+    /// A slot for one of many sinks of a tenant.
+    pub fn shared(pool: UpstreamPool) -> Self {
+        Self {
+            pool,
+            shares_catalog: true,
+            current: Mutex::default(),
+        }
+    }
+
+    /// The source options for the sink's next worker.
+    pub fn attach(&self, deployment: &Deployment) -> SourceOptions {
+        let upstream = self.upstream(deployment);
+        let lease = upstream.holds.lease();
+        let mut options = SourceOptions::new(deployment.source_policy());
+        options.lease = Some(lease.clone());
+        options.catalog = upstream.catalog.clone();
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, previous)) = current.replace((upstream, lease)) {
+            tokio::spawn(async move {
+                tokio::time::sleep(OVERLAP).await;
+                drop(previous);
+            });
+        }
+        options
+    }
+
+    fn upstream(&self, deployment: &Deployment) -> Arc<Upstream> {
+        let login = &deployment.config.materialize;
+        let mut pool = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pool.retain(|upstream| upstream.strong_count() > 0);
+        if let Some(upstream) = pool
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|upstream| upstream.login == *login)
+        {
+            return upstream;
+        }
+        let source = deployment.source();
+        let catalog =
+            || SharedCatalog::spawn(source.unconnected(), login.cluster.clone(), random_seed());
+        let upstream = Arc::new(Upstream {
+            catalog: self.shares_catalog.then(catalog),
+            holds: HistoryHolds::spawn(move || source.unconnected(), login.cluster.clone()),
+            login: login.clone(),
+        });
+        pool.push(Arc::downgrade(&upstream));
+        upstream
+    }
+}

@@ -1,0 +1,146 @@
+//! Compares a deployed sink's target with its views, and repairs rows that differ.
+
+use std::collections::BTreeMap;
+
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::replay::{Replayed, wrong_row};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::Guarantee;
+use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
+
+use crate::{Deployment, Failure, dead_letters, random_seed};
+
+/// What to compare.
+pub struct VerifyRequest {
+    /// Only this view.
+    pub view: Option<String>,
+    /// The fraction of keys to compare, above 0 and at most 1.
+    pub sample: f64,
+    /// Memory for rows. The rest is spilled.
+    pub memory_bytes: usize,
+    /// How many differences of each view to return.
+    pub max_differences: usize,
+}
+
+/// Compares the target with its views.
+///
+/// # Errors
+/// When either side or the dead letters cannot be read.
+pub async fn compare(
+    deployment: &Deployment,
+    request: VerifyRequest,
+    progress: &VerifyProgress,
+) -> Result<Vec<Verified>, Failure> {
+    let config = &deployment.config;
+    // The callback below cannot report an unreadable file.
+    dead_letters::list(config)?;
+    let options = VerifyOptions {
+        view: request.view,
+        sample: request.sample,
+        memory: request.memory_bytes,
+        folder: config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir),
+        differences: request.max_differences,
+        is_transactional: deployment.inspection.guarantee == Guarantee::Transactional,
+        rejected: &|| {
+            dead_letters::list(config)
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+        },
+    };
+    let (mut source, mut side) = (deployment.source(), deployment.source());
+    let (mut sink, session) = (deployment.sink()?, deployment.session());
+    mz_sink_driver::verify(
+        &mut source,
+        &mut side,
+        &mut sink,
+        &session,
+        &options,
+        progress,
+    )
+    .await
+    .map(in_order)
+    .map_err(failure)
+}
+
+/// Sorts the differences, so that the output is deterministic.
+fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
+    for view in &mut verified {
+        view.differences
+            .sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
+    }
+    verified
+}
+
+/// The rows that differ, as dead letters for [`repair`].
+///
+/// # Errors
+/// When a view has no key.
+pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
+    if verified.iter().any(|view| !view.form.has_key()) {
+        return Err(Failure::failed(
+            "different",
+            "rows without a key cannot be repaired one by one; use `resnapshot` to write all again",
+        ));
+    }
+    let of_view = |view: &Verified| {
+        let wrong = view.differences.iter().filter_map(|difference| {
+            let key = view.form.key(&difference.key).into_iter();
+            let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
+            wrong_row(sink_id, &view.view, key.collect())
+        });
+        wrong.collect::<Vec<_>>()
+    };
+    Ok(verified.iter().flat_map(of_view).collect())
+}
+
+/// The outcome of [`repair`].
+pub struct Repaired {
+    /// The number of rows written.
+    pub written: usize,
+    /// The number of rows not written, by reason.
+    pub left: BTreeMap<String, usize>,
+}
+
+/// Writes rows as the views have them at the committed frontier.
+///
+/// # Errors
+/// When they cannot be read or written.
+pub async fn repair(
+    deployment: &Deployment,
+    wrong: Vec<Entry>,
+    dry_run: bool,
+) -> Result<Repaired, Failure> {
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let session = deployment.session();
+    let seed = random_seed();
+    let replayed = mz_sink_driver::replay(&mut source, &mut sink, &session, seed, wrong, dry_run);
+    let replayed = replayed.await.map_err(dead_letters::replay_failure)?;
+    let mut left = BTreeMap::new();
+    for (view, entry) in dead_letters::replayed_entries(&replayed) {
+        if let Some(why) = view.stays(entry) {
+            *left.entry(why.to_string()).or_insert(0) += 1;
+        }
+    }
+    let written: usize = replayed.iter().map(Replayed::rows_written).sum();
+    Ok(Repaired { written, left })
+}
+
+/// Converts an error of reading a target or its views.
+pub fn failure(error: VerifyFailure) -> Failure {
+    // Exit code 1 says that the target differs, so that this needs another one.
+    let code = match &error {
+        VerifyFailure::Session(cause @ SessionError::Server { .. }) => cause.code(),
+        VerifyFailure::Session(cause) if cause.needs_operator() => {
+            return Failure::needs_operator(cause.code(), cause);
+        }
+        VerifyFailure::Session(cause) => cause.code(),
+        VerifyFailure::NoView(..) => return Failure::usage("arguments", error),
+        VerifyFailure::NotReadable => return Failure::usage("component", error),
+        VerifyFailure::HistoryLost(_) => "history-lost",
+        VerifyFailure::NothingCommitted => "nothing-committed",
+        VerifyFailure::Disk(_) => "spill",
+        _ => "verify",
+    };
+    Failure::needs_operator(code, error)
+}

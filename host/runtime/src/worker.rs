@@ -1,0 +1,266 @@
+//! Runs one sink.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::session::{Outcome, SessionConfig};
+use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
+use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters, Options, Progress, SpillFiles};
+use mz_sink_http::{HttpClient, RateLimiter};
+use mz_sink_sandbox::{Counts, Engine, Inspection, Usage};
+use mz_sink_scheduler::Share;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::checkpoints;
+use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
+use crate::failure::Failure;
+use crate::machine;
+use crate::notices;
+use crate::random::random_seed;
+use crate::upstream::UpstreamSlot;
+
+/// State shared with other workers. The default shares nothing.
+#[derive(Default)]
+pub struct WorkerContext {
+    /// Runs components and caches their compiled code.
+    pub engine: Option<Engine>,
+    /// The component, if an earlier worker had the same. Its file is not read again.
+    pub loaded: Option<LoadedComponent>,
+    /// What earlier workers of the sink have used, and what it shares with the sinks of its tenant: the
+    /// processor, and the rate of HTTP.
+    pub accounting: Option<(Counts, Share, RateLimiter)>,
+    /// The runtime for guest code; by default the current one.
+    pub sink_threads: Option<Handle>,
+    /// See [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
+    pub take_over_after: Option<Duration>,
+    /// Progress counters carried over from earlier workers.
+    pub progress: Option<Arc<Progress>>,
+    /// The connections to Materialize that it shares with other workers.
+    pub upstream: Arc<UpstreamSlot>,
+}
+
+/// A sink that is ready to run.
+pub struct Worker {
+    deployment: Deployment,
+    context: WorkerContext,
+    sink: DeployedSink,
+    spill: SpillFiles,
+    dead_letters: Arc<dyn DeadLetters>,
+    progress: Arc<Progress>,
+    observer: Option<JoinHandle<()>>,
+}
+
+impl Worker {
+    /// Loads the component and reads the secrets. Contacts nobody but a registry. This blocks the
+    /// thread: it may compile the component, and run the commands of secrets.
+    ///
+    /// # Errors
+    /// Returns an error if the component, the configuration or a secret cannot be used.
+    pub async fn prepare(
+        component: &ComponentPlace,
+        config: Config,
+        mut context: WorkerContext,
+    ) -> Result<Self, Failure> {
+        let deployment = match context.loaded.take() {
+            Some(loaded) => Deployment::with(loaded, config)?,
+            None => Deployment::load(component, config, context.engine.as_ref()).await?,
+        };
+        let mut sink = deployment.sink()?;
+        if let Some((counts, processor, limiter)) = context.accounting.take() {
+            sink.sink.0.join_others(counts, processor);
+            let capabilities = sink.sink.0.capabilities_mut();
+            capabilities.update(|http: &mut HttpClient| http.set_tenant_limiter(limiter));
+        }
+        let config = &deployment.config;
+        let folder = config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir);
+        let spill = SpillFiles::open(folder.clone()).map_err(|error| {
+            let text = format!("{} cannot be written: {error}", folder.display());
+            Failure::usage("config", config.wrong("buffer.dir", text))
+        })?;
+        Ok(Self {
+            dead_letters: dead_letters(config)?,
+            progress: context.progress.take().unwrap_or_default(),
+            observer: None,
+            spill,
+            sink,
+            deployment,
+            context,
+        })
+    }
+
+    /// The component, for the next worker.
+    pub fn loaded(&self) -> LoadedComponent {
+        self.deployment.loaded()
+    }
+
+    /// The number of connections to Materialize.
+    pub fn connections(&self) -> usize {
+        self.deployment
+            .source_policy()
+            .connections(&self.deployment.session())
+    }
+
+    /// What the component uses of its limits.
+    pub fn usage(&self) -> Arc<Usage> {
+        self.sink.sink.0.usage()
+    }
+
+    /// The counters. They can be read while it works and afterwards.
+    pub fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+
+    /// The configuration and the component.
+    pub fn deployment(&self) -> &Deployment {
+        &self.deployment
+    }
+
+    /// The name of the sink's guarantee.
+    pub fn guarantee(&self) -> &'static str {
+        guarantee(&self.deployment.inspection)
+    }
+
+    /// Spawns a task, such as a progress display, that is cancelled before the final log line.
+    pub fn spawn_observer(&mut self, observer: impl Future<Output = ()> + Send + 'static) {
+        self.observer = Some(tokio::spawn(observer));
+    }
+
+    /// Runs until the stream ends, an error occurs, or `shutdown` becomes true.
+    ///
+    /// # Errors
+    /// Returns the error that ended the session.
+    pub async fn run(self, shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+        let Deployment {
+            config, inspection, ..
+        } = &self.deployment;
+        let warnings = config.limits.warnings(machine::memory());
+        let of_config = config.warnings().chain(config.unset_variables());
+        for warning in warnings.iter().cloned().chain(of_config) {
+            tracing::warn!(sink_id = %config.sink_id, "{warning}");
+        }
+        tracing::info!(
+            sink_id = %config.sink_id,
+            component = %inspection.name,
+            version = %inspection.version,
+            digest = %inspection.digest,
+            guarantee = guarantee(inspection),
+            checkpoint = %checkpoints::location(config, inspection),
+            "starting: {}",
+            promise(inspection)
+        );
+        let usage = self.usage();
+        let first = self.progress.snapshot();
+        let options = Options {
+            session: SessionConfig {
+                take_over_after: self.context.take_over_after,
+                ..self.deployment.session()
+            },
+            seed: random_seed(),
+            spill: Arc::new(self.spill),
+            dead_letters: self.dead_letters,
+            progress: self.progress.clone(),
+            tell: Box::new(notices::logger(config.sink_id.clone())),
+            shutdown,
+            sink_threads: self.context.sink_threads,
+        };
+        let upstream = self.context.upstream.attach(&self.deployment);
+        let connections = upstream.policy.peak_connections(&options.session);
+        let sources = (0..connections).map(|_| self.deployment.source());
+        let outcome = mz_sink_driver::run_with(sources, self.sink, options, upstream).await;
+        if let Some(observer) = self.observer {
+            observer.abort();
+            // After this, the line that changes in place is gone.
+            let _ = observer.await;
+        }
+        let end = self.progress.snapshot();
+        tracing::info!(
+            sink_id = %config.sink_id,
+            rows = end.rows_committed - first.rows_committed,
+            batches = end.batches - first.batches,
+            frontier = open(end.committed),
+            retries = end.retries - first.retries,
+            fell_behind = end.fell_behind - first.fell_behind,
+            dead_letters = end.dead_letters - first.dead_letters,
+            dead_letters_by_category = by_category(&self.progress),
+            near_limits = near_limits(&usage),
+            "{}",
+            match outcome {
+                Outcome::Finished => "stopped: everything up to the end of the stream is committed",
+                _ => "stopped",
+            }
+        );
+        match outcome {
+            Outcome::Finished | Outcome::ShutDown => Ok(()),
+            Outcome::Failed(error) if error.needs_operator() => {
+                Err(Failure::needs_operator(error.code(), error))
+            }
+            Outcome::Failed(error) => Err(Failure::failed(error.code(), error)),
+        }
+    }
+}
+
+fn dead_letters(config: &Config) -> Result<Arc<dyn DeadLetters>, Failure> {
+    let log = LogDeadLetters {
+        sink_id: config.sink_id.clone(),
+        log_key: config.dead_letter.log_key,
+    };
+    Ok(match &config.dead_letter.path {
+        Some(path) => Arc::new(
+            FileDeadLetters::open(path, config.limits.dead_letter_file, log)
+                .map_err(|e| Failure::usage("config", config.wrong("dead_letter.path", e)))?,
+        ),
+        None => Arc::new(log),
+    })
+}
+
+/// `category=count` of each, if there is any.
+fn by_category(progress: &Progress) -> Option<String> {
+    let counts = progress.dead_letters();
+    let counts: Vec<_> = counts
+        .iter()
+        .map(|(word, n)| format!("{word}={n}"))
+        .collect();
+    (!counts.is_empty()).then(|| counts.join(" "))
+}
+
+/// `metric=most/allowed` of each limit of which more than half was used, if there is any.
+fn near_limits(usage: &Usage) -> Option<String> {
+    let near = usage.near_limit();
+    let near: Vec<_> = near
+        .iter()
+        .map(|(limit, most, allowed)| format!("{}={most}/{allowed}", limit.metric()))
+        .collect();
+    (!near.is_empty()).then(|| near.join(" "))
+}
+
+/// The frontier if it is a time, and not one of the special values.
+fn open(frontier: Frontier) -> Option<Frontier> {
+    (frontier != 0 && frontier != CLOSED).then_some(frontier)
+}
+
+/// The guarantee's name.
+fn guarantee(inspection: &Inspection) -> &'static str {
+    match inspection.guarantee {
+        Guarantee::Transactional => "transactional",
+        Guarantee::Convergent if checkpoints::is_leased(inspection) => "leased",
+        Guarantee::Convergent => "convergent",
+        Guarantee::AtLeastOnce => "at-least-once",
+    }
+}
+
+/// What the guarantee means for the target.
+fn promise(inspection: &Inspection) -> &'static str {
+    match inspection.guarantee {
+        Guarantee::Transactional => "each change is in the target exactly once",
+        Guarantee::Convergent if checkpoints::is_leased(inspection) => {
+            "the target is exact once the sink has caught up, unless a request is delayed past the lease"
+        }
+        Guarantee::Convergent => "the target is exact after each completed batch",
+        Guarantee::AtLeastOnce => {
+            "each change is sent at least once, and a repeat has the same key"
+        }
+    }
+}

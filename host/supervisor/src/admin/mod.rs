@@ -1,0 +1,119 @@
+//! Sets up the admin API.
+
+mod operations;
+
+use std::sync::Arc;
+
+use mz_sink_admin::{
+    Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Token, serve_socket,
+    serve_tcp, socket_folder,
+};
+use mz_sink_runtime::{Deployment, Worker};
+
+pub use operations::{SinkOperations, SinkSpec};
+
+use mz_sink_config as config;
+use mz_sink_config::tenants::Origin;
+use mz_sink_runtime::Failure;
+
+/// Describes a worker for the admin API. The caller knows where the settings come from.
+pub fn sink_info(worker: &Worker, settings: Vec<Setting>) -> SinkInfo {
+    let Deployment {
+        config, inspection, ..
+    } = worker.deployment();
+    let objects = config.source.views().into_iter().map(|view| view.object);
+    SinkInfo {
+        component: format!("{} {}", inspection.name, inspection.version),
+        guarantee: worker.guarantee().into(),
+        objects: objects.collect(),
+        buffers: (config.buffer.memory, config.buffer.spill),
+        settings,
+    }
+}
+
+/// Converts settings for the admin API.
+pub fn settings(settings: Vec<config::tenants::Setting>) -> Vec<Setting> {
+    let shown = settings.into_iter().map(|setting| Setting {
+        name: setting.name,
+        value: setting.value,
+        from: match setting.origin {
+            Origin::Default => "default".into(),
+            Origin::File(path) => path.display().to_string(),
+        },
+    });
+    shown.collect()
+}
+
+/// The tokens of the operators.
+///
+/// # Errors
+/// Returns an error if one cannot be read, or is too short.
+pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
+    let tokens = settings.tokens.iter();
+    let tokens = tokens.map(|(who, source)| {
+        let value = source.read(&|name| std::env::var(name).ok());
+        let token = value.and_then(|value| {
+            Token::new(who, Scope::Operator, &value).map_err(|error| error.to_string())
+        });
+        token.map_err(|text| Failure::usage("config", format!("admin.tokens.{who}: {text}")))
+    });
+    tokens.collect()
+}
+
+/// Listens on the process's Unix socket, and on TCP if configured. Failing to bind the default
+/// socket is only a warning.
+///
+/// # Errors
+/// Returns an error if something that is set cannot be used.
+pub async fn listen(
+    settings: &config::Admin,
+    fleet: Fleet,
+    access: Access,
+    log: RecentLog,
+    deployments: Arc<SinkOperations>,
+) -> Result<Vec<Listening>, Failure> {
+    let hosts = settings.hosts.clone();
+    let admin = Admin::new(fleet, access, log, hosts, deployments);
+    let mut listening = Vec::new();
+    let socket = match &settings.socket {
+        Some(path) => serve_socket(admin.clone(), path)
+            .await
+            .map_err(|error| Failure::usage("config", format!("admin.socket: {error}")))
+            .map(Some)?,
+        None => {
+            let own = match socket_folder() {
+                Ok(folder) => {
+                    let name = format!("{}.sock", std::process::id());
+                    serve_socket(admin.clone(), &folder.join(name)).await
+                }
+                Err(error) => Err(error),
+            };
+            own.inspect_err(|error| {
+                tracing::warn!("`mz-wasm-sink sinks` cannot reach this process: {error}");
+            })
+            .ok()
+        }
+    };
+    listening.extend(socket);
+    if let Some(address) = settings.listen {
+        let server = serve_tcp(admin, address).await.map_err(|error| {
+            let text = format!(
+                "admin.listen: {address} cannot be used: {error}; choose another port, or stop what \
+                 uses it; `serve --listen` sets one for this process"
+            );
+            Failure::usage("config", text)
+        })?;
+        let has_tokens = !settings.tokens.is_empty();
+        tracing::info!(
+            "the page, metrics and health are at {}{}",
+            server.address,
+            if has_tokens {
+                ""
+            } else {
+                "; set admin.tokens to see more than health there"
+            }
+        );
+        listening.push(server);
+    }
+    Ok(listening)
+}

@@ -1,0 +1,153 @@
+//! Keeps the admin API in sync with the desired state.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record, Scope, Token};
+use mz_sink_config as config;
+use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
+use mz_sink_health::Activity;
+use mz_sink_runtime::Failure;
+use mz_sink_runtime::escape::one_line;
+use mz_sink_sandbox::Engine;
+
+use crate::admin::{self, SinkOperations, SinkSpec};
+use crate::source::env;
+
+/// This file in the folder of a sink says that an operator has paused it.
+const PAUSED: &str = "paused";
+
+/// The admin API's listeners, tokens and operations.
+pub struct AdminServer {
+    access: Access,
+    /// The tokens of the operators. Those of tenants come from their files.
+    tokens: Vec<Token>,
+    deployments: Arc<SinkOperations>,
+    _listening: Vec<Listening>,
+}
+
+impl Drop for AdminServer {
+    fn drop(&mut self) {
+        self.deployments.end();
+    }
+}
+
+/// The name of a sink in the directory.
+pub fn sink_name(name: &Name) -> SinkName {
+    SinkName {
+        tenant: name.tenant.clone(),
+        sink: name.sink.clone(),
+    }
+}
+
+fn admin_name(name: &SinkName) -> Name {
+    Name {
+        tenant: name.tenant.clone(),
+        sink: name.sink.clone(),
+    }
+}
+
+fn pause_file(sink: &TenantSink) -> Option<PathBuf> {
+    let folder = sink.config.buffer.dir.as_ref()?;
+    Some(folder.join(PAUSED))
+}
+
+fn deployed(sink: &TenantSink) -> SinkSpec {
+    SinkSpec {
+        component: sink.component.clone(),
+        config: sink.config.clone(),
+        pause_file: pause_file(sink),
+    }
+}
+
+impl AdminServer {
+    /// Starts listening.
+    ///
+    /// # Errors
+    /// Returns an error if a setting cannot be used.
+    pub async fn start(
+        settings: &config::Admin,
+        fleet: &Fleet,
+        engine: &Engine,
+        log: RecentLog,
+    ) -> Result<Self, Failure> {
+        let (access, tokens) = (Access::default(), admin::tokens(settings)?);
+        access.set(tokens.clone());
+        let deployments = Arc::new(SinkOperations::new(fleet.clone(), Some(engine.clone())));
+        let listening = admin::listen(
+            settings,
+            fleet.clone(),
+            access.clone(),
+            log,
+            deployments.clone(),
+        );
+        Ok(Self {
+            _listening: listening.await?,
+            access,
+            tokens,
+            deployments,
+        })
+    }
+
+    /// Updates sinks and tokens from a listing. Returns the errors of unusable tokens.
+    pub fn update(&mut self, listing: &Listing) -> Vec<String> {
+        let sinks = listing.sinks.iter();
+        let sinks = sinks.map(|(name, sink)| (admin_name(name), sink.as_ref().ok().map(deployed)));
+        self.deployments.set(sinks);
+        let mut errors = Vec::new();
+        // A file with a token may have been replaced.
+        match admin::tokens(&listing.serve.admin) {
+            Ok(tokens) => self.tokens = tokens,
+            Err(failure) => errors.push(failure.text().to_owned()),
+        }
+        let mut tokens = self.tokens.clone();
+        for (tenant, token) in listing.status_tokens(env) {
+            let scope = Scope::Tenant(tenant.to_owned());
+            let who = format!("tenant {tenant}");
+            let token = token.map_err(|error| error.to_string()).and_then(|value| {
+                Token::new(who, scope, &value)
+                    .map_err(|error| format!("tenants/{tenant}.toml: status_token: {error}"))
+            });
+            match token {
+                Ok(token) => tokens.push(token),
+                Err(diagnostic) => errors.push(diagnostic),
+            }
+        }
+        self.access.set(tokens);
+        errors
+    }
+
+    /// Records configuration errors in the status of their sinks.
+    pub fn report_errors(
+        &self,
+        fleet: &Fleet,
+        listing: &Listing,
+        runs: impl Fn(&SinkName) -> bool,
+    ) {
+        for (name, sink) in &listing.sinks {
+            let Err(error) = sink else { continue };
+            let text = one_line(&error.to_string());
+            let record = record(fleet, name, None);
+            let last = record.progress.last_error();
+            // The directory is read again and again.
+            if last.is_none_or(|last| last.text != text) {
+                record.progress.mention("config", &text);
+            }
+            if !runs(name) {
+                record.is(Activity::Failed);
+            }
+        }
+    }
+}
+
+/// Returns the sink's record, creating it if needed. An invalid sink has no pause file.
+pub fn record(fleet: &Fleet, name: &SinkName, sink: Option<&TenantSink>) -> Arc<Record> {
+    let own = admin_name(name);
+    fleet.get(&own).unwrap_or_else(|| {
+        let pause_file = sink.and_then(pause_file);
+        let is_paused = pause_file.is_some_and(|file| file.exists());
+        let record = Record::new(own, format!("{}.{}", name.tenant, name.sink), is_paused);
+        fleet.add(record.clone());
+        record
+    })
+}

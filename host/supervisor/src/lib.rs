@@ -1,0 +1,43 @@
+//! Runs the sinks of many tenants in one process.
+//!
+//! ```text
+//!  DesiredStateSource ─> Debouncer ─> Reconciler ─> SinkHandle ─> SinkSupervisor ─> Worker
+//!                                                                  │ permits
+//!                                       SharedResources: CPU, compilers, connections
+//! ```
+//!
+//! Each sink starts, fails, restarts and is replaced independently of the others. Call [`supervise`]
+//! with a [`DirectorySource`] or your own [`DesiredStateSource`], after
+//! [`mz_sink_runtime::compile_if_requested`]. This crate does not print or handle signals.
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+mod admin;
+mod admin_server;
+mod config_errors;
+mod debounce;
+mod desired;
+mod directory;
+#[cfg(test)]
+mod fixtures;
+mod handle;
+mod launcher;
+mod launches;
+mod lifecycle;
+pub mod locate;
+pub mod plan;
+mod reconcile;
+mod resources;
+mod shard;
+mod single;
+mod source;
+#[cfg(test)]
+mod tests;
+mod watcher;
+
+pub use directory::{DirectorySource, read_directory};
+pub use launches::Launch;
+pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
+pub use shard::Shard;
+pub use single::run_single;
+pub use source::DesiredStateSource;

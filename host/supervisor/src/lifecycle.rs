@@ -1,0 +1,481 @@
+//! Supervises one sink: starts its workers one after another, as its files and its failures demand.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mz_sink_admin::OperatorRequest;
+use mz_sink_config::tenants::{SinkName, TenantSink};
+use mz_sink_core::retry::{Retries, RetryPolicy};
+use mz_sink_health::Activity;
+use mz_sink_runtime::deployment::LoadedComponent;
+use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::{Failure, Worker, random_seed};
+use mz_sink_scheduler::{Acquire, Permit};
+use tokio::sync::watch;
+
+use crate::admin;
+use crate::desired::{DesiredConfig, DesiredState};
+use crate::launcher::Launcher;
+use crate::source::env;
+
+/// The restart backoff for workers that have exhausted their own retries.
+const RESTARTS: RetryPolicy = RetryPolicy {
+    attempts: u32::MAX,
+    min_backoff: Duration::from_secs(2),
+    max_backoff: Duration::from_secs(300),
+    reset_after: Duration::from_secs(600),
+};
+
+/// The longest time that a standby waits for a commit of the other process.
+const LONGEST_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// An update is rolled back if it has no commit after this long and this many retries.
+const PROBATION: Duration = Duration::from_secs(60);
+const PROBATION_RETRIES: u64 = 5;
+
+/// The deadline for stopping a worker whose grants changed, even if its successor is not ready.
+const GRANTS_WITHIN: Duration = Duration::from_secs(5);
+
+/// A sink stays stopped after this many consecutive permanent failures.
+const PERMANENT_FAILURES: u32 = 5;
+
+/// Waits for a permit are logged after this long.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+
+const NO_SLOT: &str = "waits until another sink ends, because as many run as `sinks` in serve.toml \
+                        allows";
+const NO_SESSIONS: &str = "waits for connections to Materialize, because others have all: raise \
+                           `sessions` in the file of the tenant, or in serve.toml";
+
+/// Runs a sink's successive workers and holds its permits.
+pub struct SinkSupervisor {
+    launcher: Launcher,
+    desired: DesiredState,
+    /// The operator request when the current worker started.
+    request: OperatorRequest,
+    retries: Retries,
+    /// While another process writes this sink: how long that one must commit nothing before this one
+    /// takes over.
+    standby: Option<Duration>,
+    /// The sink's slot. Acquired before connections, to avoid deadlock.
+    slot: Option<Permit>,
+    /// The connections that the sink may have, with their number. The next worker takes them over.
+    sessions: Option<(usize, Permit)>,
+    started: Instant,
+}
+
+/// What a worker runs.
+struct Version {
+    sink: Arc<TenantSink>,
+    /// The component, if a worker had it before. Its file may have been replaced since.
+    loaded: Option<LoadedComponent>,
+    /// The worker, if it is ready.
+    worker: Option<Box<Worker>>,
+}
+
+impl Version {
+    /// A version that is not loaded yet.
+    fn new(sink: Arc<TenantSink>) -> Box<Self> {
+        Box::new(Self {
+            sink,
+            loaded: None,
+            worker: None,
+        })
+    }
+}
+
+/// The result of preparing a worker.
+enum Prepared {
+    Ready(Box<Worker>),
+    Failed(Failure),
+    /// The desired state changed in the meantime.
+    Outdated,
+}
+
+/// What runs next; `None` at the end.
+type Next = Option<Box<Version>>;
+
+/// Why a worker has ended.
+enum WorkerOutcome {
+    /// Its stream has an end.
+    Finished,
+    /// The desired configuration changed.
+    Changed(Next),
+    /// An operator requested a restart or a pause.
+    Requested(Next),
+    Failed {
+        failure: Failure,
+        has_committed: bool,
+    },
+}
+
+impl SinkSupervisor {
+    /// A sink that has had no worker yet.
+    pub fn new(launcher: Launcher, desired: watch::Receiver<DesiredConfig>) -> Self {
+        Self {
+            desired: DesiredState::new(desired, launcher.record.wishes()),
+            launcher,
+            request: OperatorRequest::default(),
+            retries: Retries::default(),
+            standby: None,
+            slot: None,
+            sessions: None,
+            started: Instant::now(),
+        }
+    }
+
+    /// Runs workers until the sink is to end.
+    pub async fn run(mut self) {
+        let mut next = self.desired.config().map(Version::new);
+        // What ran before the last change.
+        let mut before: Next = None;
+        while let Some(mut version) = next {
+            self.request = self.desired.request();
+            if self.request.rests() {
+                self.sessions = None;
+                self.slot = None;
+                self.launcher.record.is(Activity::Paused);
+                next = self.change().await;
+                continue;
+            }
+            if self.slot.is_none() {
+                self.launcher.record.is(Activity::Waiting);
+                let slot = take(
+                    &self.launcher.name,
+                    self.launcher.shares.slots.wait(1),
+                    NO_SLOT,
+                );
+                tokio::select! {
+                    slot = slot => {
+                        // Tenants with more slots get lower priority.
+                        slot.charge(1);
+                        self.slot = Some(slot);
+                    }
+                    changed = self.desired.changed() => {
+                        next = changed.map(Version::new);
+                        continue;
+                    }
+                }
+            }
+            self.launcher.record.is(Activity::Starting);
+            let ready = match version.worker.take() {
+                Some(worker) => Ok(worker),
+                None => match self.prepare(&version.sink, version.loaded.clone()).await {
+                    Prepared::Ready(worker) => Ok(worker),
+                    Prepared::Failed(failure) => Err(failure),
+                    Prepared::Outdated => {
+                        next = self.desired.changed().await.map(Version::new);
+                        continue;
+                    }
+                },
+            };
+            let end = match ready {
+                Ok(worker) => {
+                    version.loaded = Some(worker.loaded());
+                    self.work(&version.sink.clone(), worker, before.is_some())
+                        .await
+                }
+                Err(failure) => WorkerOutcome::Failed {
+                    failure,
+                    has_committed: false,
+                },
+            };
+            next = match end {
+                WorkerOutcome::Finished => {
+                    self.sessions = None;
+                    self.slot = None;
+                    self.launcher.record.is(Activity::Finished);
+                    self.change().await
+                }
+                WorkerOutcome::Changed(next) => {
+                    before = Some(version);
+                    next
+                }
+                WorkerOutcome::Requested(next) => {
+                    // With a restart, changes that could not be used before are tried again.
+                    let has_change = |next: &Version| next.sink.content != version.sink.content;
+                    before = next.as_deref().is_some_and(has_change).then_some(version);
+                    next
+                }
+                WorkerOutcome::Failed {
+                    failure,
+                    has_committed,
+                } if failure.is_fenced() && self.launcher.resources.take_over_after.is_some() => {
+                    before = None;
+                    self.stand_by(&failure, has_committed);
+                    Some(version)
+                }
+                WorkerOutcome::Failed {
+                    failure,
+                    has_committed,
+                } => {
+                    // Never roll back a change of grants.
+                    let grants = version.sink.grants;
+                    let before = before.take();
+                    match before.filter(|before| !has_committed && before.sink.grants == grants) {
+                        Some(before) => {
+                            let what = "the change has failed, so the sink runs as before it";
+                            self.report(&failure, what);
+                            Some(before)
+                        }
+                        None => self.handle_failure(&failure, version).await,
+                    }
+                }
+            };
+        }
+    }
+
+    /// Prepares a worker, unless the desired state changes first.
+    async fn prepare(&self, sink: &Arc<TenantSink>, loaded: Option<LoadedComponent>) -> Prepared {
+        tokio::select! {
+            ready = self.launcher.launch(sink.clone(), loaded, self.standby) => match ready {
+                Ok(worker) => Prepared::Ready(worker),
+                Err(failure) => Prepared::Failed(failure),
+            },
+            () = self.desired.superseded() => Prepared::Outdated,
+        }
+    }
+
+    /// Runs a worker until it exits or its successor is ready.
+    async fn work(
+        &mut self,
+        sink: &Arc<TenantSink>,
+        worker: Box<Worker>,
+        is_changed: bool,
+    ) -> WorkerOutcome {
+        let loaded = worker.loaded();
+        let connections = worker.connections();
+        let most = sink.sessions.min(self.launcher.resources.connections);
+        if connections > most {
+            let text = format!(
+                "it needs {connections} connections to Materialize, and may have {most}: read fewer \
+                 objects, or raise `sessions` in the file of the tenant or in serve.toml"
+            );
+            return WorkerOutcome::Failed {
+                failure: Failure::usage("sessions", text),
+                has_committed: false,
+            };
+        }
+        if self
+            .sessions
+            .as_ref()
+            .is_none_or(|(held, _)| *held < connections)
+        {
+            self.sessions = None;
+            let sessions = tokio::select! {
+                sessions = take(&self.launcher.name, self.launcher.shares.sessions.wait(connections), NO_SESSIONS) => sessions,
+                next = self.desired.changed() => {
+                    let next = next.map(Version::new);
+                    return if self.desired.request() == self.request { WorkerOutcome::Changed(next) } else { WorkerOutcome::Requested(next) };
+                }
+            };
+            sessions.charge(connections as u64);
+            self.sessions = Some((connections, sessions));
+        }
+        let progress = worker.progress();
+        let first = progress.snapshot();
+        let has_committed = || progress.snapshot().batches > first.batches;
+        let settings = admin::settings(sink.settings());
+        self.launcher
+            .record
+            .works(admin::sink_info(&worker, settings), worker.usage());
+        let (stop, stopped) = watch::channel(false);
+        let mut work = tokio::spawn(worker.run(stopped));
+        let probation = tokio::time::sleep(PROBATION);
+        tokio::pin!(probation);
+        let mut is_on_probation = is_changed;
+        let mut is_asked = false;
+        let next = loop {
+            tokio::select! {
+                ended = &mut work => {
+                    let ended = ended.unwrap_or_else(|e| Err(Failure::failed("panicked", e)));
+                    let has_committed = has_committed();
+                    if has_committed {
+                        self.retries.reset_if_old(&RESTARTS, self.started.elapsed());
+                        self.standby = None;
+                    }
+                    return match ended {
+                        Ok(()) => WorkerOutcome::Finished,
+                        Err(failure) => WorkerOutcome::Failed { failure, has_committed },
+                    };
+                }
+                () = &mut probation, if is_on_probation => {
+                    is_on_probation = false;
+                    let failed = progress.snapshot().retries - first.retries;
+                    if has_committed() || failed < PROBATION_RETRIES {
+                        continue;
+                    }
+                    stop.send_replace(true);
+                    let _ = work.await;
+                    let text = format!(
+                        "it has committed nothing within {PROBATION:?}, and failed {failed} times"
+                    );
+                    return WorkerOutcome::Failed {
+                        failure: Failure::failed("no-commit", text),
+                        has_committed: false,
+                    };
+                }
+                next = self.desired.changed() => {
+                    let Some(mut version) = next.map(Version::new) else { break None };
+                    if self.desired.request() != self.request {
+                        self.standby = None;
+                        is_asked = true;
+                        break Some(version);
+                    }
+                    let new = &version.sink;
+                    if new.content == sink.content {
+                        if progress.snapshot().seen.activity != Activity::StandingBy {
+                            continue;
+                        }
+                        // The files of a standby were touched: it is told to take over.
+                        self.standby = None;
+                        break Some(version);
+                    }
+                    if has_committed() {
+                        self.standby = None;
+                    }
+                    let has_other_grants = new.grants != sink.grants;
+                    let limit = async {
+                        if has_other_grants { tokio::time::sleep(GRANTS_WITHIN).await } else { std::future::pending().await }
+                    };
+                    let prepared = tokio::select! {
+                        prepared = self.prepare(&version.sink, None) => prepared,
+                        () = limit => break Some(version),
+                    };
+                    match prepared {
+                        Prepared::Ready(worker) => {
+                            version.worker = Some(worker);
+                            break Some(version);
+                        }
+                        Prepared::Failed(failure) if has_other_grants => {
+                            // The error may be in the sink's own configuration.
+                            let former = self.with_grants_of(sink, &loaded, new).await;
+                            let what = match &former {
+                                Some(_) => {
+                                    "the change cannot be used, so the sink continues unchanged, with \
+                                     what the operator grants now"
+                                }
+                                None => "the operator's change cannot be used, so the sink stops",
+                            };
+                            self.report(&failure, what);
+                            break Some(former.unwrap_or(version));
+                        }
+                        Prepared::Failed(failure) => {
+                            self.report(&failure, "the change cannot be used, so the sink continues unchanged");
+                        }
+                        // The next round sees what is wanted instead.
+                        Prepared::Outdated => {}
+                    }
+                }
+            }
+        };
+        stop.send_replace(true);
+        // The result does not matter: the next worker reads the checkpoint.
+        let _ = work.await;
+        if is_asked {
+            WorkerOutcome::Requested(next)
+        } else {
+            WorkerOutcome::Changed(next)
+        }
+    }
+
+    /// Prepares the running configuration with the grants of `new`, if possible.
+    async fn with_grants_of(
+        &self,
+        present: &TenantSink,
+        loaded: &LoadedComponent,
+        new: &TenantSink,
+    ) -> Option<Box<Version>> {
+        let sink = present.with_grants_of(
+            new,
+            &self.launcher.name,
+            &self.launcher.resources.serve,
+            env,
+        );
+        let sink = Arc::new(sink.ok()?);
+        let worker = match self.prepare(&sink, Some(loaded.clone())).await {
+            Prepared::Ready(worker) => worker,
+            Prepared::Failed(_) | Prepared::Outdated => return None,
+        };
+        Some(Box::new(Version {
+            sink,
+            loaded: Some(loaded.clone()),
+            worker: Some(worker),
+        }))
+    }
+
+    /// Another process has taken over. The next worker of this one waits until that one has
+    /// committed nothing for a while.
+    fn stand_by(&mut self, failure: &Failure, has_committed: bool) {
+        let first = self.launcher.resources.take_over_after;
+        // Two processes could take a long snapshot from each other for ever, so who has committed
+        // nothing waits twice as long as the last time.
+        let longer = self.standby.filter(|_| !has_committed);
+        self.standby = match longer {
+            Some(last) => {
+                let policy = RetryPolicy {
+                    min_backoff: last,
+                    max_backoff: LONGEST_STANDBY,
+                    ..RESTARTS
+                };
+                Some(policy.backoff(1, 1.0))
+            }
+            None => first,
+        };
+        let code = failure.code();
+        tracing::info!(sink = %self.launcher.name, %code, "another process has taken over, so this one stands by");
+    }
+
+    /// Backs off, or waits for an operator, after a failure that cannot be rolled back.
+    async fn handle_failure(&mut self, failure: &Failure, version: Box<Version>) -> Next {
+        // Others may run meanwhile.
+        self.sessions = None;
+        self.slot = None;
+        // 53 bits make a number in [0, 1).
+        let jitter = (random_seed() >> 11) as f64 / (1_u64 << 53) as f64;
+        let now = self.started.elapsed();
+        let wait = self.retries.next_wait(&RESTARTS, now, None, jitter);
+        // Somebody may correct the target, but then it does not take long.
+        let is_hopeless = failure.is_permanent() && self.retries.failures() > PERMANENT_FAILURES;
+        let Some(wait) = wait.filter(|_| failure.is_transient() && !is_hopeless) else {
+            self.launcher.record.is(Activity::Failed);
+            self.report(
+                failure,
+                "stopped, and needs an operator: correct the cause, and then change or touch one of \
+                 its files, or restart it",
+            );
+            return self.change().await;
+        };
+        self.launcher.record.is(Activity::Restarting);
+        let shown = humantime::format_duration(Duration::from_secs(wait.as_secs() + 1));
+        self.report(failure, &format!("stopped, and starts again in {shown}"));
+        tokio::select! {
+            () = tokio::time::sleep(wait) => Some(version),
+            next = self.change() => next,
+        }
+    }
+
+    /// Waits for a configuration update or an operator request. Either also ends standby.
+    async fn change(&mut self) -> Next {
+        let next = self.desired.changed().await;
+        self.standby = None;
+        next.map(Version::new)
+    }
+
+    fn report(&self, failure: &Failure, what: &str) {
+        let (code, text) = (failure.code(), one_line(failure.text()));
+        self.launcher.record.progress.mention(code, &text);
+        tracing::error!(sink = %self.launcher.name, %code, "{what}: {text}");
+    }
+}
+
+/// Acquires a permit, and logs `why` if that takes long.
+async fn take(name: &SinkName, mut permit: Acquire, why: &str) -> Permit {
+    match tokio::time::timeout(LONG_WAIT, &mut permit).await {
+        Ok(permit) => permit,
+        Err(_) => {
+            tracing::warn!(sink = %name, "{why}");
+            permit.await
+        }
+    }
+}

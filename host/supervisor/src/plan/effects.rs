@@ -1,0 +1,59 @@
+//! What a changed configuration means for the rows in a target, as far as the files tell.
+
+use std::collections::BTreeMap;
+
+use mz_sink_config::{Config, SourceView};
+use mz_sink_core::catalog::split_name;
+use mz_sink_runtime::deployment::schema_policy;
+use mz_sink_sandbox::Inspection;
+
+/// One line for each affected view. `inspection` is that of the proposed component.
+pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Vec<String> {
+    let (before, after) = (
+        schema_policy(now, inspection),
+        schema_policy(new, inspection),
+    );
+    let (now, new) = (views(now), views(new));
+    let follows = after.sink_follows && new.keys().any(|name| now.contains_key(name));
+    let or_stop = |effect| {
+        if follows {
+            effect
+        } else {
+            "the sink stops until `resnapshot`"
+        }
+    };
+    let removed = now.keys().filter(|name| !new.contains_key(*name));
+    let mut lines: Vec<_> = removed
+        .map(|name| format!("view {name} is removed: {}", or_stop("readers lose it")))
+        .collect();
+    for (name, view) in &new {
+        let Some(former) = now.get(name) else {
+            lines.push(format!(
+                "view {name} is added: {}",
+                or_stop("it gets a snapshot")
+            ));
+            continue;
+        };
+        let mut changed = before.settings.difference(&after.settings, name);
+        changed.extend((former.key != view.key).then(|| "source.key".into()));
+        changed.extend((former.object != view.object).then(|| "source.object".into()));
+        if !changed.is_empty() {
+            lines.push(format!("view {name}: if {} affects its rows, the sink stops until `resnapshot` rewrites them", changed.join(", ")));
+        }
+    }
+    lines
+}
+
+fn views(config: &Config) -> BTreeMap<String, SourceView> {
+    let name = |view: &SourceView| {
+        view.name
+            .clone()
+            .or_else(|| split_name(&view.object)?.pop())
+    };
+    config
+        .source
+        .views()
+        .into_iter()
+        .filter_map(|view| Some((name(&view)?, view)))
+        .collect()
+}

@@ -1,0 +1,12 @@
+//! Previews and applies changes to a configuration directory.
+
+mod apply;
+mod compare;
+mod diff;
+mod effects;
+mod file;
+
+pub use apply::{Applied, apply};
+pub use compare::{Comparison, compare, config_errors};
+pub use diff::Change;
+pub use file::{Files, Plan};

@@ -1,0 +1,260 @@
+//! Process-wide resources and each tenant's share of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mz_sink_config::tenants::{Serve, SinkName, TenantSink};
+use mz_sink_http::RateLimiter;
+use mz_sink_runtime::{Failure, UpstreamPool, load};
+use mz_sink_sandbox::{Compiler, Counts, Engine, EngineOptions, LoadError};
+use mz_sink_scheduler::{FairSemaphore, Quota, Share};
+use tokio::runtime::Handle;
+
+/// How long a removed sink's usage is kept, so that re-adding it does not reset its quotas.
+const USAGE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Maximum concurrent loads. A load that needs compilation releases its permit.
+const LOADING: usize = 8;
+
+/// A sink has an instance, and its successor another one until the sink has ended.
+const INSTANCES: u32 = 2;
+
+/// The resources that all sinks share.
+pub struct SharedResources {
+    /// The settings that the process has started with.
+    pub serve: Serve,
+    /// Runs components and caches their compiled code.
+    pub engine: Engine,
+    /// A separate runtime for guests, so that they cannot delay host tasks.
+    pub threads: Handle,
+    /// See [`Serve::take_over_after`].
+    pub take_over_after: Option<Duration>,
+    /// Sinks that run at the same time.
+    slots: FairSemaphore,
+    /// Components that compute at the same time.
+    processor: FairSemaphore,
+    /// Limits concurrent loading and inspection.
+    loading: FairSemaphore,
+    /// Limits concurrent compilation.
+    compiling: FairSemaphore,
+    compilers: usize,
+    /// Connections to Materialize.
+    sessions: FairSemaphore,
+    /// The maximum number of connections to Materialize.
+    pub connections: usize,
+    tenants: Mutex<BTreeMap<String, TenantShares>>,
+    counts: Mutex<BTreeMap<SinkName, SinkUsage>>,
+}
+
+/// One tenant's shares of the [`SharedResources`].
+#[derive(Clone)]
+pub struct TenantShares {
+    /// Slots for running sinks.
+    pub slots: Share,
+    /// Guest CPU time.
+    pub processor: Share,
+    /// Concurrent loads.
+    pub loading: Share,
+    /// Compiler processes.
+    pub compiling: Share,
+    /// Connections to Materialize.
+    pub sessions: Share,
+    /// The rate of HTTP.
+    pub rate_limiter: RateLimiter,
+    /// The connections that its sinks share.
+    pub upstreams: UpstreamPool,
+}
+
+/// A sink's quota counters.
+struct SinkUsage {
+    /// The modification time of the tenant's file. A change resets the counters.
+    tenant_written: i128,
+    counts: Counts,
+    used: Instant,
+    /// Whether the directory had the sink when it was read last.
+    is_present: bool,
+}
+
+impl SharedResources {
+    /// For the settings in `serve.toml`. Components run on `threads`.
+    ///
+    /// # Errors
+    /// Returns an error if the cache of compiled components cannot be used, or if there is no room
+    /// for so many sinks.
+    pub fn new(serve: &Serve, threads: Handle) -> Result<Self, Failure> {
+        let sinks = serve.sinks.get();
+        let engine = Engine::new(EngineOptions {
+            pool: Some(sinks.saturating_mul(INSTANCES)),
+            cache_dir: Some(serve.cache_dir.clone()),
+            cache_size: serve.cache_size,
+            // Each sink brings its own, with the limits of its tenant.
+            compiler: Compiler::default(),
+            ..EngineOptions::default()
+        });
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Ok(Self {
+            serve: serve.clone(),
+            engine: engine.map_err(|error| match &error {
+                LoadError::Engine(reason) => Failure::usage(
+                    error.code(),
+                    format!(
+                        "there is no address space for {sinks} sinks: lower `sinks` in serve.toml \
+                         ({reason})"
+                    ),
+                ),
+                _ => Failure::usage(error.code(), error),
+            })?,
+            threads,
+            take_over_after: serve.take_over_after,
+            slots: FairSemaphore::for_long(sinks as usize),
+            processor: FairSemaphore::new(cores),
+            loading: FairSemaphore::new(LOADING),
+            compiling: FairSemaphore::new(serve.compiling.max(1)),
+            compilers: serve.compiling,
+            sessions: FairSemaphore::for_long(serve.sessions.max(1)),
+            connections: serve.sessions.max(1),
+            tenants: Mutex::default(),
+            counts: Mutex::default(),
+        })
+    }
+
+    /// Returns the tenant's shares, updated to its current quotas.
+    pub fn shares(&self, name: &SinkName, sink: &TenantSink) -> TenantShares {
+        let (weight, most) = (sink.share, sink.sessions);
+        let fair = |semaphore: &FairSemaphore| semaphore.share(Quota::default());
+        let mut tenants = lock(&self.tenants);
+        let shares = tenants
+            .entry(name.tenant.clone())
+            .or_insert_with(|| TenantShares {
+                slots: fair(&self.slots),
+                processor: fair(&self.processor),
+                // One tenant with slow components leaves a place for others.
+                loading: self.loading.share(Quota {
+                    weight: 1,
+                    most: LOADING / 2,
+                }),
+                compiling: self.compiling.share(Quota {
+                    weight: 1,
+                    most: self.compilers.saturating_sub(1).max(1),
+                }),
+                sessions: fair(&self.sessions),
+                rate_limiter: RateLimiter::default(),
+                upstreams: UpstreamPool::default(),
+            });
+        shares.rate_limiter.set(load::rate(&sink.http_rate));
+        shares.processor.set(Quota {
+            weight,
+            ..Quota::default()
+        });
+        shares.sessions.set(Quota { weight: 1, most });
+        shares.clone()
+    }
+
+    /// Returns a sink's daily and lifetime quota counters. A new sink inherits those of a removed
+    /// one, so renaming does not reset them.
+    pub fn counts(&self, name: &SinkName, sink: &TenantSink) -> Counts {
+        let mut all = lock(&self.counts);
+        if !all.contains_key(name) {
+            let is_gone = |(other, counted): &(&SinkName, &SinkUsage)| {
+                other.tenant == name.tenant && !counted.is_present
+            };
+            let gone = all.iter().filter(is_gone);
+            let last = gone.max_by_key(|(_, counted)| counted.used);
+            let gone = last.map(|(other, _)| other.clone());
+            let counted = gone.and_then(|gone| all.remove(&gone));
+            let counted = counted.unwrap_or_else(|| SinkUsage {
+                tenant_written: sink.tenant_written,
+                counts: Counts::default(),
+                used: Instant::now(),
+                is_present: true,
+            });
+            all.insert(name.clone(), counted);
+        }
+        let Some(counted) = all.get_mut(name) else {
+            return Counts::default();
+        };
+        counted.is_present = true;
+        if counted.tenant_written != sink.tenant_written {
+            counted.tenant_written = sink.tenant_written;
+            counted.counts = Counts::default();
+        }
+        counted.counts.clone()
+    }
+
+    /// Forgets the counts of sinks that have been gone for a day.
+    pub fn keep_counts<'a>(&self, of: impl Iterator<Item = &'a SinkName>) {
+        let there: BTreeSet<_> = of.collect();
+        lock(&self.counts).retain(|name, counted| {
+            counted.is_present = there.contains(name);
+            if counted.is_present {
+                counted.used = Instant::now();
+            }
+            counted.used.elapsed() < USAGE_RETENTION
+        });
+    }
+}
+
+/// No step under these locks can leave the content half changed.
+fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
+    content.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::fixtures::{TENANT, one_tenant};
+    use mz_sink_config::tenants;
+    use std::fs;
+
+    #[tokio::test]
+    async fn counts_begin_again_only_when_the_operator_writes() {
+        let directory = one_tenant();
+        let path = |name: &str| directory.path().join(name);
+        let mut serve = Serve::default();
+        serve.cache_dir = path("cache");
+        let resources = SharedResources::new(&serve, Handle::current()).unwrap();
+        let seen = |text: &str| {
+            fs::write(path("sinks/acme/a.toml"), text).unwrap();
+            let listing = tenants::read(directory.path(), None, |_| None).unwrap();
+            resources.keep_counts(listing.sinks.keys());
+            let (name, sink) = listing.sinks.into_iter().next().unwrap();
+            resources.counts(&name, &sink.unwrap())
+        };
+        let first = seen("source.object = 'a'");
+        fs::remove_file(path("sinks/acme/a.toml")).unwrap();
+        resources.keep_counts([].into_iter());
+        assert!(seen("source.object = 'b'").is_same(&first));
+        // Another name is no new beginning, but a second sink is.
+        for file in ["toml", "wasm"] {
+            let [from, to] = ["a", "b"].map(|name| path(&format!("sinks/acme/{name}.{file}")));
+            fs::rename(from, to).unwrap();
+        }
+        fs::write(
+            path("sinks/acme/c.toml"),
+            "component.file = 'b.wasm'\nsource.object = 'c'",
+        )
+        .unwrap();
+        let listing = tenants::read(directory.path(), None, |_| None).unwrap();
+        resources.keep_counts(listing.sinks.keys());
+        let counts: Vec<_> = listing
+            .sinks
+            .iter()
+            .map(|(name, sink)| resources.counts(name, sink.as_ref().unwrap()))
+            .collect();
+        assert_eq!(
+            counts
+                .iter()
+                .map(|counts| counts.is_same(&first))
+                .collect::<Vec<_>>(),
+            [true, false]
+        );
+        fs::remove_file(path("sinks/acme/c.toml")).unwrap();
+        fs::rename(path("sinks/acme/b.wasm"), path("sinks/acme/a.wasm")).unwrap();
+        fs::remove_file(path("sinks/acme/b.toml")).unwrap();
+        std::thread::sleep(Duration::from_millis(20));
+        fs::write(path("tenants/acme.toml"), TENANT).unwrap();
+        assert!(!seen("source.object = 'b'").is_same(&first));
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs a single sink with the admin API.
+
+use std::sync::Arc;
+
+use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record};
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_health::Activity;
+use mz_sink_runtime::{Failure, Worker, WorkerContext};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::admin::{self, SinkOperations, SinkSpec};
+
+/// The tenant of the one sink.
+pub(crate) const TENANT: &str = "run";
+
+/// Runs one sink until its stream ends or `shutdown` becomes true. Operators can pause and restart
+/// it; `on_start` is called before each of its workers runs.
+///
+/// # Errors
+/// Returns the first failure of a worker, which is not restarted.
+pub async fn run_single(
+    component: &ComponentPlace,
+    config: Config,
+    log: RecentLog,
+    mut shutdown: watch::Receiver<bool>,
+    on_start: impl Fn(&mut Worker),
+) -> Result<(), Failure> {
+    let name = Name {
+        tenant: TENANT.into(),
+        sink: config.sink_id.clone(),
+    };
+    let record = Record::new(name, config.sink_id.clone(), false);
+    let _listening = listen(component, &config, record.clone(), log).await?;
+    let settings = admin::settings(config.settings());
+    let mut requests = record.wishes();
+    let mut loaded = None;
+    let upstream = Arc::default();
+    loop {
+        let request = *requests.borrow_and_update();
+        if request.rests() {
+            record.is(Activity::Paused);
+            if request.is_paused {
+                tracing::info!("paused; run `mz-wasm-sink resume` to continue");
+            }
+            tokio::select! {
+                _ = requests.changed() => continue,
+                _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
+            }
+        }
+        record.is(Activity::Starting);
+        let context = WorkerContext {
+            loaded: loaded.clone(),
+            progress: Some(record.progress.clone()),
+            upstream: Arc::clone(&upstream),
+            ..WorkerContext::default()
+        };
+        let preparing = prepare(component, config.clone(), context);
+        let mut worker = tokio::select! {
+            worker = preparing => worker?,
+            _ = shutdown.wait_for(|is_asked| *is_asked) => {
+                tracing::info!("stopped before it began");
+                return Ok(());
+            }
+        };
+        loaded = Some(worker.loaded());
+        record.works(admin::sink_info(&worker, settings.clone()), worker.usage());
+        on_start(&mut worker);
+        let (stop, stopped) = watch::channel(false);
+        let work = worker.run(stopped);
+        tokio::pin!(work);
+        let outcome = tokio::select! {
+            outcome = &mut work => outcome,
+            _ = requests.changed() => {
+                stop.send_replace(true);
+                work.await?;
+                continue;
+            }
+            _ = shutdown.wait_for(|is_asked| *is_asked) => {
+                stop.send_replace(true);
+                work.await
+            }
+        };
+        return outcome;
+    }
+}
+
+/// Prepares a worker on a blocking thread.
+async fn prepare(
+    component: &ComponentPlace,
+    config: Config,
+    context: WorkerContext,
+) -> Result<Worker, Failure> {
+    let component = component.clone();
+    let preparing = tokio::task::spawn_blocking(move || {
+        Handle::current().block_on(Worker::prepare(&component, config, context))
+    });
+    let prepared = preparing.await;
+    prepared.map_err(|e| Failure::failed("runtime", e))?
+}
+
+/// Starts the admin API.
+async fn listen(
+    component: &ComponentPlace,
+    config: &Config,
+    record: Arc<Record>,
+    log: RecentLog,
+) -> Result<Vec<Listening>, Failure> {
+    let (fleet, access) = (Fleet::default(), Access::default());
+    access.set(admin::tokens(&config.admin)?);
+    let deployments = SinkOperations::new(fleet.clone(), None);
+    let deployed = SinkSpec {
+        component: component.clone(),
+        config: config.clone(),
+        pause_file: None,
+    };
+    deployments.set([(record.name.clone(), Some(deployed))].into_iter());
+    fleet.add(record);
+    let deployments = Arc::new(deployments);
+    admin::listen(&config.admin, fleet, access, log, deployments).await
+}

@@ -1,0 +1,34 @@
+//! Where the desired state comes from.
+
+use std::fmt::Display;
+
+use mz_sink_config::tenants::{Listing, Serve};
+use mz_sink_runtime::Failure;
+
+/// Supplies the tenants and sinks that should run. `Display` names the source in the log.
+///
+/// The supervisor applies a change once two consecutive reads agree on it, so a source need not
+/// update atomically. Either future may be dropped before it completes. A source without files
+/// builds its listing from [`Documents`](mz_sink_config::tenants::Documents).
+pub trait DesiredStateSource: Display {
+    /// Returns the complete desired state. `running` holds the process settings in effect, which
+    /// cannot change after the first read.
+    ///
+    /// # Errors
+    /// Returns an error only if the whole source is unavailable; running sinks then continue
+    /// unchanged. Errors in individual tenants or sinks belong in the listing.
+    fn read(
+        &mut self,
+        running: Option<&Serve>,
+    ) -> impl Future<Output = Result<Listing, Failure>> + Send;
+
+    /// Waits until the state may have changed since the last read. It must also return
+    /// periodically without a change: each pass retries a failed read, reloads tokens and forgets
+    /// sinks that have finished stopping.
+    fn changed(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+/// The content of an environment variable.
+pub(crate) fn env(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}

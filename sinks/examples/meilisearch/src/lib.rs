@@ -1,0 +1,47 @@
+//! Materialize views in Meilisearch, with one index for each view.
+use mz_sink_guest::{documents::*, *};
+use serde_json::{Value, json};
+
+mod read_back;
+export!(DocumentSink<Imports, Meilisearch>, ReadBack);
+
+/// The settings in `[sink]`.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub struct Meilisearch {
+    url: String,
+}
+
+impl DocumentStore for Meilisearch {
+    const NAME: &str = "meilisearch";
+    fn put(&self, host: &impl Host, view: &str, rows: &[Document]) -> Result {
+        self.apply(host, "POST", view, "?primaryKey=mz_id", json!(rows))
+    }
+    fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result {
+        self.apply(host, "POST", view, "/delete-batch", json!(ids))
+    }
+    fn clear(&self, host: &impl Host, view: &str) -> Result {
+        self.apply(host, "DELETE", view, "", json!({}))
+    }
+}
+
+impl Meilisearch {
+    fn request(&self, method: &str, path: &str) -> Request {
+        Request::new(method, format!("{}/{path}", self.url))
+            .header("authorization", "Bearer {{secret:meilisearch_key}}")
+    }
+
+    /// Enqueues a task, and waits until it is applied.
+    fn apply(&self, host: &impl Host, verb: &str, view: &str, path: &str, body: Value) -> Result {
+        let send = |request| host.send(request)?.success()?.json::<Value>();
+        let request = self.request(verb, &format!("indexes/{view}/documents{path}"));
+        let path = format!("tasks/{}", send(request.json(&body)?)?["taskUid"]);
+        loop {
+            let task = send(self.request("GET", &path))?;
+            match (task["status"].as_str(), task["error"]["code"].as_str()) {
+                (Some("enqueued" | "processing"), _) => host.sleep_ms(20),
+                (Some("succeeded"), _) | (_, Some("index_not_found")) => return Ok(()),
+                (_, code) => return Err(Error::retryable("task", code.unwrap_or("canceled"))),
+            }
+        }
+    }
+}

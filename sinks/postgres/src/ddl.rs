@@ -1,0 +1,352 @@
+//! Derives the statements that give an existing table the shape of its view.
+//!
+//! Tables are altered in place, so that their indexes, grants, views and further columns stay.
+
+use mz_sink_guest::postgres::{PostgresError, Refusal};
+use mz_sink_guest::{ColumnType, Error, StoredView, View};
+
+use crate::catalog::Relation;
+use crate::config::{OnRemovedColumn, Settings, TableSettings};
+use crate::form::Form;
+use crate::names::quoted;
+use crate::table::{COUNT, ROW_ID, Table};
+use crate::work::Stop;
+use crate::{fit, refusal};
+
+/// The SQLSTATE for a table that cannot be altered because deferred triggers are pending.
+pub(crate) const IN_USE: &str = "55006";
+
+/// A schema change.
+#[derive(Debug)]
+pub(crate) struct Ddl {
+    pub statements: Vec<String>,
+    /// The table to lock first, if it exists and is written.
+    pub lock: Option<String>,
+    pub lock_timeout_ms: u32,
+}
+
+impl Ddl {
+    /// Explains a failure with the statements that an operator can run instead.
+    pub fn failed(&self, error: PostgresError) -> Stop {
+        match error {
+            PostgresError::Refused(refused) if refused.code != IN_USE => {
+                self.refused(refused).into()
+            }
+            other => other.into(),
+        }
+    }
+
+    fn refused(&self, refused: Refusal) -> Error {
+        let (reason, advice) = if refusal::is_about_rows(&refused) {
+            // The server's message may quote a value.
+            (
+                format!("SQLSTATE {}", refused.code),
+                "Delete the rows that do not fit the new key or types",
+            )
+        } else if ["0A000", "2BP01", "42804"].contains(&refused.code.as_str()) {
+            (
+                refused.message.clone(),
+                "Drop the views, defaults or constraints that prevent it",
+            )
+        } else {
+            (refused.message.clone(), "Connect as the owner")
+        };
+        match Error::from(PostgresError::Refused(refused)) {
+            Error::Permanent(_) => {
+                let message = format!(
+                    "the sink cannot change a table ({reason}), and has left it as it was. {advice}, and \
+                     before you start the sink again, run {};",
+                    self.statements.join("; ")
+                );
+                Error::permanent("ddl-refused", message)
+            }
+            temporary => temporary,
+        }
+    }
+}
+
+/// Collects the statements for one table, and applies each to a copy of its catalog entry.
+pub(crate) struct Planner<'a> {
+    pub config: &'a Settings,
+    pub settings: TableSettings,
+    pub view: &'a View,
+    pub table: &'a Table,
+    /// The view that the table's rows came from.
+    pub former: Option<&'a StoredView>,
+    /// The table as the sink would create it.
+    pub model: Relation,
+    pub relation: &'a mut Relation,
+    pub statements: Vec<String>,
+}
+
+impl Planner<'_> {
+    /// Returns `None` if the table fits.
+    pub fn plan(mut self) -> Option<Ddl> {
+        let lock = self.relation.exists().then(|| self.table.sql.clone());
+        if self.relation.exists() {
+            self.rename_columns();
+            let changes_key = self.changes_key();
+            if changes_key {
+                self.drop_key();
+            }
+            self.remove_columns();
+            self.retype_columns();
+            self.add_columns();
+            if changes_key && !self.has_key() {
+                self.add_key();
+            }
+        } else {
+            self.statements.push(format!(
+                "CREATE TABLE {} {}",
+                self.table.sql,
+                self.table.definition()
+            ));
+            self.relation.columns = self.model.columns;
+            self.relation.indexes = self.model.indexes;
+        }
+        (!self.statements.is_empty()).then_some(Ddl {
+            statements: self.statements,
+            lock,
+            lock_timeout_ms: self.config.lock_timeout_ms,
+        })
+    }
+
+    fn alter(&mut self, action: &str) {
+        self.statements
+            .push(format!("ALTER TABLE {} {action}", self.table.sql));
+    }
+
+    /// Applies a new `rename` of a column that had the view's name for it.
+    fn rename_columns(&mut self) {
+        for (from, to) in self.settings.rename.clone() {
+            let was_written = self
+                .former
+                .is_some_and(|former| former.column_type(&from).is_some());
+            let is_pending =
+                self.relation.column(&from).is_some() && self.relation.column(&to).is_none();
+            if !was_written || !is_pending || self.table.writes(&from) {
+                continue;
+            }
+            self.alter(&format!("RENAME {} TO {}", quoted(&from), quoted(&to)));
+            let Relation {
+                columns,
+                indexes,
+                references,
+                primary_key,
+                ..
+            } = &mut *self.relation;
+            let names = columns
+                .iter_mut()
+                .map(|column| &mut column.name)
+                .chain(indexes.iter_mut().flat_map(|index| &mut index.columns))
+                .chain(references.iter_mut().flat_map(|key| &mut key.columns))
+                .chain(primary_key.iter_mut().flat_map(|(_, columns)| columns));
+            names
+                .filter(|name| **name == from)
+                .for_each(|name| name.clone_from(&to));
+        }
+    }
+
+    /// The columns that the sink wrote and no longer writes.
+    fn removed(&self) -> Vec<String> {
+        let Some(former) = self.former else {
+            return Vec::new();
+        };
+        let renamed = former
+            .columns
+            .iter()
+            .map(|(name, _)| self.settings.rename.get(name).unwrap_or(name).as_str());
+        let counters = [ROW_ID, COUNT]
+            .into_iter()
+            .filter(|_| former.key.is_empty());
+        renamed
+            .chain(counters)
+            .filter(|name| !self.table.writes(name) && self.relation.column(name).is_some())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    fn remove_columns(&mut self) {
+        for name in self.removed() {
+            if self.config.on_removed_column == OnRemovedColumn::Drop {
+                self.alter(&format!("DROP COLUMN {}", quoted(&name)));
+                self.relation.columns.retain(|column| column.name != name);
+                self.relation
+                    .indexes
+                    .retain(|index| !index.columns.contains(&name));
+            } else {
+                self.make_nullable(&name);
+            }
+        }
+    }
+
+    fn make_nullable(&mut self, name: &str) {
+        let column = self
+            .relation
+            .columns
+            .iter_mut()
+            .find(|column| column.name == name);
+        if column.is_some_and(|column| std::mem::take(&mut column.is_not_null)) {
+            self.alter(&format!("ALTER COLUMN {} DROP NOT NULL", quoted(name)));
+        }
+    }
+
+    fn add_columns(&mut self) {
+        for column in self.model.columns.clone() {
+            if self.relation.column(&column.name).is_none() {
+                self.alter(&format!(
+                    "ADD COLUMN {} {}",
+                    quoted(&column.name),
+                    column.full_type
+                ));
+                self.relation.columns.push(column);
+            }
+        }
+    }
+
+    /// Applies `types`, and follows a changed type unless the user has chosen the column's type.
+    fn retype_columns(&mut self) {
+        let mut actions = Vec::new();
+        for ((source, column), new) in self
+            .view
+            .columns
+            .iter()
+            .zip(&self.table.columns)
+            .zip(&self.model.columns)
+        {
+            let Some(old) = self
+                .relation
+                .columns
+                .iter_mut()
+                .find(|old| old.name == new.name)
+            else {
+                continue;
+            };
+            let ty = format!("{}{}", old.ty.unmodified, old.ty.brackets());
+            let holds =
+                |form: &Form| form.sql_type() == ty || form.wider_types().contains(&ty.as_str());
+            let former = self
+                .former
+                .and_then(|former| former.column_type(&source.name));
+            let is_outgrown = former.is_some_and(|former| {
+                // Unsigned 64-bit integers are stored in a `numeric` without a fraction.
+                let is_limited = former == ColumnType::Uint64 && former != source.ty;
+                holds(&Form::from(&former)) && (is_limited || !holds(&column.form))
+            });
+            if old.full_type == new.full_type
+                || !(is_outgrown || self.settings.types.contains_key(&source.name))
+            {
+                continue;
+            }
+            let (name, to) = (&column.sql, &new.full_type);
+            let is_unique = self
+                .relation
+                .indexes
+                .iter()
+                .any(|index| index.columns.contains(&old.name));
+            let value = if old.ty.category == 'N'
+                && new.ty.category == 'N'
+                && old.ty.is_array == new.ty.is_array
+            {
+                format!("{name}::{to}")
+            } else if old.is_checked || is_unique {
+                format!("{name}::text::{to}")
+            } else {
+                // The old values may have no cast, and the snapshot replaces them.
+                "NULL".into()
+            };
+            actions.push(format!("ALTER COLUMN {name} TYPE {to} USING {value}"));
+            (old.ty, old.full_type) = (new.ty.clone(), to.clone());
+        }
+        // One statement rewrites the table once.
+        if !actions.is_empty() {
+            self.alter(&actions.join(", "));
+        }
+    }
+
+    fn has_key(&self) -> bool {
+        self.relation
+            .indexes
+            .iter()
+            .any(|index| fit::is_key(self.table, index))
+    }
+
+    fn key(&self) -> Vec<String> {
+        self.table
+            .key
+            .iter()
+            .map(|at| self.table.columns[*at].name.clone())
+            .collect()
+    }
+
+    fn changes_key(&self) -> bool {
+        self.former.is_some_and(|former| {
+            !former.has_key_of(self.view)
+                || self
+                    .key()
+                    .iter()
+                    .any(|name| self.relation.column(name).is_none())
+        })
+    }
+
+    fn drop_key(&mut self) {
+        let (key, mut obsolete) = (self.key(), self.removed());
+        let is_same = |a: &[String], b: &[String]| {
+            a.len() == b.len() && a.iter().all(|name| b.contains(name))
+        };
+        // A key with a default is the application's own surrogate key.
+        let is_surrogate = self
+            .relation
+            .primary_key
+            .iter()
+            .flat_map(|(_, columns)| columns)
+            .any(|name| {
+                !self.table.writes(name)
+                    && self
+                        .relation
+                        .column(name)
+                        .is_some_and(|column| column.has_default)
+            });
+        if let Some((name, columns)) = self
+            .relation
+            .primary_key
+            .take_if(|(_, columns)| !is_surrogate && !is_same(columns, &key))
+        {
+            self.alter(&format!("DROP CONSTRAINT {}", quoted(&name)));
+            self.relation
+                .indexes
+                .retain(|index| !is_same(&index.columns, &columns));
+            for name in columns.iter().filter(|name| !key.contains(name)) {
+                self.make_nullable(name);
+            }
+            obsolete.extend(columns);
+        }
+        // Old rows may violate the new key. They are deleted unless that would lose application data.
+        let is_derived = self.relation.columns.iter().all(|column| {
+            column.is_generated
+                || self.table.writes(&column.name)
+                || obsolete.contains(&column.name)
+        });
+        if !self.has_key()
+            && is_derived
+            && self.relation.references.is_empty()
+            && !self.relation.is_inherited
+        {
+            self.statements
+                .push(format!("DELETE FROM {}", self.table.sql));
+        }
+    }
+
+    fn add_key(&mut self) {
+        let kind = if self.relation.primary_key.is_some() {
+            "UNIQUE"
+        } else {
+            "PRIMARY KEY"
+        };
+        self.alter(&format!(
+            "ADD {kind} ({})",
+            self.table.names(self.table.key.iter().copied())
+        ));
+        self.relation.indexes.append(&mut self.model.indexes);
+    }
+}

@@ -1,0 +1,228 @@
+//! The deletes of a batch, in an order that is safe under foreign keys.
+//!
+//! PostgreSQL never defers a referential action. So rows of a table with
+//! [children](Table::children) are deleted after the children have moved to their new parents, and
+//! for all such tables in one statement: actions run at its end, so cycles need no order. The
+//! statement leaves out each row that a remaining row of the sink still depends on.
+
+use std::collections::BTreeMap;
+
+use mz_sink_guest::postgres::{Statement, Transaction, Value};
+use mz_sink_guest::{Batch, Chunk, Error};
+use serde::Deserialize;
+
+use crate::changes::Change;
+use crate::config::OnViolation;
+use crate::key_set::KeySet;
+use crate::names::qualified;
+use crate::table::{Room, Table};
+use crate::work::{Stop, Work};
+
+/// The deletes that have to wait.
+pub(crate) struct Deletes<'t> {
+    tables: &'t [Table],
+    /// By the index of the view.
+    pending: BTreeMap<usize, Selection<'t>>,
+}
+
+/// Rows of one table.
+enum Selection<'t> {
+    /// Those with these keys.
+    Only(KeySet<'t>),
+    /// Those with neither these keys nor the keys in this staging table.
+    Except(KeySet<'t>, Option<String>),
+}
+
+/// Rows that left their views, but that a remaining row depends on.
+#[derive(Default, Deserialize)]
+pub(crate) struct Blocked {
+    pub rows: u64,
+    /// The positions of their deletes in the batch. A snapshot has none.
+    positions: Vec<u64>,
+    /// The foreign keys through which they are referenced.
+    pub constraints: Vec<String>,
+}
+
+impl<'t> Deletes<'t> {
+    pub fn new(tables: &'t [Table]) -> Self {
+        let pending = BTreeMap::new();
+        Deletes { tables, pending }
+    }
+
+    /// Deletes rows now if that is safe, and otherwise in [`Deletes::run`].
+    pub fn remove<T: Transaction>(
+        &mut self,
+        work: &mut Work<T>,
+        chunk: &Chunk,
+        rows: &[Change],
+    ) -> Result<(), Stop> {
+        let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+        if rows.is_empty() {
+            return Ok(());
+        }
+        if table.children.is_empty() {
+            let mut statements = table.remove(chunk, rows).into_iter();
+            return statements.try_for_each(|statement| work.push(statement));
+        }
+        let new = || Selection::Only(KeySet::new(table, view));
+        if let Selection::Only(keys) = self.pending.entry(view).or_insert_with(new) {
+            keys.extend(chunk, rows);
+            keys.spill(work)?;
+        }
+        Ok(())
+    }
+
+    /// The same for all rows whose key is neither in `keys` nor in the table `staged`.
+    pub fn retain<T: Transaction>(
+        &mut self,
+        work: &mut Work<T>,
+        view: usize,
+        keys: KeySet<'t>,
+        staged: Option<String>,
+    ) -> Result<(), Stop> {
+        let table = &self.tables[view];
+        if !table.children.is_empty() {
+            self.pending.insert(view, Selection::Except(keys, staged));
+            return Ok(());
+        }
+        let mut params = Vec::new();
+        let absent = absent(table, &keys, staged.as_deref(), &mut params);
+        let sql = format!("DELETE FROM {} AS t WHERE {absent}", table.own_rows);
+        work.push(Statement { sql, params })
+    }
+
+    /// Sets the unique values of the waiting rows to NULL where possible. Returns whether it was.
+    pub fn make_room<T: Transaction>(&self, work: &mut Work<T>) -> Result<bool, Stop> {
+        let mut has_changed = false;
+        for (view, selection) in &self.pending {
+            let (table, mut params) = (&self.tables[*view], Vec::new());
+            if let Room::SetNull(columns) = &table.room {
+                let sql = format!(
+                    "UPDATE {} AS t SET {} FROM ({}) AS n WHERE {}",
+                    table.own_rows,
+                    table.set_null(columns),
+                    selection.query(table, &mut params),
+                    table.matches()
+                );
+                has_changed |= work.run(Statement { sql, params })?.affected > 0;
+            }
+        }
+        Ok(has_changed)
+    }
+
+    /// Deletes the waiting rows that are not blocked. It can be called again after more writes.
+    pub fn run<T: Transaction>(&self, work: &mut Work<T>) -> Result<Blocked, Stop> {
+        if self.pending.is_empty() {
+            return Ok(Blocked::default());
+        }
+        let outcome = work.run(self.statement())?;
+        Ok(serde_json::from_str(outcome.text().unwrap_or_default()).map_err(Error::from)?)
+    }
+
+    /// `gone` has the rows to delete, `edges` the references to them, and `live` the referring rows
+    /// that remain, with all their ancestors.
+    fn statement(&self) -> Statement {
+        let (mut params, mut steps) = (Vec::new(), String::new());
+        let (mut gone, mut edges) = (Vec::new(), Vec::new());
+        for (view, selection) in &self.pending {
+            let table = &self.tables[*view];
+            let (name, matches) = (&table.own_rows, table.matches());
+            steps += &format!(
+                "gone{view} AS ({}), delete{view} AS (DELETE FROM {name} AS t USING gone{view} AS n \
+                 WHERE {matches} AND NOT EXISTS (SELECT FROM live WHERE live.id = n.id)), ",
+                selection.query(table, &mut params)
+            );
+            gone.push(format!("SELECT id, pos FROM gone{view}"));
+            for key in &table.children {
+                params.push(key.name.as_str().into());
+                edges.push(format!(
+                    "SELECT {} AS child, n.id AS parent, ${}::text AS name FROM gone{view} AS n \
+                     JOIN {name} AS t ON {matches} JOIN {}{} AS c ON {}",
+                    row_id("c"),
+                    params.len(),
+                    if key.is_from_inherited { "ONLY " } else { "" },
+                    qualified(&key.schema, &key.table),
+                    key.condition
+                ));
+            }
+        }
+        let sql = format!(
+            "WITH RECURSIVE {steps} gone AS ({}), edges AS ({}), \
+             live (id) AS ((SELECT child FROM edges EXCEPT SELECT id FROM gone) \
+               UNION SELECT parent FROM edges JOIN live ON child = live.id) \
+             SELECT json_build_object('rows', count(*), \
+               'positions', coalesce(json_agg(pos ORDER BY pos) FILTER (WHERE pos IS NOT NULL), '[]'), \
+               'constraints', ARRAY(SELECT DISTINCT name FROM edges JOIN live ON child = live.id))::text \
+             FROM gone JOIN live USING (id)",
+            gone.join(" UNION ALL "),
+            edges.join(" UNION ALL ")
+        );
+        Statement { sql, params }
+    }
+}
+
+impl Selection<'_> {
+    /// A query for the identity, the position in the batch and the key of each row.
+    fn query(&self, table: &Table, params: &mut Vec<Value>) -> String {
+        let (position, filter) = match self {
+            Selection::Only(keys) => {
+                let keys = keys.relation(params);
+                ("n.pos", format!("JOIN {keys} ON {}", table.matches()))
+            }
+            Selection::Except(keys, staged) => {
+                let absent = absent(table, keys, staged.as_deref(), params);
+                ("NULL::bigint", format!("WHERE {absent}"))
+            }
+        };
+        let key = |at: &usize| format!("{} AS c{at}", table.columns[*at].operand());
+        format!(
+            "SELECT {} AS id, {position} AS pos, {} FROM {} AS t {filter}",
+            row_id("t"),
+            table.key.iter().map(key).collect::<Vec<_>>().join(", "),
+            table.own_rows
+        )
+    }
+}
+
+impl Blocked {
+    /// Rejects the deletes, or stops, as configured.
+    pub fn reject<B: Batch>(&self, batch: &mut B, on_violation: OnViolation) -> Result<(), Stop> {
+        let reason = format!(
+            "rows of the sink still refer to it through the foreign keys {:?}",
+            self.constraints
+        );
+        if self.rows > 0 && on_violation == OnViolation::Stop {
+            let message = format!(
+                "a row has left its view and cannot be deleted: {reason}. They are still in their \
+                 views, or are stale because an update was rejected. If they have moved or left \
+                 since, use `mz-wasm-sink resnapshot` to skip this state. If the views do not always \
+                 satisfy the foreign key, drop it. Or set `on_violation = \"reject\"` in [sink] to \
+                 keep the row, and reject rows that need its unique values"
+            );
+            return Err(Error::permanent("row-refused", message).into());
+        }
+        let message = format!("the row is not deleted and is now stale: {reason}");
+        for position in &self.positions {
+            batch.reject(*position, "still-referenced", &message)?;
+        }
+        Ok(())
+    }
+}
+
+/// Identifies a row of any table, within one statement.
+fn row_id(alias: &str) -> String {
+    format!("{alias}.tableoid::text || {alias}.ctid::text")
+}
+
+/// The condition that the key of a row `t` is neither in `keys` nor in the table `staged`.
+fn absent(
+    table: &Table,
+    keys: &KeySet<'_>,
+    staged: Option<&str>,
+    params: &mut Vec<Value>,
+) -> String {
+    let staged = staged.map(|name| format!("{name} AS n"));
+    let absent = |from| format!("NOT EXISTS (SELECT FROM {from} WHERE {})", table.matches());
+    let relations = staged.into_iter().chain([keys.relation(params)]);
+    relations.map(absent).collect::<Vec<_>>().join(" AND ")
+}

@@ -1,0 +1,154 @@
+//! Tables that are altered, dropped or recreated under the sink.
+//!
+//! Each transaction compares a fingerprint of the catalog. An altered table is checked again as at the
+//! start. One that has lost its rows needs a snapshot, and a marker in the checkpoint table keeps a
+//! restart from forgetting that.
+
+use mz_sink_guest::postgres::{Postgres, Statement};
+use mz_sink_guest::{Error, Info, Level, Log, Result};
+
+use crate::catalog::{Fingerprint, Relation};
+use crate::sink::{TableSink, new_tables};
+use crate::staging;
+use crate::table::Table;
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// Whether the catalog differs from what the sink has last checked.
+    pub(crate) fn has_drifted(&self) -> Result<bool> {
+        let fingerprint = Fingerprint::new(&self.tables, &self.relations);
+        Ok(!fingerprint.matches(&self.run(fingerprint.query())?))
+    }
+
+    /// Reads the catalog again. `expected` is this worker's checkpoint.
+    pub(crate) fn reload(&mut self, expected: Option<&str>) -> Result {
+        let (mut relations, mut dropped) = (Vec::new(), None);
+        for (view, (table, old)) in self.tables.iter().zip(&self.relations).enumerate() {
+            let Some(mut new) = self.look(&table.name)? else {
+                self.recreated.insert(view);
+                dropped = Some(table);
+                continue;
+            };
+            if self.track_partitions(old, &mut new) || has_lost_data(table, old, &new) {
+                self.recreated.insert(view);
+            }
+            if new.fingerprint != old.fingerprint {
+                let message = "a table was altered while the sink was running; checking it again";
+                self.host
+                    .log(Level::Warn, message, &[("table", &table.sql)]);
+            }
+            relations.push(new);
+        }
+        self.mark_recreated(expected)?;
+        if let Some(table) = dropped {
+            let name = &table.sql;
+            return Err(changed(&format!(
+                "{name} is gone. Start the sink again: it then says what to do"
+            )));
+        }
+        let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
+        match adopted.and_then(|()| self.missing.clone().map_or(Ok(()), Err)) {
+            Err(Error::Permanent(failure)) => Err(changed(&failure.message)),
+            other => other,
+        }
+    }
+
+    /// Returns whether a partition was replaced. One that is only removed does not stop the sink,
+    /// because that is how old rows expire. It is remembered in `new`, in case it is created again.
+    fn track_partitions(&self, old: &Relation, new: &mut Relation) -> bool {
+        let (mut is_replaced, mut removed) = (false, Vec::new());
+        for gone in old
+            .partitions
+            .iter()
+            .filter(|p| !new.family.contains(&p.oid))
+        {
+            if new
+                .partitions
+                .iter()
+                .any(|p| p.name == gone.name || p.bound == gone.bound)
+            {
+                is_replaced = true;
+                continue;
+            }
+            if old.family.contains(&gone.oid) {
+                let message = "a partition was dropped or detached; if the view still has its rows, \
+                               restore them with `mz-wasm-sink resnapshot`";
+                self.host
+                    .log(Level::Warn, message, &[("partition", &gone.name)]);
+            }
+            removed.push(gone.clone());
+        }
+        new.partitions.extend(removed);
+        is_replaced
+    }
+
+    /// Finds the tables that have a marker, or that are empty and newer than the last commit.
+    pub(crate) fn find_recreated(&mut self) -> Result {
+        let checkpoints = &self.checkpoint.table;
+        for (view, table) in self.tables.iter().enumerate() {
+            if !self.relations[view].exists() {
+                continue;
+            }
+            // The dependency of the row type is written when the table is created, and never again.
+            // A restored dump creates its tables before it loads the checkpoint.
+            let sql = format!(
+                "SELECT FROM {checkpoints} AS k WHERE sink_id = $1 OR sink_id = $2 \
+                 AND frontier IS NOT NULL AND NOT ({}) AND EXISTS ( \
+                   SELECT FROM pg_catalog.pg_depend AS d WHERE refclassid = 'pg_class'::regclass \
+                   AND refobjid = to_regclass($3) AND classid = 'pg_type'::regclass \
+                   AND age(d.xmin) BETWEEN 0 AND age(k.xmin) - 1)",
+                staging::has_rows(table)
+            );
+            let statement = Statement::new(sql)
+                .param(self.checkpoint.marker(&table.name))
+                .param(self.checkpoint.sink_id.as_str())
+                .param(table.sql.as_str());
+            if self.run(statement)?.affected > 0 {
+                self.recreated.insert(view);
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to advance the frontier past a recreated table without a snapshot of it. Commands
+    /// such as `resnapshot` only replace the checkpoint, and must get through.
+    pub(crate) fn require_snapshots(&self, info: &Info, expected: Option<&str>) -> Result {
+        self.mark_recreated(expected)?;
+        let advances = info.committed.is_some_and(|frontier| info.upper > frontier);
+        let is_behind = |view: &&usize| advances && !info.snapshot_of.contains(&(**view as u32));
+        let Some(view) = self.recreated.iter().find(is_behind) else {
+            return Ok(());
+        };
+        let table = &self.tables[*view];
+        Err(changed(&format!(
+            "{} or one of its columns or partitions was dropped and created again, so earlier data \
+             may be missing. Use `mz-wasm-sink resnapshot` to fill it. If it has all its data, run \
+             DELETE FROM {} WHERE sink_id = '{}'",
+            table.sql,
+            self.checkpoint.table,
+            self.checkpoint.marker(&table.name).replace('\'', "''")
+        )))
+    }
+
+    fn mark_recreated(&self, expected: Option<&str>) -> Result {
+        for view in &self.recreated {
+            self.run(self.checkpoint.mark(&self.tables[*view].name, expected))?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the table or a column of the sink is no longer the one that the sink has filled.
+fn has_lost_data(table: &Table, old: &Relation, new: &Relation) -> bool {
+    let mut written = old.columns.iter().filter(|old| table.writes(&old.name));
+    old.oid != new.oid
+        || written.any(|old| {
+            let by_name = new.columns.iter().find(|new| new.name == old.name);
+            by_name.is_some_and(|new| new.number != old.number)
+                || new.columns.iter().all(|new| new.number != old.number)
+        })
+}
+
+fn changed(detail: &str) -> Error {
+    let message = format!("a table was dropped or changed under the sink: {detail}");
+    Error::permanent("table-changed", message)
+}

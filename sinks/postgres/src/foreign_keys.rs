@@ -1,0 +1,132 @@
+//! Which foreign keys the sink can write under, and which ones constrain its deletes.
+
+use mz_sink_guest::Error;
+
+use crate::catalog::{Action, Reference, Relation};
+use crate::config::OnViolation;
+use crate::fit::misfit;
+use crate::names::{qualified, quoted};
+use crate::table::Table;
+
+/// Checks the foreign keys that refer to the tables, and sets [`Table::children`]. `found` has the
+/// relation of each table.
+pub(crate) fn check(
+    tables: &mut [Table],
+    found: &[Relation],
+    on_violation: OnViolation,
+) -> Result<(), Error> {
+    let of_sink = |oid: i64| found.iter().position(|found| found.family.contains(&oid));
+    for (at, relation) in found.iter().enumerate() {
+        let (parent, mut children) = (&tables[at], Vec::new());
+        for key in &relation.references {
+            let child = of_sink(key.from).map(|at| &tables[at]);
+            let referenced = Referenced::of(parent, relation, key);
+            check_actions(parent, key, referenced, child.is_some())?;
+            let Some(child) = child else { continue };
+            let holds_parent = match key.on_delete {
+                Action::Cascade | Action::Restrict => true,
+                Action::SetNull | Action::SetDefault => {
+                    key.from_columns.iter().any(|name| child.writes(name))
+                }
+                // A stale child would otherwise fail the commit.
+                Action::None => {
+                    on_violation == OnViolation::Reject
+                        && child.keeps_stale_rows
+                        && referenced != Referenced::Movable
+                }
+            };
+            children.extend(holds_parent.then(|| Reference {
+                is_from_inherited: of_sink(key.from).is_some_and(|at| found[at].is_inherited),
+                ..key.clone()
+            }));
+        }
+        let mut cascades = relation.cascades.iter();
+        if let Some((key, child)) = cascades
+            .find_map(|key| Some((key, of_sink(key.from)?)).filter(|_| of_sink(key.to).is_none()))
+        {
+            return Err(misfit(format!(
+                "a change of {} can cascade through tables that the sink does not write, and from \
+                 there through the foreign key {:?} into {}, which would then differ from its view: \
+                 create this foreign key again with NO ACTION and DEFERRABLE",
+                parent.sql, key.name, tables[child].sql
+            )));
+        }
+        tables[at].children = children;
+    }
+    Ok(())
+}
+
+/// What a batch can do to the values that a foreign key refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Referenced {
+    /// They stay as long as their row does.
+    Fixed,
+    /// They can be updated, but no other row can take them.
+    Mutable,
+    /// They can leave with one row and come back with another.
+    Movable,
+}
+
+impl Referenced {
+    fn of(table: &Table, found: &Relation, key: &Reference) -> Self {
+        let key_names = || table.key.iter().map(|at| &table.columns[*at].name);
+        let is_from_view = |name: &String| {
+            let mut columns = found.columns.iter();
+            table.writes(name) || columns.any(|c| c.name == *name && c.is_generated)
+        };
+        let is_mutable = |name| is_from_view(name) && key_names().all(|key| key != name);
+        let has_key = key_names().all(|name| key.columns.contains(name));
+        if table.is_counted || !has_key && key.columns.iter().all(is_from_view) {
+            Referenced::Movable
+        } else if key.columns.iter().any(is_mutable) {
+            Referenced::Mutable
+        } else {
+            Referenced::Fixed
+        }
+    }
+}
+
+/// Refuses actions that could change a row whose parent is still in the view.
+fn check_actions(
+    parent: &Table,
+    key: &Reference,
+    referenced: Referenced,
+    is_from_sink: bool,
+) -> Result<(), Error> {
+    let from = qualified(&key.schema, &key.table);
+    let subject = format!(
+        "the foreign key {:?} of {from} refers to {}",
+        key.name, parent.sql
+    );
+    if is_from_sink && !key.is_deferrable {
+        return Err(misfit(format!(
+            "{subject}, and this sink writes both tables: run ALTER TABLE {from} ALTER CONSTRAINT \
+             {} DEFERRABLE",
+            quoted(&key.name)
+        )));
+    }
+    let is_safe = |action: Action, for_application: &[Action]| {
+        action == Action::None || !is_from_sink && for_application.contains(&action)
+    };
+    let event = if referenced == Referenced::Movable && !is_safe(key.on_delete, &[Action::Restrict])
+    {
+        "DELETE"
+    } else if referenced != Referenced::Fixed
+        && !parent.is_counted
+        && !is_safe(key.on_update, &[Action::Restrict, Action::Cascade])
+    {
+        "UPDATE"
+    } else {
+        return Ok(());
+    };
+    let (problem, remedy) = if parent.is_counted {
+        ("whose view has no key", "give the view a key".into())
+    } else {
+        let names = parent.names(parent.key.iter().copied());
+        ("but not to its key", format!("refer to ({names})"))
+    };
+    Err(misfit(format!(
+        "{subject}, {problem}. Its ON {event} action could hit rows whose parent is still in the \
+         view: create it again with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
+    )))
+}

@@ -1,0 +1,96 @@
+//! Keys from any number of chunks, for use in one statement.
+
+use mz_sink_guest::Chunk;
+use mz_sink_guest::postgres::{Statement, Transaction, Value};
+
+use crate::changes::Change;
+use crate::relation;
+use crate::table::Table;
+use crate::work::{Stop, Work};
+
+/// Keys beyond this size go into a temporary table. Small batches must not create one, because that
+/// bloats the catalog.
+const MAX_BYTES: usize = 1 << 20;
+
+/// Keys of one table, with the positions of their rows in the batch.
+pub(crate) struct KeySet<'t> {
+    table: &'t Table,
+    /// The elements of an array for each key column, and of one for the positions.
+    arrays: Vec<Vec<u8>>,
+    spill_table: String,
+    has_spilled: bool,
+}
+
+impl<'t> KeySet<'t> {
+    /// An empty set. A transaction can have one for each view.
+    pub fn new(table: &'t Table, view: usize) -> Self {
+        KeySet {
+            table,
+            arrays: vec![Vec::new(); table.key.len() + 1],
+            spill_table: format!("pg_temp.mz_wasm_sink_keys_{view}"),
+            has_spilled: false,
+        }
+    }
+
+    /// Adds the keys of these rows.
+    pub fn extend(&mut self, chunk: &Chunk, rows: &[Change]) {
+        for (column, out) in self.table.key.iter().zip(&mut self.arrays) {
+            relation::append(self.table, *column, chunk, rows, out);
+        }
+        let out = &mut self.arrays[self.table.key.len()];
+        for change in rows {
+            out.extend((!out.is_empty()).then_some(b','));
+            out.extend(
+                itoa::Buffer::new()
+                    .format(chunk.position(change.row))
+                    .bytes(),
+            );
+        }
+    }
+
+    /// Moves the keys to the server if they take too much memory.
+    pub fn spill<T: Transaction>(&mut self, work: &mut Work<T>) -> Result<(), Stop> {
+        if self.arrays.iter().map(Vec::len).sum::<usize>() < MAX_BYTES {
+            return Ok(());
+        }
+        let mut params = Vec::new();
+        let (name, keys) = (&self.spill_table, self.in_memory(&mut params));
+        if self.has_spilled {
+            let sql = format!("INSERT INTO {name} {keys}");
+            work.push(Statement { sql, params })?;
+        } else {
+            let sql = format!("CREATE TEMPORARY TABLE {name} ON COMMIT DROP AS {keys}");
+            work.push(Statement { sql, params })?;
+            work.push(Statement::new(format!("ANALYZE {name}")))?;
+        }
+        self.has_spilled = true;
+        self.arrays.iter_mut().for_each(Vec::clear);
+        Ok(())
+    }
+
+    /// A [relation](relation::Relation) `n` with the key columns and `pos`. Appends its parameters.
+    pub fn relation(&self, params: &mut Vec<Value>) -> String {
+        let keys = self.in_memory(params);
+        if self.has_spilled {
+            format!("({keys} UNION ALL TABLE {}) AS n", self.spill_table)
+        } else {
+            format!("({keys}) AS n")
+        }
+    }
+
+    fn in_memory(&self, params: &mut Vec<Value>) -> String {
+        let mut select = Vec::new();
+        for (index, elements) in self.arrays.iter().enumerate() {
+            params.push(relation::literal(elements).into());
+            let number = params.len();
+            select.push(match self.table.key.get(index) {
+                Some(at) => {
+                    let ty = &self.table.columns[*at].sql_type;
+                    format!("unnest(${number}::text[])::{ty} AS c{at}")
+                }
+                None => format!("unnest(${number}::bigint[]) AS pos"),
+            });
+        }
+        format!("SELECT {}", select.join(", "))
+    }
+}

@@ -1,0 +1,278 @@
+//! Finds, creates and checks the tables before the sink writes to them.
+
+use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::{Error, Level, Log, Result, Sink, StoredView};
+
+use crate::catalog::{self, Relation};
+use crate::config::OnExisting;
+use crate::conversion::{self, Conversion};
+use crate::fit::{self, Fit};
+use crate::sink::{TableSink, of_repeatable};
+use crate::table::{self, Table};
+use crate::{foreign_keys, names, refusal, staging};
+
+/// Two workers that start at the same time may both create a table. Then the server refuses one of
+/// them with one of these codes.
+const CREATED_MEANWHILE: [&str; 3] = ["23505", "42P07", "42710"];
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// Creates or checks all tables. Returns the stored checkpoint.
+    pub(crate) fn prepare(&mut self, tables: Vec<Table>) -> Result<Option<String>> {
+        self.check_server()?;
+        match self.look(&self.config.checkpoint_table)? {
+            None => self.create(self.checkpoint.create())?,
+            Some(found) => {
+                let remedy = "set another `checkpoint_table` in [sink]";
+                fit::check_relation(&self.checkpoint.table, &found, remedy)?;
+            }
+        }
+        let stored = self.checkpoint()?;
+        let former = StoredView::all(stored.as_deref());
+        match table::check_settings(&self.config, &self.views) {
+            Err(error) if !former.is_empty() => self.host.log(Level::Warn, &error.to_string(), &[]),
+            checked => checked?,
+        }
+        let mut relations = Vec::new();
+        for table in &tables {
+            if former.is_empty() {
+                relations.push(self.find_or_create(table, stored.is_some())?);
+                continue;
+            }
+            // The table is created with its snapshot.
+            let found = self.look(&table.name)?.unwrap_or_else(Relation::absent);
+            if found.exists() && former.iter().all(|view| view.name != table.view) {
+                self.check_existing(table, stored.as_deref())?;
+            }
+            relations.push(found);
+        }
+        self.adopt(tables, relations, &former)?;
+        if stored.is_none() {
+            self.missing.take().map_or(Ok(()), Err)?;
+            self.tables
+                .iter()
+                .try_for_each(|table| self.check_existing(table, None))?;
+        }
+        self.find_recreated()?;
+        Ok(stored)
+    }
+
+    /// Checks each table against its relation, and writes to these from now on.
+    /// A table whose view differs from its `former` self need not fit before its snapshot.
+    pub(crate) fn adopt(
+        &mut self,
+        mut tables: Vec<Table>,
+        relations: Vec<Relation>,
+        former: &[StoredView],
+    ) -> Result {
+        let mut missing = None;
+        for ((table, found), view) in tables.iter_mut().zip(&relations).zip(&self.views) {
+            if !found.exists() && table.ddl.is_none() {
+                missing = missing.or(Some(gone(table)));
+                continue;
+            }
+            let is_changing = former
+                .iter()
+                .any(|former| former.name == view.name && !former.is_current(view));
+            match fit::check(table, found)
+                .and_then(|fit| self.check_conversions(table).map(|()| fit))
+            {
+                Ok(Fit::Good) => {}
+                Ok(Fit::MissingColumns(error)) => missing = missing.or(Some(error)),
+                Err(error @ Error::Permanent(_)) if is_changing => {
+                    missing = missing.or(Some(error))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        foreign_keys::check(&mut tables, &relations, self.config.on_violation)?;
+        (self.tables, self.relations, self.missing) = (tables, relations, missing);
+        Ok(())
+    }
+
+    /// Refuses a column that would turn every row into a violation.
+    fn check_conversions(&self, table: &Table) -> Result {
+        for column in &table.columns {
+            let Some(Conversion { target, .. }) = &column.conversion else {
+                continue;
+            };
+            let samples = conversion::samples(&column.form);
+            let mut is_readable = samples.is_empty() || target.is_string() && !target.is_array;
+            let cast = format!("SELECT $1::text::{} IS NOT NULL", column.sql_type);
+            for sample in samples {
+                is_readable = is_readable || self.accepts(&cast, sample)?;
+            }
+            if !is_readable {
+                let natural = column.form.sql_type();
+                return Err(fit::misfit(format!(
+                    "the column {:?} of the table {} has the type {}, into which PostgreSQL cannot \
+                     read a value of the type {natural}: make it {natural}, or cast the value in the view",
+                    column.name, table.sql, column.declared_type
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that `types` has names of types and nothing else, because they become part of SQL.
+    pub(crate) fn check_configured_types(&self, table: &Table) -> Result {
+        let configured = self.config.tables.get(&table.view);
+        for (column, ty) in configured.iter().flat_map(|config| &config.types) {
+            let is_name = ty
+                .chars()
+                .all(|c| c.is_alphanumeric() || "_ .,()[]\"".contains(c));
+            if !is_name || !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
+                let message = format!(
+                    "`types` in [sink.tables.{:?}] has {ty:?} for the column {column:?}, and the \
+                     database has no such type: correct it, or install its extension, such as with \
+                     CREATE EXTENSION vector",
+                    table.view
+                );
+                return Err(Error::permanent("no-type", message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a query returns true for this input, as opposed to false or an error about it.
+    fn accepts(&self, query: &str, input: &str) -> Result<bool> {
+        match self
+            .host
+            .run(&self.config.connection, Statement::new(query).param(input))
+        {
+            Err(PostgresError::Refused(refusal)) if refusal::is_invalid_input(&refusal) => {
+                Ok(false)
+            }
+            outcome => Ok(outcome.map_err(of_repeatable)?.rows == [[Value::Bool(true)]]),
+        }
+    }
+
+    /// Says clearly what would otherwise be an error of a later statement.
+    fn check_server(&self) -> Result {
+        let asked = "SELECT current_setting('transaction_read_only') = 'on', \
+                     to_regnamespace($1) IS NOT NULL, current_setting('server_encoding')";
+        let schema = names::quoted(&self.config.schema);
+        let outcome = self.run(Statement::new(asked).param(schema.as_str()))?;
+        let Some([read_only, has_schema, encoding]) = outcome.rows.first().map(Vec::as_slice)
+        else {
+            return Err(Error::retryable("no-answer", "the server gave no answer"));
+        };
+        if *read_only == Value::Bool(true) {
+            let message = "the server only reads: it is a standby, or `default_transaction_read_only` \
+                           is on. Connect to the primary, such as with \
+                           `target_session_attrs=read-write`";
+            return Err(Error::retryable("read-only", message));
+        }
+        if *has_schema != Value::Bool(true) {
+            let message = format!(
+                "there is no schema {schema}, or the role may not use it: run CREATE SCHEMA {schema}, \
+                 and GRANT USAGE, CREATE ON SCHEMA {schema} to the role"
+            );
+            return Err(Error::permanent("no-schema", message));
+        }
+        if *encoding != Value::Text("UTF8".into()) {
+            let message =
+                "the database does not have the encoding UTF8, so it cannot store every text";
+            self.host.log(Level::Warn, message, &[]);
+        }
+        Ok(())
+    }
+
+    fn find_or_create(&self, table: &Table, has_checkpoint: bool) -> Result<Relation> {
+        let mut found = self.look(&table.name)?;
+        if found.is_none() && has_checkpoint {
+            let replace = if self.views.len() > 1 && self.config.on_existing == OnExisting::Refuse {
+                "set `on_existing = \"replace\"` in [sink] for the other tables, and "
+            } else {
+                ""
+            };
+            return Err(Error::permanent(
+                "table-gone",
+                format!(
+                    "the table {} is gone, but the checkpoint of this sink is still there. To start \
+                     again with a snapshot, {replace}run DELETE FROM {} WHERE sink_id = '{}'",
+                    table.sql,
+                    self.checkpoint.table,
+                    self.checkpoint.sink_id.replace('\'', "''")
+                ),
+            ));
+        }
+        if found.is_none() {
+            self.check_configured_types(table)?;
+            self.create(table.create())?;
+            found = self.look(&table.name)?;
+        }
+        let Some(found) = found else {
+            return Err(Error::retryable(
+                "changing",
+                format!("the table {} was dropped while the sink started", table.sql),
+            ));
+        };
+        Ok(found)
+    }
+
+    /// Applies `on_existing` to a table that the checkpoint `stored` does not cover.
+    fn check_existing(&self, table: &Table, stored: Option<&str>) -> Result {
+        if self.config.on_existing == OnExisting::Refuse {
+            // They may be the first rows of another worker, which has committed since then.
+            let asked = format!(
+                "{} AND ({}) IS NOT DISTINCT FROM $2::text",
+                staging::has_rows(table),
+                self.checkpoint.read().sql
+            );
+            let asked = Statement::new(asked)
+                .param(self.checkpoint.sink_id.as_str())
+                .param(stored);
+            let outcome = self.run(asked)?;
+            if outcome
+                .rows
+                .first()
+                .is_some_and(|row| row[..] == [Value::Bool(true)])
+            {
+                return Err(staging::not_empty(table));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn look(&self, name: &str) -> Result<Option<Relation>> {
+        let look = || {
+            let transaction = self.host.begin(&self.config.connection)?;
+            // The estimates of recursive queries are high enough for seconds of JIT compilation.
+            let no_jit = Statement::new("SET LOCAL jit = off");
+            let mut outcomes =
+                transaction.run_all(vec![no_jit, catalog::look(&self.config.schema, name)])?;
+            transaction.rollback()?;
+            Ok(outcomes.pop().unwrap_or_default())
+        };
+        catalog::found(&look().map_err(of_repeatable)?)
+    }
+
+    fn create(&self, sql: String) -> Result {
+        let schema = names::quoted(&self.config.schema);
+        match self.host.run(&self.config.connection, Statement::new(sql)) {
+            Err(PostgresError::Refused(refusal))
+                if CREATED_MEANWHILE.contains(&refusal.code.as_str()) =>
+            {
+                Ok(())
+            }
+            Err(PostgresError::Refused(refusal)) if refusal.code == "42501" => {
+                let message = format!(
+                    "the sink cannot create its tables: {}. Run GRANT USAGE, CREATE ON SCHEMA {schema} \
+                     to the role",
+                    refusal.message
+                );
+                Err(Error::permanent("missing-privilege", message))
+            }
+            outcome => outcome.map(drop).map_err(of_repeatable),
+        }
+    }
+}
+
+/// The error for a missing table of a deployed sink.
+pub(crate) fn gone(table: &Table) -> Error {
+    let message = format!(
+        "the table {} does not exist: run `mz-wasm-sink resnapshot` to create and fill it",
+        table.sql
+    );
+    Error::permanent("table-gone", message)
+}

@@ -1,0 +1,124 @@
+//! What happens before and after the rows of a snapshot: cleaning up failed attempts, and waiting for
+//! the index.
+
+use std::cmp::Reverse;
+
+use mz_sink_guest::{Clock, Error, Http, Level, Log};
+use serde_json::Value;
+
+use crate::client::Trouble;
+use crate::sink::Turbopuffer;
+
+/// How many inactive namespaces of a view are kept and searched for embeddings.
+const MAX_VECTOR_SOURCES: usize = 3;
+
+/// A full backlog takes about 100 s to index. Both limits are below the host's default idle timeout.
+const MAX_INDEX_WAIT_MS: u64 = 5 * 60 * 1000;
+const MAX_INDEX_STALL_MS: u64 = 60 * 1000;
+const POLL_MS: u32 = 500;
+
+/// Even eventually consistent queries search this much unindexed data.
+const SEARCHABLE_BACKLOG_BYTES: u64 = 128 << 20;
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// Deletes what earlier workers left of their snapshots, and returns the namespaces whose embeddings
+    /// can be reused. Maintenance runs only after a commit, which a worker in a crash loop never reaches.
+    pub(crate) fn prepare_snapshot(&self, view: usize) -> Result<Vec<String>, Error> {
+        let (names, known) = (&self.names[view], self.control.incarnations());
+        let mut others = match self.own_namespaces(names) {
+            // An API key need not have the permission to list.
+            Err(Error::Permanent(_)) => Vec::new(),
+            listed => listed?,
+        };
+        others.retain(|name| {
+            !known.is_active(name) && known.retired.iter().all(|retired| retired.name != *name)
+        });
+        let mut sources = Vec::new();
+        if !self.tables[view].transforms.is_empty() {
+            sources.extend(known.active[view].clone());
+            others.sort_by_cached_key(|name| Reverse(self.count(name).unwrap_or(u64::MAX)));
+            sources.extend(others.drain(..others.len().min(MAX_VECTOR_SOURCES)));
+        }
+        others.retain(|name| names.is_abandoned_before(name, &known, self.epoch));
+        // Epochs start again when the checkpoint is deleted, so a stale worker must not rely on its own.
+        if !others.is_empty() && self.document.read(&self.client)?.as_ref() == self.control.stored()
+        {
+            for name in &others {
+                self.delete_abandoned(name);
+            }
+        }
+        Ok(sources)
+    }
+
+    /// Deletes the namespace of a failed attempt, unless the next attempt can reuse its embeddings.
+    pub(crate) fn discard_snapshot(&self, namespace: &str) {
+        let has_embeddings = self.names.iter().zip(&self.tables).any(|(names, table)| {
+            names.epoch_of(namespace).is_some() && !table.transforms.is_empty()
+        });
+        if !has_embeddings || self.count(namespace) == Some(0) {
+            self.delete_abandoned(namespace);
+        }
+    }
+
+    fn delete_abandoned(&self, namespace: &str) {
+        let message = match self.client.delete(namespace) {
+            Ok(false) => return,
+            Ok(true) => "deleted the namespace of a failed snapshot",
+            Err(_) => "the namespace of a failed snapshot is left for maintenance",
+        };
+        self.client
+            .host()
+            .log(Level::Info, message, &[("namespace", namespace)]);
+    }
+
+    fn count(&self, namespace: &str) -> Option<u64> {
+        let query = br#"{"aggregate_by":{"count":["Count"]}}"#;
+        let response: Value = self.client.query(namespace, query.to_vec()).ok()?;
+        response["aggregations"]["count"].as_u64()
+    }
+
+    /// Waits until a loaded namespace is indexed. An index that stays behind makes searches slower, which
+    /// is no reason to load the snapshot again.
+    pub(crate) fn await_index(&self, namespace: &str) -> Result<(), Trouble> {
+        let (host, fields) = (self.client.host(), [("namespace", namespace)]);
+        let (mut backlog, mut changed_ms) = (u64::MAX, 0);
+        for waited_ms in (0..MAX_INDEX_WAIT_MS).step_by(POLL_MS as usize) {
+            let read = || self.client.metadata(namespace);
+            let response = if self.is_long_snapshot {
+                self.client.retrying(read)
+            } else {
+                read()
+            };
+            let metadata = match response {
+                Ok(metadata) => metadata,
+                Err(error @ Trouble::NoNamespace(_)) => return Err(error),
+                Err(_) => break,
+            };
+            if metadata["index"]["status"] != "updating" {
+                return Ok(());
+            }
+            if waited_ms == 0 {
+                host.log(
+                    Level::Info,
+                    "waiting for turbopuffer to index the snapshot",
+                    &fields,
+                );
+            }
+            let bytes = metadata["index"]["unindexed_bytes"].as_u64().unwrap_or(0);
+            if bytes != backlog {
+                (backlog, changed_ms) = (bytes, waited_ms);
+            } else if bytes <= SEARCHABLE_BACKLOG_BYTES
+                && waited_ms - changed_ms >= MAX_INDEX_STALL_MS
+            {
+                break;
+            }
+            host.sleep_ms(POLL_MS);
+        }
+        host.log(
+            Level::Warn,
+            "switching readers to a namespace that may not be fully indexed",
+            &fields,
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,264 @@
+//! Sends requests concurrently, and in order for each key.
+//!
+//! A failed request is retried after a short backoff. When the endpoint fails for longer, the host
+//! takes over: it calls `write` again later, and what was accepted is not sent again.
+
+use std::collections::{HashSet, VecDeque};
+use std::rc::Rc;
+
+use mz_sink_guest::{
+    Batch, Clock, Error, Exchange, Failure, Http, HttpError, Info, Level, Log, Result,
+};
+
+use crate::change::{Change, digest};
+use crate::config::{Action, Config, RequestPer};
+use crate::endpoint::Event;
+use crate::progress::{Progress, Rejection};
+use crate::responses::{self, Statuses};
+
+/// How many backoffs may follow each other without a success.
+const MAX_BACKOFFS: u32 = 5;
+/// Each further backoff is twice as long.
+const FIRST_BACKOFF_MS: u32 = 100;
+/// If the endpoint asks for a longer pause, the host waits instead.
+const MAX_RETRY_AFTER_MS: u32 = 60_000;
+
+/// A request in flight, with at least one event.
+struct Flight<'a, H: Http> {
+    events: Vec<Event<'a>>,
+    exchange: H::Exchange,
+    /// The number of backoffs before it started.
+    backoffs: u64,
+}
+
+pub(crate) struct Delivery<'a, H: Http> {
+    host: &'a H,
+    config: &'a Config,
+    pub batch: &'a mut dyn Batch,
+    info: Info,
+    progress: &'a mut Progress,
+    flights: VecDeque<Flight<'a, H>>,
+    /// The correlation keys of the events in flight.
+    busy: HashSet<Rc<str>>,
+    backoffs: u64,
+    consecutive_backoffs: u32,
+}
+
+impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
+    pub fn new(
+        host: &'a H,
+        config: &'a Config,
+        batch: &'a mut dyn Batch,
+        progress: &'a mut Progress,
+    ) -> Self {
+        let info = batch.info();
+        progress.begin(&info);
+        Self {
+            host,
+            config,
+            batch,
+            info,
+            progress,
+            flights: VecDeque::new(),
+            busy: HashSet::new(),
+            backoffs: 0,
+            consecutive_backoffs: 0,
+        }
+    }
+
+    /// Starts a request once there is a free slot and earlier changes of its keys are settled.
+    pub fn send(&mut self, mut events: Vec<Event<'a>>) -> Result {
+        events.retain(|event| !self.progress.is_settled(&event.change));
+        if events.is_empty() {
+            return Ok(());
+        }
+        while self.flights.len() >= self.config.in_flight()
+            || events
+                .iter()
+                .any(|event| self.busy.contains(&event.change.correlation_key))
+        {
+            self.settle_oldest()?;
+        }
+        if let Some(flight) = self.start(events)? {
+            self.busy.extend(
+                flight
+                    .events
+                    .iter()
+                    .map(|event| event.change.correlation_key.clone()),
+            );
+            self.flights.push_back(flight);
+        }
+        Ok(())
+    }
+
+    /// Waits for everything that was sent.
+    pub fn finish(mut self) -> Result {
+        while !self.flights.is_empty() {
+            self.settle_oldest()?;
+        }
+        Ok(())
+    }
+
+    pub fn reject(&mut self, change: &Change, why: &Rejection) -> Result {
+        self.progress.reject(self.batch, change, why)
+    }
+
+    fn reject_all(&mut self, events: &[Event], why: &Rejection) -> Result {
+        events
+            .iter()
+            .try_for_each(|event| self.reject(&event.change, why))
+    }
+
+    fn settle_oldest(&mut self) -> Result {
+        let oldest = self.flights.pop_front();
+        for event in oldest.iter().flat_map(|flight| &flight.events) {
+            self.busy.remove(&event.change.correlation_key);
+        }
+        self.settle(oldest)
+    }
+
+    /// Retries the events until all are settled.
+    fn settle(&mut self, mut next: Option<Flight<'a, H>>) -> Result {
+        while let Some(flight) = next {
+            let backoffs = flight.backoffs;
+            let Some((events, failure)) = self.receive(flight)? else {
+                break;
+            };
+            // A request from before the last backoff says nothing about the time after it.
+            if backoffs == self.backoffs {
+                self.back_off(failure)?;
+            }
+            next = self.start(events)?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the events were rejected instead.
+    fn start(&mut self, events: Vec<Event<'a>>) -> Result<Option<Flight<'a, H>>> {
+        let request = events[0]
+            .endpoint
+            .request(&events, &self.key_of(&events), self.host);
+        match request.map(|request| self.host.start(request)) {
+            Ok(Ok(exchange)) => {
+                return Ok(Some(Flight {
+                    events,
+                    exchange,
+                    backoffs: self.backoffs,
+                }));
+            }
+            Ok(Err(error)) => self.reject_or_fail(&events, error)?,
+            Err(rejection) => self.reject_all(&events, &rejection)?,
+        }
+        Ok(None)
+    }
+
+    /// Rejects the events if their values caused the error.
+    fn reject_or_fail(&mut self, events: &[Event], error: HttpError) -> Result {
+        let Event {
+            change, endpoint, ..
+        } = &events[0];
+        match error {
+            HttpError::Invalid(_) if !endpoint.is_constant() => {}
+            HttpError::Denied(_) if endpoint.has_ambiguous_url(change, self.host) => {}
+            _ => return Err(error.into()),
+        }
+        let message = "the URL or a header cannot be sent for this row";
+        self.reject_all(events, &Rejection::new("invalid-request", message))
+    }
+
+    fn key_of(&self, events: &[Event]) -> String {
+        let keys: Vec<_> = events
+            .iter()
+            .map(|event| event.change.idempotency_key.as_str())
+            .collect();
+        match keys[..] {
+            // After a crash, the last change of a key can be an earlier one than before. A receiver
+            // must not ignore what follows it.
+            [key] if self.config.request_per == RequestPer::Key => {
+                format!("{key}-{}-{}", self.info.epoch, self.info.lower)
+            }
+            [key] => key.into(),
+            _ => digest(&keys.join(",")),
+        }
+    }
+
+    /// Waits for the response. Returns the events to retry, and why.
+    fn receive(&mut self, flight: Flight<'a, H>) -> Result<Option<(Vec<Event<'a>>, Failure)>> {
+        let events = flight.events;
+        let response = match flight.exchange.wait() {
+            Ok(response) => response,
+            Err(HttpError::NotSent(why)) => {
+                return Ok(Some((events, Failure::new("not-sent", why))));
+            }
+            Err(HttpError::MaybeSent(why)) => {
+                return Ok(Some((events, Failure::new("maybe-sent", why))));
+            }
+            Err(error) => return self.reject_or_fail(&events, error).map(|()| None),
+        };
+        let config = self.config;
+        let action_of = |status, event: &Event| responses::action(config, status, event.change.op);
+        let statuses = match responses::statuses(config, &response, events.len())? {
+            Statuses::Whole(status)
+                if events.len() > 1 && action_of(status, &events[0]) == Action::Reject =>
+            {
+                // Only some of the events may be at fault.
+                for event in events {
+                    let alone = self.start(vec![event])?;
+                    self.settle(alone)?;
+                }
+                return Ok(None);
+            }
+            Statuses::Whole(status) => vec![status; events.len()],
+            Statuses::PerEvent(statuses) => statuses,
+        };
+        let mut retry = None;
+        for (event, status) in events.into_iter().zip(statuses) {
+            let action = action_of(status, &event);
+            let failure = || {
+                Failure::new(
+                    format!("http-{status}"),
+                    responses::describe(status, action),
+                )
+            };
+            match action {
+                Action::Done => {
+                    self.progress.settle(&event.change);
+                    self.consecutive_backoffs = 0;
+                }
+                Action::Reject => {
+                    let Failure { code, message, .. } = failure();
+                    self.reject(&event.change, &Rejection::new(code, message))?;
+                }
+                Action::Retry => {
+                    let first = || {
+                        (
+                            Vec::new(),
+                            failure().retry_after_ms(response.retry_after_ms()),
+                        )
+                    };
+                    retry.get_or_insert_with(first).0.push(event);
+                }
+                Action::Stop => return Err(Error::Permanent(failure())),
+            }
+        }
+        Ok(retry)
+    }
+
+    fn back_off(&mut self, failure: Failure) -> Result {
+        let requested = failure.retry_after_ms.unwrap_or(0);
+        if self.consecutive_backoffs >= MAX_BACKOFFS || requested > MAX_RETRY_AFTER_MS {
+            // Whatever else was accepted need not be sent again.
+            for flight in std::mem::take(&mut self.flights) {
+                self.receive(flight)?;
+            }
+            return Err(Error::Retryable(failure));
+        }
+        let pause = requested.max(FIRST_BACKOFF_MS << self.consecutive_backoffs);
+        let message = format!("{}; retrying in {pause} ms", failure.message);
+        self.host.log(Level::Info, &message, &[]);
+        self.host.sleep_ms(pause);
+        self.backoffs += 1;
+        self.consecutive_backoffs += 1;
+        Ok(())
+    }
+}

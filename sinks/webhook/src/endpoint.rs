@@ -1,0 +1,386 @@
+//! Turns changes into events, and events into requests.
+
+use std::rc::Rc;
+
+use mz_sink_guest::{Clock, Op, Request, Result, View};
+use serde::de::IgnoredAny;
+
+use crate::change::{Change, example_row, key_names};
+use crate::config::{Config, DeleteOverrides, Format, Method, RequestPer, wrong_setting};
+use crate::liquid::{Object, Value, is_json};
+use crate::progress::Rejection;
+use crate::template::{Escaping, Template, is_host_placeholder, wrong_template};
+use crate::url;
+
+/// The headers that carry the idempotency key.
+const KEY_HEADERS: [&str; 2] = ["idempotency-key", "webhook-id"];
+
+/// The maximum size of the URL and headers together. Few servers accept more than 8 KiB.
+const MAX_HEAD_BYTES: usize = 32 << 10;
+
+/// A change and its rendered body.
+pub(crate) struct Event<'a> {
+    pub change: Change<'a>,
+    pub endpoint: &'a Endpoint,
+    pub text: String,
+}
+
+enum Header {
+    /// Has a placeholder that the host fills in.
+    ForHost(String),
+    Template(Template),
+}
+
+/// Where one kind of change goes: all of them, or only deletions.
+pub(crate) struct Endpoint {
+    method: Method,
+    url: Template,
+    /// Whether the URL is that of `sink.delete.url`.
+    has_own_url: bool,
+    headers: Vec<(String, Header)>,
+    content_type: String,
+    body: Option<Template>,
+    has_json_body: bool,
+    /// `None` if each request has one event.
+    batch_format: Option<Format>,
+    max_bytes: usize,
+}
+
+impl Endpoint {
+    pub fn new(section: &str, config: &Config, overrides: &DeleteOverrides) -> Result<Self> {
+        let mut headers = Vec::new();
+        let mut content_type = None;
+        for (name, text) in overrides.headers.as_ref().unwrap_or(&config.headers) {
+            let name = name.to_lowercase();
+            if KEY_HEADERS.contains(&name.as_str()) {
+                return Err(wrong_setting(format!(
+                    "the sink sets the header {name}: remove it"
+                )));
+            } else if name == "content-type" {
+                content_type.get_or_insert(text.as_str());
+            } else if is_for_host(text) {
+                headers.push((name, Header::ForHost(text.clone())));
+            } else {
+                let template =
+                    Template::parse(format!("{section}.headers.{name}"), text, Escaping::Header)?;
+                headers.push((name, Header::Template(template)));
+            }
+        }
+        let content_type = content_type.unwrap_or("application/json");
+        let is_batch = config.request_per == RequestPer::Batch;
+        let escaping = body_escaping(section, content_type, is_batch)?;
+        let url = overrides.url.as_ref().unwrap_or(&config.url);
+        let body = overrides.body.as_ref().or(config.body.as_ref());
+        if body.is_none() && escaping != Escaping::Json {
+            return Err(wrong_setting(format!(
+                "{section}.body is missing: only JSON has a default"
+            )));
+        }
+        Ok(Self {
+            method: overrides.method.unwrap_or(config.method),
+            url: Template::parse(format!("{section}.url"), url, Escaping::Url)?,
+            has_own_url: overrides.url.is_some(),
+            headers,
+            content_type: match config.format {
+                Some(Format::Ndjson) => "application/x-ndjson".into(),
+                _ => content_type.into(),
+            },
+            body: body
+                .map(|body| Template::parse(format!("{section}.body"), body, escaping))
+                .transpose()?,
+            has_json_body: escaping == Escaping::Json,
+            batch_format: is_batch.then(|| config.format.unwrap_or(Format::Json)),
+            max_bytes: config.max_bytes(),
+        })
+    }
+
+    /// Renders the templates with an example, to report errors before the first row.
+    pub fn check_templates(
+        &self,
+        view: &View,
+        op: Op,
+        key_only: bool,
+        clock: &dyn Clock,
+    ) -> Result {
+        let (change, row) = (Change::example(view, op), example_row(view, key_only));
+        let variables = self.head_variables(&change, &row);
+        if !url::is_absolute(&self.url.render_example(&variables, clock)?) {
+            return Err(wrong_template(format!(
+                "{} does not make a URL",
+                self.url.setting
+            )));
+        }
+        for template in self.header_templates() {
+            template.render_example(&variables, clock)?;
+        }
+        let Some(body) = &self.body else {
+            return Ok(());
+        };
+        let text = body.render_example(&change.variables(&row), clock)?;
+        let (setting, length) = (&body.setting, text.chars().count());
+        if length > self.max_bytes {
+            return Err(wrong_template(format!(
+                "{setting} makes {length} characters, more than sink.max_bytes"
+            )));
+        }
+        if self.has_json_body
+            && let Err(error) = serde_json::from_str::<IgnoredAny>(&text)
+        {
+            return Err(wrong_template(format!(
+                "{setting} does not make JSON: {error}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Refuses a URL that needs more than the key, which is all that a deletion has.
+    pub fn check_deletion_url(&self, view: &View, clock: &dyn Clock) -> Result {
+        let change = Change::example(view, Op::Delete);
+        let (whole, deleted) = (example_row(view, false), example_row(view, true));
+        let intended = self.url.render_example(&change.variables(&whole), clock)?;
+        let key = key_names(view);
+        let read = whole.take_reads().into_iter().map(|(name, _)| name);
+        let used: Vec<_> = read.filter(|name| !key.contains(name)).collect();
+        if used.is_empty() {
+            return Ok(());
+        }
+        let actual = self
+            .url
+            .render_example(&change.variables(&deleted), clock)?;
+        if self.method != Method::Delete && !self.has_own_url {
+            // In a URL that is shared with other changes, a query parameter may be left empty.
+            let has_same_path = url::without_query(&actual) == url::without_query(&intended);
+            // A POST says in its body what is deleted, so any complete path will do.
+            let is_complete = || self.safe_url(&change, &deleted, &used, clock).is_ok();
+            if has_same_path || (self.method == Method::Post && is_complete()) {
+                return Ok(());
+            }
+        }
+        let setting = if self.has_own_url {
+            "sink.delete.url"
+        } else {
+            "sink.url"
+        };
+        Err(wrong_template(format!(
+            "{setting} uses row.{}, but a deletion has only the key of {} ({}), so it would go to \
+             another URL: use only key columns in sink.delete.url, change source.key, or set \
+             sink.deletes = \"ignore\"",
+            used.join(", row."),
+            view.name,
+            key.join(", ")
+        )))
+    }
+
+    pub fn event_text(&self, change: &Change, clock: &dyn Clock) -> Result<String, Rejection> {
+        let text = match &self.body {
+            None => change.default_event(),
+            Some(body) => {
+                let row = change.row().ok_or_else(|| body.rejection())?;
+                let text = body.render(&change.variables(&row), clock)?;
+                if self.has_json_body && !is_json(&text) {
+                    let message = format!("{} does not make JSON for this row", body.setting);
+                    return Err(Rejection::new("template", message));
+                }
+                text
+            }
+        };
+        if text.len() > self.max_bytes {
+            let message = format!(
+                "the event has {} bytes, more than sink.max_bytes",
+                text.len()
+            );
+            return Err(Rejection::new("too-large", message));
+        }
+        Ok(text)
+    }
+
+    /// The request for one or more events of a view. The same events and key give the same request.
+    pub fn request(
+        &self,
+        events: &[Event],
+        key: &str,
+        clock: &dyn Clock,
+    ) -> Result<Request, Rejection> {
+        let mut request = self.head(&events[0].change, clock)?;
+        request
+            .headers
+            .splice(..0, KEY_HEADERS.map(|name| (name.into(), key.into())));
+        let texts = events.iter().map(|event| event.text.as_str());
+        let body = match self.batch_format {
+            None => texts.collect(),
+            Some(Format::Json) => format!("[{}]", texts.collect::<Vec<_>>().join(",")),
+            Some(Format::Ndjson) => texts.map(json_line).collect(),
+        };
+        request.body = body.into_bytes();
+        Ok(request)
+    }
+
+    /// Whether the URL and the headers are the same for all rows.
+    pub fn is_constant(&self) -> bool {
+        self.url.is_constant && self.header_templates().all(|template| template.is_constant)
+    }
+
+    /// Whether the host may deny the URL because of this change's values.
+    pub fn has_ambiguous_url(&self, change: &Change, clock: &dyn Clock) -> bool {
+        !self.url.is_constant
+            && self
+                .head(change, clock)
+                .is_ok_and(|head| url::is_ambiguous(&head.url))
+    }
+
+    fn header_templates(&self) -> impl Iterator<Item = &Template> {
+        self.headers.iter().filter_map(|(_, header)| match header {
+            Header::Template(template) => Some(template),
+            Header::ForHost(_) => None,
+        })
+    }
+
+    fn head_uses_rows(&self) -> bool {
+        self.batch_format.is_none() && !self.is_constant()
+    }
+
+    fn head_variables(&self, change: &Change, row: &Rc<Object>) -> Object {
+        if self.head_uses_rows() {
+            change.variables(row)
+        } else {
+            Object::new([("view", change.view.name.as_str().into())])
+        }
+    }
+
+    fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Rejection> {
+        let row = if self.head_uses_rows() {
+            change.row().ok_or_else(|| self.url.rejection())?
+        } else {
+            Object::new::<&str>([]).into()
+        };
+        let identifying = match (self.method, change.op) {
+            (Method::Delete, _) => row.iter().map(|(name, _)| name).collect(),
+            (Method::Post, Op::Put) => Vec::new(),
+            _ => key_names(change.view),
+        };
+        let url = self.safe_url(change, &row, &identifying, clock)?;
+        let mut request =
+            Request::new(self.method.as_str(), url).header("content-type", &self.content_type);
+        let variables = self.head_variables(change, &row);
+        for (name, header) in &self.headers {
+            request = match header {
+                Header::ForHost(text) => request.header(name, text),
+                Header::Template(template) => {
+                    request.header(name, template.render(&variables, clock)?)
+                }
+            };
+        }
+        let sizes = request
+            .headers
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        if request.url.len() + sizes.sum::<usize>() > MAX_HEAD_BYTES {
+            let message =
+                format!("the URL and the headers have more than {MAX_HEAD_BYTES} characters");
+            return Err(Rejection::new("too-large", message));
+        }
+        Ok(request)
+    }
+
+    /// The URL, unless the row's values make it name another resource. The `identifying` columns must
+    /// not drop out of it.
+    fn safe_url(
+        &self,
+        change: &Change,
+        row: &Rc<Object>,
+        identifying: &[&str],
+        clock: &dyn Clock,
+    ) -> Result<String, Rejection> {
+        let render = |row: &Rc<Object>| {
+            self.url
+                .render_url(&self.head_variables(change, row), clock)
+        };
+        let redirected = || {
+            let message = format!(
+                "{} would name another resource for this row: a value is null, empty or a \
+                 relative path",
+                self.url.setting
+            );
+            Err(Rejection::new("invalid-request", message))
+        };
+        row.take_reads();
+        let actual = render(row)?;
+        let read = row.take_reads();
+        // A condition on the row has skipped every value, which leaves the URL of the collection.
+        let is_skipped = !read.is_empty() && actual.values.is_empty() && self.url.has_outputs;
+        if !actual.keeps_shape(self.method) || (self.method == Method::Delete && is_skipped) {
+            return redirected();
+        }
+        let is_blank = |(name, value): &(&str, &Value)| {
+            identifying.contains(name) && url::is_blank(&value.text())
+        };
+        let blank: Vec<_> = read
+            .into_iter()
+            .filter(is_blank)
+            .map(|(name, _)| name)
+            .collect();
+        // One at a time, since a default for one column says nothing about another. Then all, for
+        // conditions such as `a and b`.
+        for names in blank
+            .chunks(1)
+            .chain((blank.len() > 1).then_some(&blank[..]))
+        {
+            let example = example_row(change.view, false);
+            let filled = Object::new(row.iter().map(|(name, value)| {
+                let substitute = example.get(name).filter(|_| names.contains(&name));
+                (name, substitute.unwrap_or(value).clone())
+            }));
+            if actual.hides_blank(&render(&filled.into())?, self.method) {
+                return redirected();
+            }
+        }
+        Ok(actual.url)
+    }
+}
+
+/// Whether a header is one placeholder of the host, perhaps with plain text around it.
+fn is_for_host(text: &str) -> bool {
+    let inner = text
+        .split_once("{{")
+        .and_then(|(_, rest)| rest.split_once("}}"));
+    inner.is_some_and(|(inner, _)| is_host_placeholder(inner))
+        && text.matches(['{', '}']).count() == 4
+}
+
+fn body_escaping(section: &str, content_type: &str, is_batch: bool) -> Result<Escaping> {
+    let media_type = content_type
+        .split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_lowercase();
+    match media_type.split_once('/') {
+        Some(("application", subtype)) if subtype == "json" || subtype.ends_with("+json") => {
+            Ok(Escaping::Json)
+        }
+        Some(("application", "x-www-form-urlencoded")) if !is_batch => Ok(Escaping::Url),
+        Some(("text", "plain")) if !is_batch => Ok(Escaping::None),
+        _ => {
+            let others = if is_batch {
+                ""
+            } else {
+                ", application/x-www-form-urlencoded, text/plain"
+            };
+            Err(wrong_setting(format!(
+                "the content-type in {section}.headers must be one of application/json, \
+                 application/*+json{others}"
+            )))
+        }
+    }
+}
+
+/// Line breaks can only stand between JSON values, where each run of them equals a space.
+fn json_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len() + 1);
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once(['\r', '\n']) {
+        line.extend([before, " "]);
+        rest = after.trim_start_matches(['\r', '\n']);
+    }
+    line + rest + "\n"
+}

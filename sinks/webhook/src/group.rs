@@ -1,0 +1,83 @@
+//! Decides which events share a request.
+//!
+//! The same changes always make the same groups, wherever a batch begins, so that a repeated request
+//! has the same key.
+
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::{mem, ptr};
+
+use mz_sink_guest::{Error, Result};
+
+use crate::change::Change;
+use crate::config::{Config, RequestPer};
+use crate::endpoint::Event;
+
+/// How many bytes of rows are searched for several changes of a key.
+pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
+
+/// Collects events of one view and one time, because a batch can begin and end at any time.
+#[derive(Default)]
+pub(crate) struct Grouper<'a> {
+    events: Vec<Event<'a>>,
+    keys: HashSet<Rc<str>>,
+    bytes: usize,
+}
+
+impl<'a> Grouper<'a> {
+    /// Returns a complete group, or nothing.
+    pub fn push(&mut self, event: Event<'a>, config: &Config) -> Vec<Event<'a>> {
+        if config.request_per != RequestPer::Batch {
+            return vec![event];
+        }
+        let fits = self.events.first().is_none_or(|first| {
+            // If one event of a key may be retried alone, another one must not have overtaken it.
+            let may_overtake =
+                config.results.is_some() && self.keys.contains(&event.change.correlation_key);
+            first.change.time == event.change.time
+                && ptr::eq(first.change.view, event.change.view)
+                && ptr::eq(first.endpoint, event.endpoint)
+                && self.events.len() < config.max_events()
+                && self.bytes + event.text.len() < config.max_bytes()
+                && !may_overtake
+        });
+        let complete = if fits { Vec::new() } else { self.take() };
+        self.keys.insert(event.change.correlation_key.clone());
+        self.bytes += event.text.len() + 1;
+        self.events.push(event);
+        complete
+    }
+
+    pub fn take(&mut self) -> Vec<Event<'a>> {
+        self.keys.clear();
+        // The opening bracket of an array.
+        self.bytes = 1;
+        mem::take(&mut self.events)
+    }
+}
+
+/// Keeps the last change of each key in each window, in their order.
+pub(crate) fn last_of_each_key(changes: Vec<Change>) -> Result<Vec<Change>> {
+    let mut kept: Vec<Option<Change>> = Vec::new();
+    let mut latest = HashMap::new();
+    let mut bytes = 0;
+    for change in changes {
+        bytes += change.json.len();
+        if bytes > WINDOW_BYTES as usize {
+            latest.clear();
+            bytes = change.json.len();
+        }
+        let earlier = latest.insert(change.correlation_key.clone(), kept.len());
+        if earlier
+            .and_then(|index| kept[index].take())
+            .is_some_and(|earlier| earlier.time == change.time)
+        {
+            return Err(Error::permanent(
+                "wrong-envelope",
+                "sink.request_per = \"key\" needs the upsert envelope: remove source.envelope",
+            ));
+        }
+        kept.push(Some(change));
+    }
+    Ok(kept.into_iter().flatten().collect())
+}

@@ -1,0 +1,28 @@
+//! The webhook sink: sends the changes of views to an HTTP endpoint, each at least once.
+//!
+//! ```text
+//!  batch ─► change ─► endpoint ─────────► group ───────────► delivery ─► responses
+//!           (keys)    (templates, URL     (the events of     (ordering,  (done, retry,
+//!                      guards)             one request)       retries)    reject or stop)
+//! ```
+//!
+//! The host keeps the checkpoint and replaces it when `write` returns. After a crash it writes the
+//! last batch again, and every repeated request has the same idempotency key.
+
+mod calendar;
+mod change;
+mod config;
+mod delivery;
+mod endpoint;
+mod group;
+mod liquid;
+mod progress;
+mod responses;
+mod sink;
+mod template;
+mod url;
+
+pub use config::Config;
+pub use sink::Webhook;
+
+mz_sink_guest::export!(Webhook<mz_sink_guest::Imports>);

@@ -1,0 +1,107 @@
+//! The filters, by name.
+
+mod array;
+mod date;
+mod encoding;
+mod math;
+mod string;
+
+use std::borrow::Cow;
+
+use super::render::Context;
+use super::{Result, Value, is_json};
+
+#[derive(Clone, Copy)]
+pub(super) enum Filter {
+    Text(fn(&str, Arguments) -> String),
+    Math(fn(f64, Arguments) -> f64),
+    Array(fn(&[Value], Arguments) -> Value),
+    General(fn(&Value, Arguments, &mut Context) -> Result<Value>),
+    Query(array::Query),
+}
+
+impl Filter {
+    pub fn apply(self, input: &Value, arguments: &[Value], context: &mut Context) -> Result<Value> {
+        let arguments = Arguments(arguments);
+        match self {
+            Self::Text(filter) => Ok(filter(&input.text(), arguments).into()),
+            Self::Math(filter) => Ok(Value::Number(filter(input.operand(), arguments))),
+            Self::Array(filter) => Ok(filter(input.items(), arguments)),
+            Self::General(filter) => filter(input, arguments, context),
+            Self::Query(query) => query.apply(input, arguments, context),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Arguments<'a>(&'a [Value]);
+
+impl<'a> Arguments<'a> {
+    fn get(self, index: usize) -> Value {
+        self.0.get(index).cloned().unwrap_or_default()
+    }
+
+    fn text(self, index: usize) -> Cow<'a, str> {
+        self.text_or(index, "")
+    }
+
+    fn text_or(self, index: usize, default: &'a str) -> Cow<'a, str> {
+        self.0.get(index).map_or(default.into(), Value::text)
+    }
+
+    fn number(self, index: usize) -> f64 {
+        self.number_or(index, f64::NAN)
+    }
+
+    fn number_or(self, index: usize, default: f64) -> f64 {
+        self.0.get(index).map_or(default, Value::operand)
+    }
+}
+
+pub(super) fn find(name: &str) -> Option<Filter> {
+    let families = [
+        general,
+        string::find,
+        math::find,
+        array::find,
+        date::find,
+        encoding::find,
+    ];
+    families.iter().find_map(|find| find(name))
+}
+
+fn general(name: &str) -> Option<Filter> {
+    Some(Filter::General(match name {
+        "default" => |input, args, _| {
+            let allows_false = |arg: &Value| matches!(arg.items(), [name, value] if name.text() == "allow_false" && value.is_set());
+            let is_kept = match input {
+                Value::Bool(false) => args.0.iter().skip(1).any(allows_false),
+                Value::Empty | Value::Blank => false,
+                _ => input.is_truthy() && !input.equals(&Value::Empty),
+            };
+            Ok(if is_kept { input.clone() } else { args.get(0) })
+        },
+        "json" | "jsonify" | "inspect" => |input, args, _| {
+            let indent = match args.get(0) {
+                Value::Number(width) => " ".repeat((width as usize).min(10)),
+                Value::String(text) => text.chars().take(10).collect(),
+                _ => String::new(),
+            };
+            Ok(match input {
+                Value::Undefined => Value::Undefined,
+                _ => input.json(&indent).into(),
+            })
+        },
+        "to_integer" => |input, _, _| Ok(Value::Number(input.number())),
+        "as_json" => |input, _, _| match input.joined(",") {
+            _ if matches!(input, Value::Null) => Ok(Value::Null),
+            text if is_json(&text) => Ok(Value::Json(text.into())),
+            _ => Err("the input of as_json is not JSON".into()),
+        },
+        "raw" => |input, _, _| match input {
+            Value::Null => Ok(Value::Null),
+            _ => Ok(Value::Raw(input.text().into())),
+        },
+        _ => return None,
+    }))
+}

@@ -1,0 +1,29 @@
+//! The Liquid dialect of LiquidJS 10, with strict variables and filters and lenient conditions.
+//!
+//! Released templates must keep their output. The `liquid` crate follows Ruby instead (integer
+//! division, other coercions and filters), and cannot return values apart from literal text, which
+//! escaping and the URL guards need. For the same reason, tags that write by themselves, such as
+//! `echo` and `capture`, do not exist.
+
+mod expression;
+mod filters;
+mod parse;
+mod render;
+mod value;
+
+pub(crate) use parse::{Node, parse};
+pub(crate) use render::{Rendered, render};
+pub(crate) use value::{Object, Value, is_json, is_space, quoted};
+
+/// The error of a render may contain row values.
+pub(crate) type Result<T> = std::result::Result<T, String>;
+
+/// Bounds recursion, so that no template overflows the stack.
+const MAX_DEPTH: usize = 100;
+
+fn deeper(depth: usize) -> Result<usize> {
+    if depth >= MAX_DEPTH {
+        return Err(format!("more than {MAX_DEPTH} levels of nesting"));
+    }
+    Ok(depth + 1)
+}

@@ -1,0 +1,295 @@
+//! Evaluates a parsed template within limits.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use mz_sink_guest::Clock;
+
+use super::expression::{Operand, Operator, Pipeline, Term};
+use super::parse::Loop;
+use super::{Node, Object, Result, Value, deeper};
+
+/// Roughly how many bytes one render may allocate.
+const MAX_BYTES: usize = 64 << 20;
+
+/// Counting steps instead of time gives a row the same outcome on a busy machine.
+const MAX_STEPS: usize = 2_000_000;
+
+/// Literal texts, and the values between them, which are not escaped yet.
+#[derive(Default)]
+pub(crate) struct Rendered {
+    /// One more than there are values.
+    pub texts: Vec<String>,
+    pub values: Vec<Value>,
+}
+
+pub(crate) fn render(nodes: &[Node], globals: &Object, clock: &dyn Clock) -> Result<Rendered> {
+    let mut context = Context {
+        globals,
+        clock,
+        assigned: BTreeMap::new(),
+        locals: Vec::new(),
+        loop_ends: BTreeMap::new(),
+        bytes: 0,
+        steps: 0,
+        text: String::new(),
+        output: Rendered::default(),
+    };
+    context.block(nodes)?;
+    context.output.texts.push(context.text);
+    Ok(context.output)
+}
+
+pub(super) struct Context<'a> {
+    globals: &'a Object,
+    pub clock: &'a dyn Clock,
+    assigned: BTreeMap<String, Value>,
+    /// The variables of loops, innermost last.
+    locals: Vec<Object>,
+    loop_ends: BTreeMap<String, usize>,
+    bytes: usize,
+    steps: usize,
+    /// The literal text since the last value.
+    text: String,
+    output: Rendered,
+}
+
+#[derive(PartialEq)]
+enum Flow {
+    Next,
+    Break,
+    Continue,
+}
+
+impl Context<'_> {
+    /// Fails if so many more bytes would exceed the limit.
+    pub fn check_space(&self, bytes: usize) -> Result<()> {
+        if bytes > MAX_BYTES - self.bytes {
+            return Err("memory alloc limit exceeded".into());
+        }
+        Ok(())
+    }
+
+    pub fn allocate(&mut self, bytes: usize) -> Result<()> {
+        self.check_space(bytes)?;
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    fn step(&mut self, steps: usize) -> Result<()> {
+        self.steps += steps;
+        if self.steps > MAX_STEPS {
+            return Err("template render limit exceeded".into());
+        }
+        Ok(())
+    }
+
+    pub fn with<T>(
+        &mut self,
+        locals: Object,
+        run: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        self.step(1)?;
+        deeper(self.locals.len())?;
+        self.locals.push(locals);
+        let result = run(self);
+        self.locals.pop();
+        result
+    }
+
+    fn block(&mut self, nodes: &[Node]) -> Result<Flow> {
+        for node in nodes {
+            self.step(1)?;
+            match self.node(node)? {
+                Flow::Next => {}
+                flow => return Ok(flow),
+            }
+        }
+        Ok(Flow::Next)
+    }
+
+    fn node(&mut self, node: &Node) -> Result<Flow> {
+        match node {
+            Node::Text(text) => {
+                self.allocate(text.len())?;
+                self.text.push_str(text);
+            }
+            Node::Output(pipeline) => {
+                let value = self.pipeline(pipeline, false)?;
+                self.allocate(size_of::<(String, Value)>() + value.weight(0)?)?;
+                self.output.texts.push(std::mem::take(&mut self.text));
+                self.output.values.push(value);
+            }
+            Node::Assign(name, pipeline) => {
+                let value = self.pipeline(pipeline, true)?;
+                self.assigned.insert(name.clone(), value);
+            }
+            Node::If(branches, otherwise) => {
+                for (condition, truth, body) in branches {
+                    if self.pipeline(condition, true)?.is_truthy() == *truth {
+                        return self.block(body);
+                    }
+                }
+                return self.block(otherwise);
+            }
+            Node::Case(subject, branches, otherwise) => {
+                let subject = self.pipeline(subject, true)?;
+                let mut flow = None;
+                for (values, body) in branches {
+                    let matches = self
+                        .operands(values, true)?
+                        .iter()
+                        .any(|value| subject.equals(value));
+                    if matches && matches!(flow, None | Some(Flow::Next)) {
+                        flow = Some(self.block(body)?);
+                    }
+                }
+                return flow.map_or_else(|| self.block(otherwise), Ok);
+            }
+            Node::For(tag) => return self.for_loop(tag),
+            Node::Break => return Ok(Flow::Break),
+            Node::Continue => return Ok(Flow::Continue),
+        }
+        Ok(Flow::Next)
+    }
+
+    fn for_loop(&mut self, tag: &Loop) -> Result<Flow> {
+        let items = self.operand(&tag.collection, false)?.entries();
+        let resume = self.loop_ends.get(&tag.name).copied().unwrap_or(0);
+        let mut modifier = |operand: &Option<Operand>, default: f64| {
+            let Some(operand) = operand else {
+                return Ok(default);
+            };
+            let locals = Object::new([("continue", resume.into())]);
+            let value = self.with(locals, |context| context.operand(operand, false));
+            value.map(|value| value.operand())
+        };
+        let offset = modifier(&tag.offset, 0.0)?;
+        let end = ((offset + modifier(&tag.limit, f64::INFINITY)?) as usize).min(items.len());
+        let items = items.get(offset as usize..end).unwrap_or_default();
+        self.loop_ends.insert(tag.name.clone(), end);
+        if items.is_empty() {
+            return self.block(&tag.otherwise);
+        }
+        let parent = self.locals.last().and_then(|locals| locals.get("forloop"));
+        let parent = parent.cloned().unwrap_or(Value::Null);
+        for index in 0..items.len() {
+            let remaining = items.len() - index - 1;
+            let forloop = Value::object([
+                ("index", (index + 1).into()),
+                ("index0", index.into()),
+                ("rindex", (remaining + 1).into()),
+                ("rindex0", remaining.into()),
+                ("first", Value::Bool(index == 0)),
+                ("last", Value::Bool(remaining == 0)),
+                ("length", items.len().into()),
+                ("name", tag.name.as_str().into()),
+                ("parentloop", parent.clone()),
+            ]);
+            let item = items[if tag.reversed { remaining } else { index }].clone();
+            let locals = Object::new([(tag.variable.as_str(), item), ("forloop", forloop)]);
+            if self.with(locals, |context| context.block(&tag.body))? == Flow::Break {
+                break;
+            }
+        }
+        Ok(Flow::Next)
+    }
+
+    /// With `lenient`, an undefined variable is null instead of an error.
+    pub fn pipeline(&mut self, pipeline: &Pipeline, lenient: bool) -> Result<Value> {
+        let mut stack: Vec<Value> = Vec::new();
+        for term in &pipeline.terms {
+            let value = match term {
+                Term::Operand(operand) => self.operand(operand, lenient || pipeline.has_default)?,
+                Term::Operator(operator) => Value::Bool(apply(*operator, &mut stack)),
+            };
+            stack.push(value);
+        }
+        let mut value = stack.into_iter().next().unwrap_or_default();
+        for (filter, arguments) in &pipeline.filters {
+            let arguments = self.operands(arguments, false)?;
+            value = filter.apply(&value, &arguments, self)?;
+            self.allocate(value.weight(0)?)?;
+        }
+        Ok(value)
+    }
+
+    fn operands(&mut self, operands: &[Operand], lenient: bool) -> Result<Vec<Value>> {
+        operands
+            .iter()
+            .map(|operand| self.operand(operand, lenient))
+            .collect()
+    }
+
+    pub fn operand(&mut self, operand: &Operand, lenient: bool) -> Result<Value> {
+        match operand {
+            Operand::Literal(value) => Ok(value.clone()),
+            Operand::Named(name, value) => Ok(Value::from_iter([
+                name.clone(),
+                self.operand(value, false)?,
+            ])),
+            Operand::Range(bounds) => {
+                let low = self.operand(&bounds[0], false)?.number().trunc();
+                let high = self.operand(&bounds[1], false)?.number().trunc();
+                let count = (high - low + 1.0) as usize;
+                self.allocate(count)?;
+                self.step(count)?;
+                Ok((0..count)
+                    .map(|index| Value::Number(low + index as f64))
+                    .collect())
+            }
+            Operand::Path(base, path) => {
+                let keys = self.operands(path, false)?;
+                let mut value = base
+                    .as_ref()
+                    .map(|base| self.operand(base, lenient))
+                    .transpose()?;
+                for (index, key) in keys.iter().enumerate() {
+                    value = match value
+                        .map_or_else(|| self.variable(&key.text()), |value| value.property(key))
+                    {
+                        Value::Undefined if lenient => return Ok(Value::Null),
+                        Value::Undefined => {
+                            let path = Value::Array(keys[..=index].into());
+                            return Err(format!("undefined variable: {}", path.joined(".")));
+                        }
+                        found => Some(found),
+                    };
+                }
+                Ok(value.unwrap_or_default())
+            }
+        }
+    }
+
+    fn variable(&self, name: &str) -> Value {
+        let local = self.locals.iter().rev().find_map(|locals| locals.get(name));
+        let found = local
+            .or_else(|| self.assigned.get(name))
+            .or_else(|| self.globals.get(name));
+        found.cloned().unwrap_or_default()
+    }
+}
+
+fn apply(operator: Operator, stack: &mut Vec<Value>) -> bool {
+    let right = stack.pop().unwrap_or_default();
+    let left = stack
+        .pop_if(|_| operator != Operator::Not)
+        .unwrap_or_default();
+    match operator {
+        Operator::Equal => left.equals(&right),
+        Operator::NotEqual => !left.equals(&right),
+        Operator::AtLeast => left.compare(&right).is_some_and(Ordering::is_ge),
+        Operator::AtMost => left.compare(&right).is_some_and(Ordering::is_le),
+        Operator::Greater => left.compare(&right).is_some_and(Ordering::is_gt),
+        Operator::Less => left.compare(&right).is_some_and(Ordering::is_lt),
+        Operator::Contains => match &left {
+            Value::Array(items) => items.iter().any(|item| item.equals(&right)),
+            Value::String(text) if right.is_nil() => text.contains("null"),
+            Value::String(text) => text.contains(&*right.joined(",")),
+            _ => false,
+        },
+        Operator::Not => !right.is_truthy(),
+        Operator::And => left.is_truthy() && right.is_truthy(),
+        Operator::Or => left.is_truthy() || right.is_truthy(),
+    }
+}

@@ -1,0 +1,315 @@
+//! Template values, with JavaScript's conversions.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::cmp::Ordering;
+use std::rc::Rc;
+
+#[derive(Clone, Default)]
+pub(crate) enum Value {
+    #[default]
+    Undefined,
+    Null,
+    Bool(bool),
+    Number(f64),
+    String(Rc<str>),
+    Array(Rc<[Value]>),
+    Object(Rc<Object>),
+    /// The result of `as_json`. It stays text, because parsing could round its numbers.
+    Json(Rc<str>),
+    /// The result of `raw`, which is not escaped.
+    Raw(Rc<str>),
+    /// The literals `nil`, `empty` and `blank`, which each equal a class of values.
+    Nil,
+    Empty,
+    Blank,
+}
+
+/// Ordered fields. Reads are recorded, so that the URL guards know which columns a template used.
+pub(crate) struct Object(Vec<(Rc<str>, Value, Cell<bool>)>);
+
+impl Object {
+    pub fn new<K: Into<Rc<str>>>(fields: impl IntoIterator<Item = (K, Value)>) -> Self {
+        let unread = |(name, value): (K, Value)| (name.into(), value, Cell::new(false));
+        let mut fields: Vec<_> = fields.into_iter().map(unread).collect();
+        // JavaScript lists integer keys first.
+        fields.sort_by_key(|(name, ..)| index_of(name).unwrap_or(u32::MAX));
+        Self(fields)
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Value> {
+        let (_, value, is_read) = self.0.iter().find(|(key, ..)| &**key == name)?;
+        is_read.set(true);
+        Some(value)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
+        self.0.iter().map(|(name, value, is_read)| {
+            is_read.set(true);
+            (&**name, value)
+        })
+    }
+
+    /// The fields that were read since the last call.
+    pub fn take_reads(&self) -> Vec<(&str, &Value)> {
+        let read = self.0.iter().filter(|(.., is_read)| is_read.take());
+        read.map(|(name, value, _)| (&**name, value)).collect()
+    }
+}
+
+fn index_of(name: &str) -> Option<u32> {
+    name.parse()
+        .ok()
+        .filter(|index: &u32| index.to_string() == name)
+}
+
+impl Value {
+    pub fn object<K: Into<Rc<str>>>(fields: impl IntoIterator<Item = (K, Value)>) -> Self {
+        Self::Object(Rc::new(Object::new(fields)))
+    }
+
+    pub fn is_nil(&self) -> bool {
+        matches!(self, Self::Undefined | Self::Null | Self::Nil)
+    }
+
+    /// Liquid's truth: everything but `false` and nil.
+    pub fn is_truthy(&self) -> bool {
+        !self.is_nil() && !matches!(self, Self::Bool(false))
+    }
+
+    /// JavaScript's truth, which applies to optional arguments of filters.
+    pub fn is_set(&self) -> bool {
+        match self {
+            Self::Number(number) => *number != 0.0 && !number.is_nan(),
+            Self::String(text) => !text.is_empty(),
+            _ => self.is_truthy(),
+        }
+    }
+
+    /// The text that string filters work on.
+    pub fn text(&self) -> Cow<'_, str> {
+        self.joined("")
+    }
+
+    /// Like [`Self::text`], with a separator between the items of arrays.
+    pub fn joined(&self, separator: &str) -> Cow<'_, str> {
+        match self {
+            Self::Undefined | Self::Null | Self::Nil | Self::Empty | Self::Blank => "".into(),
+            Self::Bool(value) => value.to_string().into(),
+            Self::Number(number) => ryu_js::Buffer::new().format(*number).to_owned().into(),
+            Self::String(text) | Self::Json(text) | Self::Raw(text) => Cow::Borrowed(text),
+            Self::Array(items) => {
+                let texts: Vec<_> = items.iter().map(|item| item.joined(separator)).collect();
+                texts.join(separator).into()
+            }
+            Self::Object(_) => "[object Object]".into(),
+        }
+    }
+
+    /// JavaScript's `Number(value)`.
+    pub fn number(&self) -> f64 {
+        match self {
+            Self::Undefined => f64::NAN,
+            Self::Bool(value) => f64::from(*value),
+            Self::Number(number) => *number,
+            _ => parse_number(self.joined(",").trim_matches(is_space)).unwrap_or(f64::NAN),
+        }
+    }
+
+    /// The operand of arithmetic: 0 for anything that is not a number.
+    pub fn operand(&self) -> f64 {
+        let number = self.number();
+        if number.is_nan() { 0.0 } else { number + 0.0 }
+    }
+
+    /// The items that array filters work on.
+    pub fn items(&self) -> &[Value] {
+        match self {
+            Self::Array(items) => items,
+            _ if self.is_nil() => &[],
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// The items that a loop visits.
+    pub fn entries(&self) -> Rc<[Value]> {
+        let pair = |(name, value): (&str, &Value)| Self::from_iter([name.into(), value.clone()]);
+        match self {
+            Self::Array(items) => items.clone(),
+            Self::String(text) if !text.is_empty() => [self.clone()].into(),
+            Self::Object(object) => object.iter().map(pair).collect(),
+            _ => [].into(),
+        }
+    }
+
+    pub fn property(&self, key: &Value) -> Value {
+        if let (Self::Array(items), Self::Number(index)) = (self, key)
+            && *index < 0.0
+        {
+            return self.field(&(items.len() as f64 + index).to_string());
+        }
+        self.field(&key.text())
+    }
+
+    pub fn field(&self, name: &str) -> Value {
+        let index = || index_of(name).map(|index| index as usize);
+        let found = match (self, name) {
+            (Self::Null, _) => Some(Self::Null),
+            (Self::Array(items), "size" | "length") => Some(items.len().into()),
+            (Self::Array(items), "first") => items.first().cloned(),
+            (Self::Array(items), "last") => items.last().cloned(),
+            (Self::Array(items), _) => index().and_then(|index| items.get(index).cloned()),
+            (Self::String(text), "size" | "length") => Some(text.encode_utf16().count().into()),
+            (Self::String(text), _) => index()
+                .and_then(|index| text.encode_utf16().nth(index))
+                .map(|unit| String::from_utf16_lossy(&[unit]).into()),
+            (Self::Json(text), _) => {
+                Some(Self::object([("text", Self::String(text.clone()))]).field(name))
+            }
+            (Self::Object(object), _) => {
+                let size = || (name == "size").then(|| object.0.len().into());
+                object.get(name).cloned().or_else(size)
+            }
+            _ => None,
+        };
+        found.unwrap_or_default()
+    }
+
+    pub fn equals(&self, other: &Value) -> bool {
+        match (self, other) {
+            (Self::Nil, value) | (value, Self::Nil) if value.is_nil() => true,
+            (Self::Blank, value) | (value, Self::Blank) => match value {
+                Self::String(text) => text.chars().all(is_space),
+                Self::Array(items) => items.is_empty(),
+                _ => !value.is_truthy(),
+            },
+            (Self::Empty, value) | (value, Self::Empty) => match value {
+                Self::String(text) => text.is_empty(),
+                Self::Array(items) => items.is_empty(),
+                _ => false,
+            },
+            (Self::Undefined, Self::Undefined) | (Self::Null, Self::Null) => true,
+            (Self::Bool(a), Self::Bool(b)) => a == b,
+            (Self::Number(a), Self::Number(b)) => a == b,
+            (Self::String(a), Self::String(b)) => a == b,
+            (Self::Array(a), Self::Array(b)) => {
+                a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| a.equals(b))
+            }
+            (Self::Object(a), Self::Object(b)) => Rc::ptr_eq(a, b),
+            _ => false,
+        }
+    }
+
+    /// Two strings compare by UTF-16 code units, and everything else as numbers.
+    pub fn compare(&self, other: &Value) -> Option<Ordering> {
+        use Value::{Blank, Bool, Empty, Nil, Null, Number, Undefined};
+        match (self, other) {
+            (Nil | Empty | Blank, _) | (_, Nil | Empty | Blank) => None,
+            (Undefined | Null | Bool(_) | Number(_), _)
+            | (_, Undefined | Null | Bool(_) | Number(_)) => {
+                self.number().partial_cmp(&other.number())
+            }
+            _ => Some(
+                self.joined(",")
+                    .encode_utf16()
+                    .cmp(other.joined(",").encode_utf16()),
+            ),
+        }
+    }
+
+    /// JavaScript's `JSON.stringify(value, null, indent)`.
+    pub fn json(&self, indent: &str) -> String {
+        let enclose = |open: char, members: Vec<String>, close: char| {
+            if indent.is_empty() || members.is_empty() {
+                return format!("{open}{}{close}", members.join(","));
+            }
+            let lines = members.join(",\n").replace('\n', &format!("\n{indent}"));
+            format!("{open}\n{indent}{lines}\n{close}")
+        };
+        match self {
+            Self::Undefined | Self::Null => "null".into(),
+            Self::Number(number) if !number.is_finite() => "null".into(),
+            Self::Bool(_) | Self::Number(_) => self.text().into(),
+            Self::String(text) => quoted(text),
+            Self::Array(items) => enclose(
+                '[',
+                items.iter().map(|item| item.json(indent)).collect(),
+                ']',
+            ),
+            Self::Object(object) => {
+                let colon = if indent.is_empty() { ":" } else { ": " };
+                let member =
+                    |(name, value): (_, &Value)| quoted(name) + colon + &value.json(indent);
+                enclose('{', object.iter().map(member).collect(), '}')
+            }
+            // These are objects in LiquidJS, and released templates render them as such.
+            Self::Json(text) => Self::object([("text", Self::String(text.clone()))]).json(indent),
+            Self::Raw(text) => Self::object([("value", Self::String(text.clone()))]).json(indent),
+            Self::Nil | Self::Empty | Self::Blank => "{}".into(),
+        }
+    }
+
+    /// The approximate size in bytes. Fails for a value that is nested too deeply.
+    pub(super) fn weight(&self, depth: usize) -> super::Result<usize> {
+        let nested = |value: &Value| Ok(1 + value.weight(super::deeper(depth)?)?);
+        match self {
+            Self::String(text) | Self::Json(text) | Self::Raw(text) => Ok(text.len()),
+            Self::Array(items) => items.iter().map(nested).sum(),
+            Self::Object(object) => object.0.iter().map(|(_, value, _)| nested(value)).sum(),
+            _ => Ok(1),
+        }
+    }
+}
+
+fn parse_number(text: &str) -> Option<f64> {
+    let radix = match text.get(..2) {
+        _ if text.is_empty() => return Some(0.0),
+        Some("0x" | "0X") => 16,
+        Some("0o" | "0O") => 8,
+        Some("0b" | "0B") => 2,
+        // Rust also accepts `inf`, in any case.
+        _ if text.contains(['i', 'I']) && !text.ends_with("Infinity") => return None,
+        _ => return text.parse().ok(),
+    };
+    u128::from_str_radix(&text[2..], radix)
+        .ok()
+        .map(|number| number as f64)
+}
+
+/// JavaScript's `\s`.
+pub(crate) fn is_space(character: char) -> bool {
+    character == '\u{feff}' || (character.is_whitespace() && character != '\u{85}')
+}
+
+pub(crate) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+}
+
+/// A JSON string.
+pub(crate) fn quoted(text: &str) -> String {
+    serde_json::to_string(text).expect("strings always serialize")
+}
+
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::String(text.into())
+    }
+}
+
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        Self::String(text.into())
+    }
+}
+
+impl From<usize> for Value {
+    fn from(number: usize) -> Self {
+        Self::Number(number as f64)
+    }
+}
+
+impl FromIterator<Value> for Value {
+    fn from_iter<I: IntoIterator<Item = Value>>(items: I) -> Self {
+        Self::Array(items.into_iter().collect())
+    }
+}

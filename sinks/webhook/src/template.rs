@@ -1,0 +1,164 @@
+//! Templates for URLs, headers and bodies. Each value is escaped for where it goes.
+
+use std::borrow::Cow;
+
+use mz_sink_guest::{Clock, Error, Result};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use crate::liquid::{self, Node, Object, Rendered, Value, quoted};
+use crate::progress::Rejection;
+use crate::url::{COMPONENT, RenderedUrl};
+
+/// Braces are escaped so that no row can name a secret.
+const NOT_IN_HEADER: &AsciiSet = &CONTROLS.add(b'%').add(b'{').add(b'}');
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Escaping {
+    /// One component of a URL or a form.
+    Url,
+    Header,
+    /// A JSON value, or part of the string that it is in.
+    Json,
+    None,
+}
+
+pub(crate) struct Template {
+    /// The name of its setting, for errors.
+    pub setting: String,
+    /// Whether it has no tags or outputs.
+    pub is_constant: bool,
+    pub has_outputs: bool,
+    nodes: Vec<Node>,
+    escaping: Escaping,
+}
+
+impl Template {
+    pub fn parse(setting: String, source: &str, escaping: Escaping) -> Result<Self> {
+        let after = |marker| source.split(marker).skip(1).map(str::trim_start);
+        if after("{{").any(is_host_placeholder) {
+            return Err(wrong_template(format!(
+                "{setting} has a placeholder of the host, and the host fills in only headers: add \
+                 it to sink.headers, alone or as `Bearer {{{{secret:NAME}}}}`"
+            )));
+        }
+        let is_raw = |filter: &str| {
+            filter
+                .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+                .next()
+                == Some("raw")
+        };
+        if matches!(escaping, Escaping::Header | Escaping::Json) && after("|").any(is_raw) {
+            return Err(wrong_template(format!(
+                "{setting} has the filter raw, which is only for URLs and texts; for a value that \
+                 is JSON, use as_json"
+            )));
+        }
+        let nodes = liquid::parse(source).map_err(|reason| unusable(&setting, &reason))?;
+        let has_outputs = source.contains("{{");
+        Ok(Self {
+            setting,
+            is_constant: !has_outputs && !source.contains("{%"),
+            has_outputs,
+            nodes,
+            escaping,
+        })
+    }
+
+    /// Renders example values, so the error may give its reason.
+    pub fn render_example(&self, variables: &Object, clock: &dyn Clock) -> Result<String> {
+        let rendered = liquid::render(&self.nodes, variables, clock);
+        Ok(self.join(&rendered.map_err(|reason| unusable(&self.setting, &reason))?))
+    }
+
+    pub fn render(&self, variables: &Object, clock: &dyn Clock) -> Result<String, Rejection> {
+        let rendered = liquid::render(&self.nodes, variables, clock);
+        Ok(self.join(&rendered.map_err(|_| self.rejection())?))
+    }
+
+    pub fn render_url(
+        &self,
+        variables: &Object,
+        clock: &dyn Clock,
+    ) -> Result<RenderedUrl, Rejection> {
+        let rendered =
+            liquid::render(&self.nodes, variables, clock).map_err(|_| self.rejection())?;
+        let escape = |value: &Value| (!value.is_nil()).then(|| self.escape(value, false));
+        Ok(RenderedUrl {
+            url: self.join(&rendered),
+            values: rendered.values.iter().map(escape).collect(),
+            texts: rendered.texts,
+        })
+    }
+
+    /// It has no reason, because that could contain a row value.
+    pub fn rejection(&self) -> Rejection {
+        Rejection::new(
+            "template",
+            format!("{} cannot be used for this row", self.setting),
+        )
+    }
+
+    fn join(&self, rendered: &Rendered) -> String {
+        let mut output = String::new();
+        let mut in_string = false;
+        for (index, text) in rendered.texts.iter().enumerate() {
+            output.push_str(text);
+            if let Some(value) = rendered.values.get(index) {
+                in_string ^= has_odd_quotes(text);
+                output.push_str(&self.escape(value, in_string));
+            }
+        }
+        output
+    }
+
+    fn escape(&self, value: &Value, in_string: bool) -> String {
+        match (self.escaping, value) {
+            (Escaping::None, _) | (Escaping::Url, Value::Raw(_)) => text_of(value).into(),
+            (Escaping::Url, _) => utf8_percent_encode(&text_of(value), COMPONENT).to_string(),
+            (Escaping::Header, _) => {
+                utf8_percent_encode(&text_of(value), NOT_IN_HEADER).to_string()
+            }
+            (Escaping::Json, _) if in_string => {
+                let string = quoted(&text_of(value));
+                string[1..string.len() - 1].into()
+            }
+            (Escaping::Json, Value::Json(text)) => text.to_string(),
+            (Escaping::Json, Value::Number(x)) if *x == 0.0 && x.is_sign_negative() => {
+                "-0.0".into()
+            }
+            (Escaping::Json, _) => value.json(""),
+        }
+    }
+}
+
+fn text_of(value: &Value) -> Cow<'_, str> {
+    match value {
+        Value::Array(_) | Value::Object(_) | Value::Nil | Value::Empty | Value::Blank => {
+            value.json("").into()
+        }
+        _ => value.text(),
+    }
+}
+
+/// Whether a JSON string begins in this text without ending there, or the reverse.
+fn has_odd_quotes(text: &str) -> bool {
+    let (mut is_odd, mut is_escaped) = (false, false);
+    for byte in text.bytes() {
+        is_odd ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    is_odd
+}
+
+/// Whether what follows `{{` is for the host to fill in.
+pub(crate) fn is_host_placeholder(inner: &str) -> bool {
+    inner.starts_with("secret:") || inner.starts_with("sign:")
+}
+
+fn unusable(setting: &str, reason: &str) -> Error {
+    wrong_template(format!("{setting} cannot be used: {reason}"))
+}
+
+pub(crate) fn wrong_template(message: String) -> Error {
+    Error::permanent("wrong-template", message)
+}

@@ -1,0 +1,6 @@
+//! Runs the sink natively against a scripted host.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+mod golden;
+mod host;
+mod limits;
