@@ -1,5 +1,6 @@
 //! Opens a sink beside its worker, with the columns that its checkpoint has.
 
+use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, IdentityPolicy, Reconciled, ResolvedObject};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::session::{SessionConfig, SessionError};
@@ -26,6 +27,23 @@ pub(crate) struct Seen {
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint. It may be damaged.
     pub(crate) stored: Option<String>,
+}
+
+impl Seen {
+    /// Reads the checkpoint again, because opening can take longer than the time between two commits.
+    /// A sink whose target is damaged fails here, and must still accept commands.
+    pub(crate) async fn refresh(&mut self, sink: &mut impl Sink) -> Result<(), SessionError> {
+        match sink.checkpoint().await {
+            Ok(stored) => self.stored = stored,
+            // The instance is gone.
+            Err(SinkError::Trapped(_) | SinkError::Limit(_)) => {
+                let stored = sink.open(&self.views).await;
+                self.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
 }
 
 /// Looks the objects up and opens the sink, without a look at the checkpoint.

@@ -88,8 +88,7 @@ async fn attempt(
     let held = loop {
         let seen = see(source, sink, config).await?;
         let mut seen = with_written_columns(sink, config, seen).await?;
-        // A worker may have committed while the sink was opened.
-        seen.stored = sink.checkpoint().await.unwrap_or(seen.stored);
+        seen.refresh(sink).await?;
         let held = hold(sink, config, &seen, operator, attempt).await;
         match held {
             Err(SteerFailure::Write(failure))

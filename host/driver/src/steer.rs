@@ -117,9 +117,7 @@ async fn attempt(
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
     let mut seen = see(source, sink, config).await?;
-    // Opening can take longer than the time between two commits. A sink whose target is damaged fails
-    // here, and must still accept the command.
-    seen.stored = sink.checkpoint().await.unwrap_or(seen.stored);
+    seen.refresh(sink).await?;
     let next = decide(seen.stored.as_deref(), identities(&seen, config))?;
     let text = next.encode().map_err(SteerError::from)?;
     let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);
