@@ -1,5 +1,7 @@
 //! What the checkpoint says about the views in the target, for sinks that follow schema changes.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -11,6 +13,9 @@ use crate::{ColumnType, View};
 pub struct StoredView {
     /// The name of the view.
     pub name: String,
+    /// The full name of its object in Materialize.
+    #[serde(default)]
+    pub object: String,
     /// The names of the key columns.
     pub key: Vec<String>,
     /// The name and the SQL type of each column.
@@ -18,8 +23,11 @@ pub struct StoredView {
     /// Whether a snapshot will replace its rows.
     #[serde(default)]
     pub needs_snapshot: bool,
+    /// For each path in `mz:stored-settings` that had a value for the last worker, its digest: the first 16
+    /// hex digits of the SHA-256 of the settings as canonical JSON, reduced to that path. `None` if the
+    /// checkpoint has no digests. With `needs_snapshot`, they need not be those of the stored rows.
     #[serde(skip)]
-    settings: Option<Value>,
+    pub setting_digests: Option<BTreeMap<String, String>>,
 }
 
 impl StoredView {
@@ -44,9 +52,9 @@ impl StoredView {
             && let Ok(annotations) = serde_json::from_str::<Value>(annotations)
             && annotations["paths"].is_string()
         {
-            // The digests of a view that awaits a snapshot need not be those of its rows.
-            for view in views.iter_mut().filter(|view| !view.needs_snapshot) {
-                view.settings = Some(annotations["settings"][&view.name].clone());
+            for view in &mut views {
+                let digests = BTreeMap::deserialize(&annotations["settings"][&view.name]);
+                view.setting_digests = Some(digests.unwrap_or_default());
             }
         }
         views
@@ -71,7 +79,8 @@ impl StoredView {
     /// Whether a path in `mz:stored-settings` had a value for this view. `None` if that is unknown.
     #[must_use]
     pub fn had_setting(&self, path: &str) -> Option<bool> {
-        Some(self.settings.as_ref()?.get(path).is_some())
+        let digests = self.setting_digests.as_ref()?;
+        (!self.needs_snapshot).then(|| digests.contains_key(path))
     }
 
     /// Whether rows of `view` can be added to the stored ones without a snapshot.

@@ -57,6 +57,7 @@ SELECT json_build_object(
   'is_unlogged', c.relpersistence = 'u',
   'has_row_security', row_security_active(c.oid),
   'role', current_user,
+  'is_owned', pg_has_role(c.relowner, 'USAGE'),
   'missing_privileges', ARRAY(
     SELECT p FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) p
     WHERE NOT has_table_privilege(c.oid, p)),
@@ -78,6 +79,7 @@ SELECT json_build_object(
           'unmodified', format_type(oid, -1), 'modified', format_type(oid, typmod))
         FROM layers JOIN pg_catalog.pg_type USING (oid) ORDER BY depth DESC LIMIT 1),
       'full_type', format_type(a.atttypid, a.atttypmod),
+      'comment', col_description(c.oid, a.attnum),
       'is_not_null', a.attnotnull,
       'is_checked', EXISTS (
         SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
@@ -154,6 +156,8 @@ pub(crate) struct Relation {
     pub has_row_security: bool,
     /// The role of the connection.
     pub role: String,
+    /// Whether that role may alter it.
+    pub is_owned: bool,
     pub missing_privileges: Vec<String>,
     pub columns: Vec<Column>,
     /// Those that some rows cannot be in together.
@@ -203,6 +207,7 @@ pub(crate) struct Column {
     pub ty: Type,
     /// The type as it is declared.
     pub full_type: String,
+    pub comment: Option<String>,
     pub is_not_null: bool,
     /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
@@ -234,6 +239,11 @@ impl Type {
     /// What follows the name of the type in SQL.
     pub fn brackets(&self) -> &'static str {
         if self.is_array { "[]" } else { "" }
+    }
+
+    /// In SQL, without length or precision, but with the brackets of an array.
+    pub fn sql(&self) -> String {
+        format!("{}{}", self.unmodified, self.brackets())
     }
 
     /// Whether it is a string type or an enum.

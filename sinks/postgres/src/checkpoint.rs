@@ -27,6 +27,15 @@ impl Checkpoint {
         Statement::new(sql).param(self.sink_id.as_str())
     }
 
+    /// Reads the ids and texts of all other rows.
+    pub fn read_others(&self) -> Statement {
+        let sql = format!(
+            "SELECT sink_id, checkpoint FROM {} WHERE sink_id <> $1",
+            self.table
+        );
+        Statement::new(sql).param(self.sink_id.as_str())
+    }
+
     /// Removes `expected`, and returns a row if it was there.
     pub fn remove(&self, expected: &str) -> Statement {
         let sql = format!(

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The settings that only a snapshot applies to a table.
 pub(crate) const TABLE_NAME: &str = "tables/{view}/name";
-const RENAME: &str = "tables/{view}/rename/{column}";
+pub(crate) const RENAME: &str = "tables/{view}/rename/{column}";
 const TYPES: &str = "tables/{view}/types/{column}";
 
 /// Configuration of the PostgreSQL sink.

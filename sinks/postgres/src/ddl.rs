@@ -3,15 +3,15 @@
 //! Tables are altered in place, so that their indexes, grants, views and further columns stay.
 
 use mz_sink_guest::postgres::{PostgresError, Refusal};
-use mz_sink_guest::{ColumnType, Error, StoredView, View};
+use mz_sink_guest::{ColumnType, Error, Result, StoredView, View};
 
-use crate::catalog::Relation;
+use crate::catalog::{Column, Relation, Type};
 use crate::config::{OnRemovedColumn, Settings, TableSettings};
 use crate::form::Form;
 use crate::names::quoted;
 use crate::table::{COUNT, ROW_ID, Table};
 use crate::work::Stop;
-use crate::{fit, refusal};
+use crate::{fit, mark, refusal};
 
 /// The SQLSTATE for a table that cannot be altered because deferred triggers are pending.
 pub(crate) const IN_USE: &str = "55006";
@@ -75,25 +75,35 @@ pub(crate) struct Planner<'a> {
     pub former: Option<&'a StoredView>,
     /// The table as the sink would create it.
     pub model: Relation,
+    /// The table as it is.
+    pub found: &'a Relation,
+    /// The table as it will be.
     pub relation: &'a mut Relation,
+    /// Runs a query. False if it returns false, or fails because of a value.
+    pub holds: &'a dyn Fn(String) -> Result<bool>,
     pub statements: Vec<String>,
 }
 
 impl Planner<'_> {
     /// Returns `None` if the table fits.
-    pub fn plan(mut self) -> Option<Ddl> {
+    pub fn plan(mut self) -> Result<Option<Ddl>> {
         let lock = self.relation.exists().then(|| self.table.sql.clone());
         if self.relation.exists() {
             self.rename_columns();
+            self.rename_key();
             let changes_key = self.changes_key();
             if changes_key {
-                self.drop_key();
+                self.drop_key()?;
             }
             self.remove_columns();
-            self.retype_columns();
+            self.retype_columns()?;
             self.add_columns();
             if changes_key && !self.has_key() {
                 self.add_key();
+            }
+            // Marks alone must not stop a role that does not own the table.
+            if self.relation.is_owned || !self.statements.is_empty() {
+                self.mark_kept_columns();
             }
         } else {
             self.statements.push(format!(
@@ -104,11 +114,11 @@ impl Planner<'_> {
             self.relation.columns = self.model.columns;
             self.relation.indexes = self.model.indexes;
         }
-        (!self.statements.is_empty()).then_some(Ddl {
+        Ok((!self.statements.is_empty()).then_some(Ddl {
             statements: self.statements,
             lock,
             lock_timeout_ms: self.config.lock_timeout_ms,
-        })
+        }))
     }
 
     fn alter(&mut self, action: &str) {
@@ -127,47 +137,86 @@ impl Planner<'_> {
             if !was_written || !is_pending || self.table.writes(&from) {
                 continue;
             }
-            self.alter(&format!("RENAME {} TO {}", quoted(&from), quoted(&to)));
-            let Relation {
-                columns,
-                indexes,
-                references,
-                primary_key,
-                ..
-            } = &mut *self.relation;
-            let names = columns
-                .iter_mut()
-                .map(|column| &mut column.name)
-                .chain(indexes.iter_mut().flat_map(|index| &mut index.columns))
-                .chain(references.iter_mut().flat_map(|key| &mut key.columns))
-                .chain(primary_key.iter_mut().flat_map(|(_, columns)| columns));
-            names
-                .filter(|name| **name == from)
-                .for_each(|name| name.clone_from(&to));
+            self.rename(&from, &to);
         }
     }
 
-    /// The columns that the sink wrote and no longer writes.
-    fn removed(&self) -> Vec<String> {
+    /// Applies any other changed `rename` of one key column. The primary key tells its old name.
+    fn rename_key(&mut self) {
+        let Some((_, mut old)) = self.relation.primary_key.clone() else {
+            return;
+        };
+        let key = self.key();
+        let new: Vec<_> = key.iter().filter(|name| !old.contains(name)).collect();
+        old.retain(|name| !key.contains(name));
+        if let ([from], [to]) = (&old[..], &new[..])
+            && self
+                .former
+                .is_some_and(|former| former.has_key_of(self.view))
+            && !self.table.writes(from)
+            && self
+                .relation
+                .column(from)
+                .is_some_and(|column| !column.has_default)
+            && self.relation.column(to).is_none()
+        {
+            self.rename(from, to);
+        }
+    }
+
+    fn rename(&mut self, from: &str, to: &str) {
+        self.alter(&format!("RENAME {} TO {}", quoted(from), quoted(to)));
+        let Relation {
+            columns,
+            indexes,
+            references,
+            primary_key,
+            ..
+        } = &mut *self.relation;
+        let names = columns
+            .iter_mut()
+            .map(|column| &mut column.name)
+            .chain(indexes.iter_mut().flat_map(|index| &mut index.columns))
+            .chain(references.iter_mut().flat_map(|key| &mut key.columns))
+            .chain(primary_key.iter_mut().flat_map(|(_, columns)| columns));
+        names
+            .filter(|name| *name == from)
+            .for_each(|name| to.clone_into(name));
+    }
+
+    /// The columns that the sink wrote and no longer writes, with the types of their values.
+    fn removed(&self) -> Vec<(String, ColumnType)> {
         let Some(former) = self.former else {
             return Vec::new();
         };
-        let renamed = former
-            .columns
-            .iter()
-            .map(|(name, _)| self.settings.rename.get(name).unwrap_or(name).as_str());
-        let counters = [ROW_ID, COUNT]
+        let renamed = former.columns.iter().filter_map(|(name, _)| {
+            let renamed = self.settings.rename.get(name).unwrap_or(name);
+            Some((renamed.as_str(), former.column_type(name)?))
+        });
+        let counters = [(ROW_ID, ColumnType::Uuid), (COUNT, ColumnType::Int64)]
             .into_iter()
             .filter(|_| former.key.is_empty());
         renamed
             .chain(counters)
-            .filter(|name| !self.table.writes(name) && self.relation.column(name).is_some())
-            .map(str::to_owned)
+            .filter(|(name, _)| !self.table.writes(name) && self.relation.column(name).is_some())
+            .map(|(name, ty)| (name.to_owned(), ty))
             .collect()
     }
 
+    fn mark_kept_columns(&mut self) {
+        for (name, ty) in self.removed() {
+            let ty = Form::from(&ty).sql_type();
+            if let Some(column) = self.relation.column(&name)
+                && mark::written_type(column) != Some(&ty)
+            {
+                self.statements
+                    .push(mark::statement(&self.table.sql, column, &ty));
+            }
+        }
+    }
+
     fn remove_columns(&mut self) {
-        for name in self.removed() {
+        for (name, _) in self.removed() {
             if self.config.on_removed_column == OnRemovedColumn::Drop {
                 self.alter(&format!("DROP COLUMN {}", quoted(&name)));
                 self.relation.columns.retain(|column| column.name != name);
@@ -205,7 +254,7 @@ impl Planner<'_> {
     }
 
     /// Applies `types`, and follows a changed type unless the user has chosen the column's type.
-    fn retype_columns(&mut self) {
+    fn retype_columns(&mut self) -> Result {
         let mut actions = Vec::new();
         for ((source, column), new) in self
             .view
@@ -214,54 +263,97 @@ impl Planner<'_> {
             .zip(&self.table.columns)
             .zip(&self.model.columns)
         {
-            let Some(old) = self
+            let Some(at) = self
                 .relation
                 .columns
-                .iter_mut()
-                .find(|old| old.name == new.name)
+                .iter()
+                .position(|old| old.name == new.name)
             else {
                 continue;
             };
-            let ty = format!("{}{}", old.ty.unmodified, old.ty.brackets());
+            let old = &self.relation.columns[at];
+            let ty = old.ty.sql();
             let holds =
                 |form: &Form| form.sql_type() == ty || form.wider_types().contains(&ty.as_str());
             let former = self
                 .former
                 .and_then(|former| former.column_type(&source.name));
-            let is_outgrown = former.is_some_and(|former| {
+            let is_outgrown = former.clone().is_some_and(|former| {
                 // Unsigned 64-bit integers are stored in a `numeric` without a fraction.
                 let is_limited = former == ColumnType::Uint64 && former != source.ty;
                 holds(&Form::from(&former)) && (is_limited || !holds(&column.form))
             });
+            // A kept column may return with any type. Its mark is outdated if it has been retyped since.
+            let has_other_values = mark::written_type(old).is_some_and(|written| {
+                let is_limited = old.full_type == "numeric(20,0)" && former.is_none();
+                let differs = written != column.form.sql_type() && !holds(&column.form);
+                (former.is_none() || written == ty)
+                    && (differs || is_limited && new.ty.name == "numeric")
+            });
             if old.full_type == new.full_type
-                || !(is_outgrown || self.settings.types.contains_key(&source.name))
+                || !(is_outgrown
+                    || has_other_values
+                    || self.settings.types.contains_key(&source.name))
             {
                 continue;
             }
-            let (name, to) = (&column.sql, &new.full_type);
-            let is_unique = self
-                .relation
-                .indexes
-                .iter()
-                .any(|index| index.columns.contains(&old.name));
-            let value = if old.ty.category == 'N'
-                && new.ty.category == 'N'
-                && old.ty.is_array == new.ty.is_array
-            {
-                format!("{name}::{to}")
-            } else if old.is_checked || is_unique {
-                format!("{name}::text::{to}")
-            } else {
-                // The old values may have no cast, and the snapshot replaces them.
-                "NULL".into()
-            };
+            let (name, to, value) = (&column.sql, &new.full_type, self.converted(old, new)?);
             actions.push(format!("ALTER COLUMN {name} TYPE {to} USING {value}"));
+            let old = &mut self.relation.columns[at];
             (old.ty, old.full_type) = (new.ty.clone(), to.clone());
         }
         // One statement rewrites the table once.
         if !actions.is_empty() {
             self.alter(&actions.join(", "));
         }
+        Ok(())
+    }
+
+    /// The old value in the new type. The snapshot replaces it, except in a row that stays as a stale one.
+    fn converted(&self, old: &Column, new: &Column) -> Result<String> {
+        let (name, to) = (quoted(&old.name), &new.full_type);
+        if widens(&old.ty, &new.ty) {
+            return Ok(format!("{name}::{to}"));
+        }
+        let (cast, is_exact) = if old.ty.category == 'N'
+            && new.ty.category == 'N'
+            && old.ty.is_array == new.ty.is_array
+        {
+            (
+                format!("{name}::{to}"),
+                format!("::{} = {name}", old.ty.sql()),
+            )
+        } else {
+            (
+                format!("{name}::text::{to}"),
+                format!("::text = {name}::text"),
+            )
+        };
+        let is_unique = self
+            .relation
+            .indexes
+            .iter()
+            .any(|index| index.columns.contains(&old.name));
+        if old.is_checked || is_unique {
+            return Ok(cast);
+        }
+        let value = format!("CASE WHEN {cast}{is_exact} THEN {cast} END");
+        let is_castable = (self.holds)(format!(
+            "SELECT count({value}) >= 0 FROM (SELECT {} AS {name} FROM {}) AS t",
+            quoted(&self.current_name(old)),
+            self.table.sql
+        ))?;
+        Ok(if is_castable { value } else { "NULL".into() })
+    }
+
+    /// The name of a column before the planned statements have run.
+    fn current_name(&self, column: &Column) -> String {
+        let found = self
+            .found
+            .columns
+            .iter()
+            .find(|found| found.number == column.number);
+        found.unwrap_or(column).name.clone()
     }
 
     fn has_key(&self) -> bool {
@@ -282,15 +374,17 @@ impl Planner<'_> {
     fn changes_key(&self) -> bool {
         self.former.is_some_and(|former| {
             !former.has_key_of(self.view)
-                || self
-                    .key()
-                    .iter()
-                    .any(|name| self.relation.column(name).is_none())
+                || self.key().iter().any(|name| {
+                    self.relation.column(name).is_none_or(|column| {
+                        mark::written_type(column).is_some() && !self.has_key()
+                    })
+                })
         })
     }
 
-    fn drop_key(&mut self) {
-        let (key, mut obsolete) = (self.key(), self.removed());
+    fn drop_key(&mut self) -> Result {
+        let key = self.key();
+        let mut obsolete: Vec<_> = self.removed().into_iter().map(|(name, _)| name).collect();
         let is_same = |a: &[String], b: &[String]| {
             a.len() == b.len() && a.iter().all(|name| b.contains(name))
         };
@@ -326,15 +420,61 @@ impl Planner<'_> {
             column.is_generated
                 || self.table.writes(&column.name)
                 || obsolete.contains(&column.name)
+                || mark::written_type(column).is_some()
         });
-        if !self.has_key()
-            && is_derived
-            && self.relation.references.is_empty()
-            && !self.relation.is_inherited
-        {
-            self.statements
-                .push(format!("DELETE FROM {}", self.table.sql));
+        if self.has_key() {
+            return Ok(());
         }
+        if !is_derived || !self.relation.references.is_empty() || self.relation.is_inherited {
+            return self.require_key_values();
+        }
+        self.statements
+            .push(format!("DELETE FROM {}", self.table.sql));
+        Ok(())
+    }
+
+    /// Stops if rows that must stay have no value for the new key. Only the user knows which they are.
+    fn require_key_values(&self) -> Result {
+        let (table, key) = (&self.table.sql, self.key());
+        let (mut values, mut statements) = (Vec::new(), Vec::new());
+        for new in self
+            .model
+            .columns
+            .iter()
+            .filter(|new| key.contains(&new.name))
+        {
+            let column = if let Some(old) = self.relation.column(&new.name) {
+                let name = self.current_name(old);
+                values.push(quoted(&name));
+                Column {
+                    name,
+                    ..old.clone()
+                }
+            } else {
+                values.push("NULL".into());
+                statements.push(format!(
+                    "ALTER TABLE {table} ADD COLUMN {} {}",
+                    quoted(&new.name),
+                    new.full_type
+                ));
+                new.clone()
+            };
+            // Without the mark, the values that the user fills in would count as the application's.
+            statements.push(mark::statement(table, &column, &column.ty.sql()));
+        }
+        let values = values.join(", ");
+        if (self.holds)(format!(
+            "SELECT NOT EXISTS (SELECT FROM {table} WHERE num_nulls({values}) > 0)"
+        ))? {
+            return Ok(());
+        }
+        let message = format!(
+            "the table {table} has columns of yours or is referenced, and has rows without a value for \
+             the new key ({}). Either delete these rows, or set their key with UPDATE after you run {};",
+            self.table.names(self.table.key.iter().copied()),
+            statements.join("; ")
+        );
+        Err(Error::permanent("ddl-refused", message))
     }
 
     fn add_key(&mut self) {
@@ -349,4 +489,18 @@ impl Planner<'_> {
         ));
         self.relation.indexes.append(&mut self.model.indexes);
     }
+}
+
+/// Whether a cast keeps every value.
+fn widens(old: &Type, new: &Type) -> bool {
+    let is_wider = matches!(
+        (old.name.as_str(), new.modified.as_str()),
+        ("int2", "integer" | "real")
+            | ("int2" | "int4", "bigint")
+            | ("int2" | "int4" | "float4", "double precision")
+            | ("int2" | "int4" | "int8" | "numeric", "numeric")
+            | ("date", "timestamp without time zone")
+            | (_, "text")
+    );
+    is_wider && old.is_array == new.is_array && !new.is_domain
 }

@@ -118,7 +118,7 @@ fn check_column(
         )));
     }
     let (natural, ty) = (column.form.sql_type(), &there.ty);
-    column.sql_type = format!("{}{}", ty.unmodified, ty.brackets());
+    column.sql_type = ty.sql();
     column.declared_type.clone_from(&there.full_type);
     column.is_domain = ty.is_domain;
     let is_wide = column.sql_type == natural

@@ -7,7 +7,7 @@ use crate::catalog::{self, Relation};
 use crate::config::OnExisting;
 use crate::conversion::{self, Conversion};
 use crate::fit::{self, Fit};
-use crate::sink::{TableSink, of_repeatable};
+use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
 use crate::{foreign_keys, names, refusal, staging};
 
@@ -39,11 +39,32 @@ impl<H: Postgres + Log> TableSink<H> {
                 continue;
             }
             // The table is created with its snapshot.
-            let found = self.look(&table.name)?.unwrap_or_else(Relation::absent);
-            if found.exists() && former.iter().all(|view| view.name != table.view) {
-                self.check_existing(table, stored.as_deref())?;
+            relations.push(self.look(&table.name)?.unwrap_or_else(Relation::absent));
+        }
+        self.ignore_removed_cascades(&former, &mut relations)?;
+        self.postponed = None;
+        if let Err(error) = self.check_tables(tables, relations.clone(), stored.as_deref()) {
+            (self.tables, self.relations) = (new_tables(&self.config, &self.views)?, relations);
+            // Every write checks these tables again.
+            self.missing = Some(error.clone());
+            self.screen(error, stored.as_deref())?;
+        }
+        self.find_recreated()?;
+        Ok(stored)
+    }
+
+    fn check_tables(
+        &mut self,
+        tables: Vec<Table>,
+        relations: Vec<Relation>,
+        stored: Option<&str>,
+    ) -> Result {
+        let former = StoredView::all(stored);
+        for (table, found) in tables.iter().zip(&relations) {
+            let is_added = !former.is_empty() && former.iter().all(|view| view.name != table.view);
+            if is_added && found.exists() {
+                self.check_existing(table, stored)?;
             }
-            relations.push(found);
         }
         self.adopt(tables, relations, &former)?;
         if stored.is_none() {
@@ -52,8 +73,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 .iter()
                 .try_for_each(|table| self.check_existing(table, None))?;
         }
-        self.find_recreated()?;
-        Ok(stored)
+        Ok(())
     }
 
     /// Checks each table against its relation, and writes to these from now on.
@@ -135,10 +155,12 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// Whether a query returns true for this input, as opposed to false or an error about it.
     fn accepts(&self, query: &str, input: &str) -> Result<bool> {
-        match self
-            .host
-            .run(&self.config.connection, Statement::new(query).param(input))
-        {
+        self.holds(Statement::new(query).param(input))
+    }
+
+    /// Whether a query returns true, as opposed to false or an error about a value.
+    pub(crate) fn holds(&self, query: Statement) -> Result<bool> {
+        match self.host.run(&self.config.connection, query) {
             Err(PostgresError::Refused(refusal)) if refusal::is_invalid_input(&refusal) => {
                 Ok(false)
             }
@@ -149,11 +171,11 @@ impl<H: Postgres + Log> TableSink<H> {
     /// Says clearly what would otherwise be an error of a later statement.
     fn check_server(&self) -> Result {
         let asked = "SELECT current_setting('transaction_read_only') = 'on', \
-                     to_regnamespace($1) IS NOT NULL, current_setting('server_encoding')";
+                     has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), \
+                     current_setting('server_encoding')";
         let schema = names::quoted(&self.config.schema);
         let outcome = self.run(Statement::new(asked).param(schema.as_str()))?;
-        let Some([read_only, has_schema, encoding]) = outcome.rows.first().map(Vec::as_slice)
-        else {
+        let Some([read_only, has_usage, encoding]) = outcome.rows.first().map(Vec::as_slice) else {
             return Err(Error::retryable("no-answer", "the server gave no answer"));
         };
         if *read_only == Value::Bool(true) {
@@ -162,11 +184,14 @@ impl<H: Postgres + Log> TableSink<H> {
                            `target_session_attrs=read-write`";
             return Err(Error::retryable("read-only", message));
         }
-        if *has_schema != Value::Bool(true) {
-            let message = format!(
-                "there is no schema {schema}, or the role may not use it: run CREATE SCHEMA {schema}, \
-                 and GRANT USAGE, CREATE ON SCHEMA {schema} to the role"
-            );
+        if *has_usage != Value::Bool(true) {
+            let grant = self.grant_on_schema()?;
+            if *has_usage == Value::Bool(false) {
+                let message = format!("the role may not use the schema {schema}: run {grant}");
+                return Err(Error::permanent("missing-privilege", message));
+            }
+            let message =
+                format!("there is no schema {schema}: run CREATE SCHEMA {schema}; {grant}");
             return Err(Error::permanent("no-schema", message));
         }
         if *encoding != Value::Text("UTF8".into()) {
@@ -211,7 +236,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Applies `on_existing` to a table that the checkpoint `stored` does not cover.
-    fn check_existing(&self, table: &Table, stored: Option<&str>) -> Result {
+    pub(crate) fn check_existing(&self, table: &Table, stored: Option<&str>) -> Result {
         if self.config.on_existing == OnExisting::Refuse {
             // They may be the first rows of another worker, which has committed since then.
             let asked = format!(
@@ -247,8 +272,16 @@ impl<H: Postgres + Log> TableSink<H> {
         catalog::found(&look().map_err(of_repeatable)?)
     }
 
+    fn grant_on_schema(&self) -> Result<String> {
+        let role = self.run(Statement::new("SELECT current_user::text"))?;
+        Ok(format!(
+            "GRANT USAGE, CREATE ON SCHEMA {} TO {}",
+            names::quoted(&self.config.schema),
+            names::quoted(role.text().unwrap_or_default())
+        ))
+    }
+
     fn create(&self, sql: String) -> Result {
-        let schema = names::quoted(&self.config.schema);
         match self.host.run(&self.config.connection, Statement::new(sql)) {
             Err(PostgresError::Refused(refusal))
                 if CREATED_MEANWHILE.contains(&refusal.code.as_str()) =>
@@ -257,9 +290,9 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             Err(PostgresError::Refused(refusal)) if refusal.code == "42501" => {
                 let message = format!(
-                    "the sink cannot create its tables: {}. Run GRANT USAGE, CREATE ON SCHEMA {schema} \
-                     to the role",
-                    refusal.message
+                    "the sink cannot create its tables: {}. Run {}",
+                    refusal.message,
+                    self.grant_on_schema()?
                 );
                 Err(Error::permanent("missing-privilege", message))
             }

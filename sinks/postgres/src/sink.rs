@@ -11,6 +11,7 @@ use crate::catalog::{Fingerprint, Relation};
 use crate::checkpoint::Checkpoint;
 use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
+use crate::ddl::Ddl;
 use crate::names::{self, qualified};
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -35,6 +36,10 @@ pub struct TableSink<H> {
     /// A table is gone, and no snapshot is due. `checkpoint` reports this instead of `open`, so that
     /// `resnapshot` still works.
     gone: Option<Error>,
+    /// An error of `open` about a table that another sink id writes. The first write reports it.
+    pub(crate) postponed: Option<Error>,
+    /// Whether the last write removed a view, so that `relations` may have foreign keys that are gone.
+    has_removed: bool,
 }
 
 impl<H: Postgres + Log> Sink for TableSink<H> {
@@ -69,6 +74,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             recreated: BTreeSet::new(),
             missing: None,
             gone: None,
+            postponed: None,
+            has_removed: false,
         };
         let stored = sink.prepare(tables)?;
         let is_gone = |at: &usize| {
@@ -99,19 +106,22 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         self.gone = None;
         let has_data = info.rows > 0 || info.upper > info.lower || !info.snapshot_of.is_empty();
         for _ in 0..MAX_RELOADS {
-            if self.is_migrating() || self.missing.is_some() {
+            if self.is_migrating() || self.has_removed || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
                     return Err(Error::Conflict(stored));
                 }
             }
+            self.check_ownership(&info, expected, next)?;
             self.plan_migration(&info, expected)?;
             if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {
                 return Err(missing.clone());
             }
             self.require_snapshots(&info, expected)?;
-            match self.write_once(batch, expected, next) {
+            let removals = self.plan_removals(&info, expected, next)?;
+            match self.write_once(batch, expected, next, removals.as_ref()) {
                 Ok(()) => {
+                    self.has_removed = removals.is_some();
                     self.recreated
                         .retain(|view| !info.snapshot_of.contains(&(*view as u32)));
                     return Ok(());
@@ -149,9 +159,10 @@ impl<H: Postgres + Log> TableSink<H> {
         batch: &mut B,
         expected: Option<&str>,
         next: &str,
+        removals: Option<&Ddl>,
     ) -> Result<(), Stop> {
         let info = batch.info();
-        let begin = || self.begin(&info, expected, next);
+        let begin = || self.begin(&info, expected, next, removals);
         let blocked = match fast::write(begin()?, &self.tables, batch, &self.config) {
             Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal) => {
                 let reason = refusal::reason(&refusal);
@@ -181,6 +192,7 @@ impl<H: Postgres + Log> TableSink<H> {
         info: &Info,
         expected: Option<&str>,
         next: &str,
+        removals: Option<&Ddl>,
     ) -> Result<Work<H::Transaction>, Stop> {
         let transaction = self.host.begin(&self.config.connection)?;
         let replace = self.checkpoint.replace(expected, next, info);
@@ -194,8 +206,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
             }
         }
-        if let Some(ddl) = self.plan_removals(info, expected, next) {
-            work.alter(&ddl)?;
+        if let Some(ddl) = removals {
+            work.alter(ddl)?;
         }
         // Only where it is needed, because the application's defaults and triggers see it too.
         let columns = self.tables.iter().flat_map(|table| &table.columns);

@@ -4,10 +4,13 @@
 mod changes;
 mod collisions;
 mod conversions;
+mod deployment;
 mod drift;
 mod foreign_keys;
+mod ownership;
 mod random_graphs;
 mod rows;
+mod schema_changes;
 mod server;
 mod snapshots;
 mod targets;

@@ -24,6 +24,8 @@ pub struct Server {
     pub url: String,
     /// What was called, each of which is one round trip.
     pub calls: Arc<Mutex<Vec<&'static str>>>,
+    /// The log lines of the sink.
+    pub logs: Arc<Mutex<Vec<String>>>,
     /// Connections without a transaction, with the URL that they were made for.
     idle: Arc<Mutex<Vec<(String, Client)>>>,
 }
@@ -33,6 +35,7 @@ impl Server {
         Server {
             url,
             calls: Arc::default(),
+            logs: Arc::default(),
             idle: Arc::default(),
         }
     }
@@ -73,7 +76,9 @@ fn keep(server: &Server, client: Client) {
 
 impl Log for Server {
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
-        eprintln!("{level:?} {message} {fields:?}");
+        let line = format!("{level:?} {message} {fields:?}");
+        eprintln!("{line}");
+        self.logs.lock().unwrap().push(line);
     }
 }
 
@@ -226,6 +231,7 @@ impl<'a> FromSql<'a> for Read {
     fn from_sql(ty: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
         Ok(Read(match *ty {
             Type::BOOL => Value::Bool(bool::from_sql(ty, raw)?),
+            Type::INT4 => Value::Int(i32::from_sql(ty, raw)?.into()),
             Type::TEXT | Type::NAME => Value::Text(String::from_sql(ty, raw)?),
             _ => panic!("the host has no case for {ty}"),
         }))

@@ -105,7 +105,9 @@ fn a_role_without_privileges_is_told_which_grant_it_needs() {
     let (code, text) = permanent(world.start());
     assert_eq!(code, "missing-privilege");
     assert!(
-        text.contains("GRANT USAGE, CREATE ON SCHEMA \"public\""),
+        text.ends_with(&format!(
+            "GRANT USAGE, CREATE ON SCHEMA \"public\" TO \"{role}\""
+        )),
         "{text}"
     );
     world.server.url = owner;
@@ -122,6 +124,24 @@ fn a_role_without_privileges_is_told_which_grant_it_needs() {
     world.run(&remedy(&text));
     world.start().unwrap();
     world.snapshot(&["0 + 1|2|NULL"]).unwrap();
+}
+
+#[test]
+fn the_advice_for_a_missing_or_closed_schema_can_be_pasted() {
+    for (before, expected) in [
+        ("", "no-schema"),
+        ("CREATE SCHEMA app", "missing-privilege"),
+    ] {
+        let mut world = World::new(orders(), json!({ "schema": "app" }), before);
+        let role = format!("{}_other", world.database.name());
+        let cluster = world.database.cluster();
+        RUNTIME.block_on(cluster.create_role(&role)).unwrap();
+        world.server.url = cluster.url(&role, world.database.name());
+        let (code, text) = permanent(world.start());
+        assert_eq!(code, expected);
+        world.run(text.split_once("run ").unwrap().1);
+        world.start().unwrap();
+    }
 }
 
 #[test]

@@ -19,6 +19,7 @@ pub struct World {
     pub server: Server,
     pub views: Vec<core::View>,
     pub config: Value,
+    pub sink_id: &'static str,
     pub sink: Option<TableSink<Server>>,
     /// The frontier of the last commit, or the time before the first one.
     pub frontier: u64,
@@ -44,6 +45,7 @@ impl World {
             admin,
             views,
             config,
+            sink_id: "test",
             sink: None,
             frontier: 100,
             checkpoint: None,
@@ -65,7 +67,7 @@ impl World {
         let (sink, stored) = TableSink::open(
             self.server.clone(),
             Context {
-                sink_id: "test".into(),
+                sink_id: self.sink_id.into(),
                 config,
                 views: self.views.iter().map(rows::for_sink).collect(),
             },

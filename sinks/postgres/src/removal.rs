@@ -1,0 +1,143 @@
+//! Renames the tables of removed views, so that readers get an error instead of frozen rows.
+
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::postgres::{Postgres, Statement};
+use mz_sink_guest::{Info, Level, Log, Result, StoredView};
+
+use crate::catalog::Relation;
+use crate::config::TABLE_NAME;
+use crate::ddl::Ddl;
+use crate::names::{qualified, quoted};
+use crate::sink::TableSink;
+
+/// How much of a name fits before the suffix of a removed table, in bytes.
+const MAX_STEM: usize = 30;
+
+/// The views that read the table `$1`, directly or through other views.
+const DEPENDENT_VIEWS: &str = "
+WITH RECURSIVE readers (oid) AS (
+  SELECT to_regclass($1)::oid
+  UNION SELECT r.ev_class FROM readers
+  JOIN pg_catalog.pg_depend d ON d.refobjid = readers.oid
+    AND d.refclassid = 'pg_class'::regclass AND d.classid = 'pg_rewrite'::regclass
+  JOIN pg_catalog.pg_rewrite r ON r.oid = d.objid AND r.ev_type = '1')
+SELECT string_agg(oid::regclass::text, ', ' ORDER BY oid) FROM readers WHERE oid <> to_regclass($1)";
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// The part of a name by which `retire` finds the tables of this sink's removed views.
+    pub(crate) fn removed_tag(&self) -> String {
+        let owner = digest(&format!(
+            "{}\0{}",
+            self.config.checkpoint_table, self.checkpoint.sink_id
+        ));
+        format!("_removed_{}_", &owner[..8])
+    }
+
+    /// The table of a removed view, if it is known. A guess could hit a table of the application.
+    fn removed_table<'a>(&'a self, view: &'a StoredView) -> Option<&'a String> {
+        let default = (view.had_setting(TABLE_NAME) == Some(false)).then_some(&view.name);
+        default.or_else(|| self.config.tables.get(&view.name)?.name.as_ref())
+    }
+
+    /// Forgets the cascades out of tables that are about to be removed, because their foreign keys go too.
+    pub(crate) fn ignore_removed_cascades(
+        &self,
+        former: &[StoredView],
+        relations: &mut [Relation],
+    ) -> Result {
+        for view in former {
+            if self.views.iter().all(|kept| kept.name != view.name)
+                && let Some(name) = self.removed_table(view)
+                && let Some(removed) = self.look(name)?
+            {
+                for relation in &mut *relations {
+                    relation
+                        .cascades
+                        .retain(|key| !removed.family.contains(&key.to));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Plans the DDL for the views that a write removes.
+    pub(crate) fn plan_removals(
+        &self,
+        info: &Info,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<Option<Ddl>> {
+        // Views are removed by the empty write that takes an epoch.
+        if info.upper > info.lower {
+            return Ok(None);
+        }
+        let (mut statements, mut renames) = (Vec::new(), Vec::new());
+        for view in StoredView::removed(expected, next) {
+            let Some(name) = self.removed_table(&view) else {
+                let message = "a view was removed, and the name of its table is not known: drop the table, \
+                               because its rows are no longer updated";
+                self.host.log(Level::Warn, message, &[("view", &view.name)]);
+                continue;
+            };
+            if self.tables.iter().any(|table| table.name == *name) {
+                continue;
+            }
+            let Some(removed) = self.look(name)? else {
+                continue;
+            };
+            let from = qualified(&self.config.schema, name);
+            let stem = &name[..name.floor_char_boundary(MAX_STEM)];
+            let to = quoted(&format!(
+                "{stem}{}{}_{}",
+                self.removed_tag(),
+                info.epoch,
+                renames.len() + 1
+            ));
+            let message = "a view was removed: renaming its table, which you can drop";
+            self.host
+                .log(Level::Warn, message, &[("table", &from), ("to", &to)]);
+            let views = self.run(Statement::new(DEPENDENT_VIEWS).param(from.as_str()))?;
+            if let Some(views) = views.text() {
+                let message = "views read the table of a removed view, and now serve frozen rows: drop or \
+                               replace them";
+                self.host
+                    .log(Level::Warn, message, &[("table", &from), ("views", views)]);
+            }
+            statements.extend(self.detach(&removed));
+            renames.push(format!("ALTER TABLE IF EXISTS {from} RENAME TO {to}"));
+        }
+        statements.append(&mut renames);
+        Ok((!statements.is_empty()).then_some(Ddl {
+            statements,
+            lock: None,
+            lock_timeout_ms: self.config.lock_timeout_ms,
+        }))
+    }
+
+    /// Drops the foreign keys between a removed table and the live ones. A frozen child blocks deletes or
+    /// passes them on, and a frozen parent refuses new rows.
+    fn detach(&self, removed: &Relation) -> Vec<String> {
+        let mut statements = Vec::new();
+        for live in &self.relations {
+            for (child, parent) in [(removed, live), (live, removed)] {
+                for key in parent
+                    .references
+                    .iter()
+                    .filter(|key| child.family.contains(&key.from))
+                {
+                    let (table, name) = (qualified(&key.schema, &key.table), quoted(&key.name));
+                    let message = "dropping a foreign key between a removed table and a live one";
+                    self.host.log(
+                        Level::Warn,
+                        message,
+                        &[("table", &table), ("constraint", &name)],
+                    );
+                    statements.push(format!(
+                        "ALTER TABLE {table} DROP CONSTRAINT IF EXISTS {name}"
+                    ));
+                }
+            }
+        }
+        statements
+    }
+}
