@@ -147,6 +147,17 @@ impl Checkpoint {
         self.nonce.starts_with(RELEASED)
     }
 
+    /// Names the history of a view in the checkpoint `text`: its storage shard, which a replacement
+    /// keeps, or else its catalog id.
+    pub fn origin(text: &str, view: &str) -> Option<String> {
+        let checkpoint: Self = serde_json::from_str(text).ok()?;
+        let view = checkpoint
+            .views
+            .into_iter()
+            .find(|found| found.name == view)?;
+        Some(view.shard.unwrap_or(view.id))
+    }
+
     /// Reads a stored text.
     ///
     /// # Errors

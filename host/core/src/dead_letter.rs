@@ -196,7 +196,19 @@ impl Letters {
                 letters.entries.push(entry);
             }
         }
+        letters.drop_superseded();
         Ok(letters)
+    }
+
+    /// An interrupted snapshot is taken again at a later time, and rejects the same rows under other ids.
+    fn drop_superseded(&mut self) {
+        let mut latest = BTreeMap::new();
+        for entry in self.entries.iter().filter(|entry| entry.snapshot) {
+            let time = latest.entry(entry.key.clone()).or_default();
+            *time = entry.change.time.max(*time);
+        }
+        self.entries
+            .retain(|entry| !entry.snapshot || latest[&entry.key] == entry.change.time);
     }
 
     /// The text of a file with those for which `keeps` is true, and with the fragment.

@@ -78,7 +78,10 @@ pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
     let as_of = as_of
         .map(|time| format!(" AS OF {time}"))
         .unwrap_or_default();
-    format!("SELECT count(*), sum(mz_row_size(t.*)) FROM {relation} t{as_of}")
+    // A column with the name of the alias would hide it.
+    format!(
+        "SELECT count(*), sum(mz_row_size(mz_wasm_sink_row.*)) FROM {relation} mz_wasm_sink_row{as_of}"
+    )
 }
 
 /// One slice of `relation`, as SUBSCRIBE takes it.

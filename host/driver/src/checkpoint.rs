@@ -124,6 +124,10 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         store.prepare(expected.as_deref(), &next).await?;
         // The sink has no checkpoint, so it must expect none.
         match self.sink.write(rows, None, next.clone()).await {
+            // The sink keeps one after all: an earlier attempt or another worker has stored it.
+            Err(conflict @ SinkError::Conflict(_)) if is_first => {
+                return self.keeper.leave_to_sink().and(Err(conflict));
+            }
             Err(SinkError::Conflict(_)) => return Err(two_checkpoints()),
             written => written?,
         }

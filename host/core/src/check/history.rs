@@ -59,7 +59,8 @@ fn short_retention(
     policy: &SourcePolicy,
 ) -> Finding {
     let (kept, mut needed) = (found.object.retention, config.commit_lag());
-    let mut message = format!("keeps {kept:?} of history, but commits may lag by {needed:?}");
+    let mut message =
+        format!("keeps {kept:?} of history, but retries can delay a commit by up to {needed:?}");
     match found.refresh {
         Refresh::Every(period) => {
             message +=

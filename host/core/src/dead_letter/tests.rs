@@ -45,6 +45,24 @@ fn what_is_written_is_format_2() {
 }
 
 #[test]
+fn a_row_that_a_later_snapshot_rejects_again_is_listed_once() {
+    let later = FORMAT_2
+        .replace("1796084174074", "1796084179999")
+        .replace(r#""id":""#, r#""id":"later-"#);
+    let letters = Letters::parse(&format!("{FORMAT_2}{later}")).unwrap();
+    let (snapshots, changes): (Vec<_>, Vec<_>) =
+        letters.entries.iter().partition(|entry| entry.snapshot);
+    assert_eq!(
+        snapshots
+            .iter()
+            .map(|entry| entry.change.time)
+            .collect::<Vec<_>>(),
+        [1796084179999]
+    );
+    assert_eq!(changes.len(), 4);
+}
+
+#[test]
 fn both_formats_can_be_read() {
     for (file, has_text) in [(FORMAT_1, false), (FORMAT_2, true)] {
         let letters = Letters::parse(file).unwrap();

@@ -365,6 +365,8 @@ pub enum Notice {
         /// The epoch of the command.
         epoch: u64,
     },
+    /// A volatile target has lost commits. The worker continues from what it holds now.
+    TargetLostData,
     /// Another worker has written between our look at the checkpoint and our claim.
     ClaimLost {
         /// The epoch of that worker.

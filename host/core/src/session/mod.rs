@@ -95,7 +95,11 @@ impl Session {
     /// The same with source-side settings.
     pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
         Self {
-            writer: Writer::new(seed, policy.schema.settings.clone()),
+            writer: Writer::new(
+                seed,
+                policy.schema.settings.clone(),
+                policy.is_target_volatile,
+            ),
             schema: policy.schema.clone(),
             must_reopen: false,
             read_before_lookup: None,

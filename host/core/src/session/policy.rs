@@ -48,11 +48,16 @@ pub struct SourcePolicy {
     pub resnapshots_held: bool,
     /// Whether an unavailable target is retried beyond the retry budget, up to the hold limit.
     pub retries_while_held: bool,
+    /// Whether an earlier worker of this process has connected, so that a failure to do so is retried.
+    pub has_connected: bool,
     /// What to do about unproved keys.
     pub key_check: KeyCheck,
     /// Whether the sink gets a key violation as a delete with count 2, in snapshots too, so that it
     /// can keep a row on which other data depends.
     pub marks_violations: bool,
+    /// Whether the target can lose commits together with their checkpoint, as a cache does. The worker
+    /// then continues from whatever the target holds instead of stopping.
+    pub is_target_volatile: bool,
     /// What to do when a view computes an error.
     pub on_view_error: OnViewError,
     /// Whether the driver reads the catalog, for several sessions at once. It must execute

@@ -126,6 +126,7 @@ impl Reader {
     pub(super) fn new(seed: u64, views: usize, policy: SourcePolicy) -> Self {
         Self {
             phase: Phase::Resolving(Resolving::Connecting),
+            was_connected: policy.has_connected,
             policy,
             streams: (0..views).map(ViewStream::new).collect(),
             objects: Vec::new(),
@@ -138,7 +139,6 @@ impl Reader {
             held: Vec::new(),
             retries: Retries::default(),
             entropy: Entropy::new(seed),
-            was_connected: false,
             renewed_credentials: false,
             looked_up_again: false,
             expired: BTreeSet::new(),

@@ -125,15 +125,19 @@ pub(super) struct Writer {
     has_committed: bool,
     /// Whether the next claim follows an abandoned write, and so must not displace a successor.
     has_abandoned: bool,
+    /// Whether a command has taken the sink since the last claim.
+    follows_command: bool,
     /// When maintenance last ended.
     last_maintenance: Option<Now>,
     done_segments: Vec<Segment>,
     /// How long after a commit an unavailable target is retried, even beyond the retry budget.
     pub(super) outage_limit: Duration,
+    /// See [`SourcePolicy::is_target_volatile`](super::SourcePolicy::is_target_volatile).
+    is_volatile: bool,
 }
 
 impl Writer {
-    pub(super) fn new(seed: u64, settings: StoredSettings) -> Self {
+    pub(super) fn new(seed: u64, settings: StoredSettings, is_volatile: bool) -> Self {
         let mut entropy = Entropy::new(seed);
         Self {
             state: State::Unopened,
@@ -156,9 +160,11 @@ impl Writer {
             last_commit: Duration::ZERO,
             has_committed: false,
             has_abandoned: false,
+            follows_command: false,
             last_maintenance: None,
             done_segments: Vec::new(),
             outage_limit: Duration::ZERO,
+            is_volatile,
         }
     }
 

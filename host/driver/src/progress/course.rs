@@ -148,9 +148,9 @@ impl Course {
         let of = |margin: &Margin| {
             let since = now.saturating_duration_since(margin.at).as_millis() as i64;
             let ahead = committed.saturating_sub(margin.committed);
-            // At the end of a stream, the committed frontier is no time.
-            let ahead = match committed {
-                CLOSED => since,
+            // Before the first commit and at the end of a stream, the committed frontier is no time.
+            let ahead = match (margin.committed, committed) {
+                (0, _) | (_, CLOSED) => since,
                 _ => i64::try_from(ahead).unwrap_or(since),
             };
             margin.ms.saturating_add(ahead).saturating_sub(since)

@@ -214,10 +214,25 @@ async fn attempt<S: Source>(
     let mut verified = Vec::new();
     for (index, view) in opened.views.iter().enumerate() {
         if options.view.as_ref().is_none_or(|name| *name == view.name) {
-            let one = one(
-                source, side, sink, config, options, progress, &opened, index,
-            );
-            verified.push(one.await?);
+            let mut compare = async |is_worker_still| {
+                one(
+                    source,
+                    side,
+                    sink,
+                    config,
+                    options,
+                    progress,
+                    &opened,
+                    index,
+                    is_worker_still,
+                )
+                .await
+            };
+            verified.push(match compare(false).await {
+                // The worker has not committed for a while. If it is paused, its hold stays where it is.
+                Err(VerifyFailure::HistoryLost(_)) => compare(true).await?,
+                result => result?,
+            });
         }
     }
     Ok(verified)
@@ -237,6 +252,7 @@ async fn one<S: Source>(
     progress: &VerifyProgress,
     opened: &Opened,
     index: usize,
+    is_worker_still: bool,
 ) -> Result<Verified, VerifyFailure> {
     let (view, found) = (&opened.views[index], &opened.objects[index]);
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
@@ -246,9 +262,13 @@ async fn one<S: Source>(
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
     let (mut of_view, of_target) = (parts(), parts());
     let rows = ViewRows::new(view, config.envelope, &form, &mut of_view);
-    let reading = Reading::begin(source, side, found, rows, config, frontier).await?;
+    let reading =
+        Reading::begin(source, side, found, rows, config, frontier, is_worker_still).await?;
     // The history may begin later than the committed frontier. A running worker soon gets there.
     let starts_at = reading.starts_at();
+    if is_worker_still && frontier <= starts_at {
+        return Err(VerifyFailure::HistoryLost(frontier));
+    }
     let interval = config.idle_interval();
     let started = tokio::time::Instant::now();
     let mut timeout = interval.saturating_add(COMMIT_MARGIN).min(PATIENCE);
@@ -259,7 +279,7 @@ async fn one<S: Source>(
     if frontier <= starts_at && !timeout.is_zero() {
         tracing::info!(
             view = view.name,
-            "waiting for another commit, because the view is no longer readable at the last one"
+            "waiting for another commit, because the view is being read at a later time than the last one"
         );
     }
     while frontier <= starts_at && started.elapsed() < timeout {

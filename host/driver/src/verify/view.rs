@@ -45,7 +45,8 @@ pub(super) struct ViewRows<'a> {
 }
 
 impl<'a, S: Source> Reading<'a, S> {
-    /// Opens the stream just before the committed frontier, or else at the present.
+    /// Opens the stream just before the committed frontier, or else at the present. `is_worker_still` says that
+    /// no worker is committing.
     pub(super) async fn begin(
         source: &'a mut S,
         side: &mut S,
@@ -53,6 +54,7 @@ impl<'a, S: Source> Reading<'a, S> {
         rows: ViewRows<'a>,
         config: &SessionConfig,
         committed: Frontier,
+        is_worker_still: bool,
     ) -> Result<Self, VerifyFailure> {
         // This also ends what an earlier view has left.
         connect(source, config.cluster.as_deref()).await?;
@@ -69,7 +71,8 @@ impl<'a, S: Source> Reading<'a, S> {
         // Nothing changes before such a frontier, so any time will do.
         let is_ahead = committed == CLOSED || found.awaits_refresh_at(committed);
         // A worker's hold would move on between two slices.
-        let is_fleeting = is_sliced && found.resumable_for() < config.commit_lag();
+        let is_fleeting =
+            is_sliced && !is_worker_still && found.resumable_for() < config.commit_lag();
         let reads_present = is_ahead || is_fleeting;
         let start = if reads_present {
             present(side, &found.object, is_sliced).await?

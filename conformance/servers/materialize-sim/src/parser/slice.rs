@@ -24,9 +24,11 @@ impl Parser<'_> {
     }
 
     pub(super) fn size(&mut self) -> Option<Statement> {
-        self.phrase("select count ( * ) , sum ( mz_row_size ( t . * ) ) from")?;
+        self.phrase("select count ( * ) , sum ( mz_row_size (")?;
+        let alias = self.identifier().ok()?;
+        self.phrase(". * ) ) from")?;
         let from = self.relation().ok()?;
-        self.phrase("t")?;
+        self.phrase(&alias)?;
         let as_of = self
             .word("as of")
             .then(|| self.timestamp())

@@ -4,7 +4,9 @@ use e2e::Host;
 use materialize_sim::{BenchOptions, Control};
 
 use crate::relay::Outage;
-use crate::scenario::{QUICK, ROWS, Scenario, TABLE, exits, logged, stop, until};
+use crate::scenario::{
+    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
+};
 
 /// Too small for a whole snapshot, so that rows reach the sink before the last slice is read.
 const BUFFER: &str = "buffer.memory = '256KiB'";
@@ -93,6 +95,18 @@ async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() 
     })
     .await;
     assert_eq!(sent(&control, "crc32"), 16);
+    s.command("verify", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_sink_is_verified_in_slices_at_its_held_frontier() {
+    let (s, _control) = limited().await;
+    fill(&s, "$a.t", 3, 100).await;
+    s.configure(&[TABLE, QUICK]);
+    let _host = s.run(COUNT, "(100)").await;
+    s.control_worker("pause").await;
+    fill(&s, "$a.t", 101, 101).await;
+    outlast_retention().await;
     s.command("verify", 0).await;
 }
 

@@ -164,6 +164,12 @@ impl Scenario {
         spawn(command, "postgres", &self.folder.path().join("sink.toml"))
     }
 
+    /// Runs `pause`, `resume` or `restart` for the running sink.
+    pub async fn control_worker(&self, action: &str) {
+        let command = Host::start_with(&[action.as_ref(), "e2e".as_ref()], self.folder.path());
+        exits(command.unwrap(), 0).await;
+    }
+
     /// Runs a command, checks its exit code, and returns its output.
     pub async fn command(&self, command: &str, code: i32) -> String {
         exits(self.spawn(command), code).await

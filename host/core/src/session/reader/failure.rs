@@ -27,12 +27,20 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let (phase, error) = match failure {
+        let (phase, mut error) = match failure {
             SourceError::Server(phase, error) => (phase, error),
             SourceError::Temporary(error) => return self.again(now, true, error, config, out),
             SourceError::Final(error) => return Outcome::Failed(error),
         };
         let class = classify(phase, error.code.as_deref(), &error.message);
+        if matches!(
+            class,
+            ErrorClass::StreamPoisoned | ErrorClass::ResultTooLarge
+        ) && self.objects.len() > 1
+            && let Some(found) = self.objects.get(view)
+        {
+            error.message += &format!(" (in {})", found.object.name());
+        }
         let again = match class {
             ErrorClass::StreamPoisoned if self.policy.on_view_error == OnViewError::Wait => {
                 if let Some(found) = self.objects.get(view)

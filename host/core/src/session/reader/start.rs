@@ -30,8 +30,12 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        for found in &self.objects {
-            self.report_margin(found, found.object.frontiers, from, config, out);
+        for (view, found) in self.objects.iter().enumerate() {
+            // A snapshot is of the present, and needs none of the history before it.
+            let frontiers = found.object.frontiers;
+            let present = frontiers.map(|frontiers| frontiers.write);
+            let committed = from.filter(|_| !self.expired.contains(&view)).or(present);
+            self.report_margin(found, frontiers, committed, config, out);
         }
         self.views = views;
         self.lower = from;

@@ -39,6 +39,16 @@ fn a_worker_waits_as_long_as_a_command_holds_the_sink_and_repeats_what_was_not_c
 }
 
 #[test]
+fn a_sink_that_is_retired_before_the_worker_looks_again_stays_retired() {
+    let mut script = taken(of_command(true, 3));
+    let told = script.on(Event::SinkOpened(Ok(None))).join("; ");
+    assert!(
+        told.contains("checkpoint-lost") && !told.contains("claim"),
+        "{told}"
+    );
+}
+
+#[test]
 fn a_command_that_was_interrupted_keeps_the_sink_for_a_minute() {
     let held = of_command(true, 3);
     let mut script = taken(held.clone());

@@ -10,6 +10,7 @@ mod model;
 mod objects;
 mod stock;
 mod stream;
+mod volatile;
 mod write;
 
 use super::*;
@@ -410,6 +411,7 @@ impl Script {
                 Notice::NotAwaited => "not awaited".into(),
                 Notice::ClaimLost { epoch } => format!("claim lost to {epoch}"),
                 Notice::StandingBy { epoch, .. } => format!("standing by for {epoch}"),
+                Notice::TargetLostData => "target lost data".into(),
                 Notice::TakenByCommand { epoch } => format!("taken by command {epoch}"),
                 Notice::Committed { frontier, .. } => format!("committed {frontier}"),
                 Notice::Resolved { .. } | Notice::Claimed { .. } | Notice::Subscribing { .. } => {

@@ -40,6 +40,24 @@ fn reconnect(script: &mut Script) -> Vec<String> {
 }
 
 #[test]
+fn a_restarted_worker_retries_its_first_connection() {
+    for has_connected in [false, true] {
+        let mut script = Script::with_policy(
+            config(),
+            SourcePolicy {
+                has_connected,
+                ..holding()
+            },
+        );
+        script.on(connected(Err(server_error(
+            "53000",
+            "too many connections",
+        ))));
+        assert_eq!(script.session.poll_timeout().is_some(), has_connected);
+    }
+}
+
+#[test]
 fn enough_retention_needs_no_hold_and_a_missing_hold_does_not_block_the_start() {
     assert_eq!(Script::with_policy(config(), holding()).source(), ["open"]);
     assert_eq!(awaiting_hold().later(), ["open"]);

@@ -86,6 +86,7 @@ impl Writer {
             }
             Found::Command { epoch } => {
                 out.push_back(Command::Tell(Notice::TakenByCommand { epoch }));
+                self.follows_command = true;
                 self.done_segments.extend(in_flight.segments);
                 self.state = State::Unopened;
                 Outcome::Taken
@@ -116,6 +117,16 @@ impl Writer {
                     }),
                 }
             }
+            // The retry budget ends the loop if the target never keeps a commit.
+            Found::Stop(SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. })
+                if self.is_volatile && self.retries.again(&config.retry, now) =>
+            {
+                out.push_back(Command::Tell(Notice::TargetLostData));
+                self.done_segments.extend(in_flight.segments);
+                self.has_abandoned = false;
+                self.state = State::Unopened;
+                Outcome::Taken
+            }
             Found::Stop(error) => Outcome::Failed(error),
         }
     }
@@ -137,9 +148,13 @@ impl Writer {
         self.has_abandoned = true;
     }
 
-    /// After an abandoned write, refuses to take the sink back from another worker.
+    /// After an abandoned write, refuses to take the sink back from another worker. After a command, refuses to
+    /// bring back a sink that it has retired.
     pub(super) fn check_reclaim(&self, found: Option<&Checkpoint>) -> Result<(), SessionError> {
-        if !self.has_abandoned {
+        if self.follows_command && found.is_none() {
+            return Err(SessionError::CheckpointLost);
+        }
+        if !self.has_abandoned || (self.is_volatile && found.is_none()) {
             return Ok(());
         }
         let found = found.ok_or(SessionError::CheckpointLost)?;
@@ -225,6 +240,7 @@ impl Writer {
                 // snapshot.
                 self.has_raised_generation = false;
                 self.watched = None;
+                self.follows_command = false;
                 self.has_abandoned = false;
                 out.push_back(Command::Tell(Notice::Claimed {
                     epoch: self.epoch,

@@ -1,0 +1,39 @@
+//! A target that can lose commits together with its checkpoint.
+
+use super::*;
+
+/// A worker with epoch 2 and frontier 100 whose next commit finds `found`, after it has opened the sink again.
+fn after_loss(found: Option<String>) -> Script {
+    let policy = SourcePolicy {
+        is_target_volatile: true,
+        ..SourcePolicy::default()
+    };
+    let mut script = Script::with_policy(config(), policy);
+    script.source();
+    script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
+    script.on(Event::Written(Ok(())));
+    script.source();
+    script.rows(&[progress(99), put(100, 1), progress(101)]);
+    let told = script.on(Event::Written(Err(SinkError::Conflict(found))));
+    assert_eq!(told, ["target lost data", "disconnect", "connect"]);
+    script.on(connected(Ok(())));
+    assert_eq!(script.source(), ["open"]);
+    script
+}
+
+#[test]
+fn an_emptied_target_gets_a_new_snapshot() {
+    let mut script = after_loss(None);
+    assert_eq!(script.on(Event::SinkOpened(Ok(None))), ["claim 1"]);
+    script.on(Event::Written(Ok(())));
+    assert_eq!(script.source(), ["declare snapshot", "fetch"]);
+}
+
+#[test]
+fn a_lagging_replica_is_resumed_from_its_own_checkpoint() {
+    let older = text(&checkpoint(1, Some(90)));
+    let mut script = after_loss(older.clone());
+    assert_eq!(script.on(Event::SinkOpened(Ok(older))), ["claim 2"]);
+    script.on(Event::Written(Ok(())));
+    assert_eq!(script.source(), ["declare AS OF 89", "fetch"]);
+}
