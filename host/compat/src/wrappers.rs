@@ -16,6 +16,7 @@ use mz_sink_scheduler::Share;
 const BUILT_IN: CapabilityRegistry = CapabilityRegistry(&[
     Registration::of::<HttpClient>(),
     Registration::of::<PostgresClient>(),
+    Registration::of::<mz_sink_redis::RedisClient>(),
 ]);
 
 /// A [`sandbox::Engine`] that offers HTTP and PostgreSQL.

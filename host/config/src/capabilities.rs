@@ -1,6 +1,7 @@
 //! `[capabilities.NAME]`: sections whose format is defined by a capability crate.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use toml::Value;
 
@@ -23,6 +24,24 @@ impl CapabilitySections {
         sections
             .flat_map(|(name, value)| secrets(format!("capabilities.{name}"), value))
             .collect()
+    }
+
+    /// Makes every setting named `*_file` relative to `directory`.
+    pub(crate) fn start_at(&mut self, directory: &Path) {
+        for section in self.0.values_mut() {
+            start_at(section, directory);
+        }
+    }
+}
+
+fn start_at(value: &mut Value, directory: &Path) {
+    for (name, item) in value.as_table_mut().into_iter().flatten() {
+        match item {
+            Value::String(path) if name.ends_with("_file") => {
+                *path = directory.join(&*path).to_string_lossy().into_owned();
+            }
+            item => start_at(item, directory),
+        }
     }
 }
 

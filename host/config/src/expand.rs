@@ -134,8 +134,8 @@ impl Expander<'_> {
     fn reason_to_keep(&self, field: &str, text: &str) -> Option<&'static str> {
         let first = reference(text).filter(|_| !self.is_strict)?;
         if is_for_sink(field) {
-            let is_free_text =
-                first.source != text && !field.ends_with("url") && !field.contains(".headers.");
+            let is_whole = first.after.is_empty() && matches!(first.before, "" | "$");
+            let is_free_text = !is_whole && !field.ends_with("url") && !field.contains(".headers.");
             return is_free_text.then_some("inside a longer string of the sink");
         }
         let path = self.folder.join(text.strip_prefix("file:").unwrap_or(text));

@@ -53,7 +53,7 @@ pub use secrets::{FileVersion, SecretSource, SecretValue};
 pub use signing::{SigningRule, SigningScheme};
 pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
-pub use values::parse_duration;
+pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
 
 /// A configuration with every setting, its default and its meaning.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -305,7 +305,8 @@ impl Config {
     }
 
     /// Parses `[capabilities.NAME]`, if present. A setting named `*_secret` refers to a secret that
-    /// only the host can use; read it with [`Self::secret`].
+    /// only the host can use; read it with [`Self::secret`]. One named `*_file` is a path, and has been
+    /// resolved against the folder of its file.
     ///
     /// # Errors
     /// Returns an error naming the field if the section does not match `T`.
@@ -508,6 +509,7 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
     }
     let directory = path.parent().unwrap_or(Path::new(""));
     file.admin.start_at(directory);
+    file.capabilities.start_at(directory);
     let paths = [
         &mut file.materialize.password_file,
         &mut file.buffer.dir,

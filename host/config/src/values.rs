@@ -44,8 +44,11 @@ pub(super) fn columns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<
     }
 }
 
-/// A duration with its unit.
-pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+/// Deserializes a duration with its unit.
+///
+/// # Errors
+/// Returns advice if the unit is missing, or if the duration exceeds a year.
+pub fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let duration = parse_duration(&quantity(deserializer)?).map_err(Error::custom)?;
     if duration > LONGEST {
         return Err(Error::custom("must be at most a year"));
@@ -64,8 +67,11 @@ pub(super) fn duration_or_never<'de, D: Deserializer<'de>>(
     }
 }
 
-/// A number of bytes with its unit.
-pub(super) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+/// Deserializes a number of bytes with its unit.
+///
+/// # Errors
+/// Returns advice if the unit is missing, or if the size exceeds 1 PiB.
+pub fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let text = quantity(deserializer)?;
     // A number without a unit would be bytes, which is probably a mistake.
     let has_unit = text.trim_end().ends_with(|c: char| c.is_ascii_alphabetic());

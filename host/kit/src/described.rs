@@ -30,6 +30,11 @@ pub(crate) fn described(call: Call<'_>) -> String {
                 .trim_end()
                 .to_owned()
         }
+        Call::Other {
+            capability,
+            operation,
+            ..
+        } => format!("{capability} {}", cut(operation)),
         _ => "a call".into(),
     }
 }

@@ -402,6 +402,9 @@ impl Interposer for Tap {
             Call::Http { url, body, .. } if self.record.keeps_bodies => {
                 format!("{url}\n{}", String::from_utf8_lossy(body)).into()
             }
+            Call::Other { body, .. } if self.record.keeps_bodies => {
+                String::from_utf8_lossy(body).into()
+            }
             _ => Arc::default(),
         };
         self.requests().push(Request {

@@ -1,19 +1,19 @@
-//! Types and calls generated from the contract, `wit/v0.1`.
+//! Types and calls generated from the newest contract. wasmtime links older patch versions to them.
 
 #![allow(missing_docs, reason = "the contract documents them")]
 
 wasmtime::component::bindgen!({
-    path: "wit/v0.1",
+    path: "wit/v0.1.1",
     // Capabilities generate the bindings of their own interfaces.
     interfaces: "
-        import materialize:sink/changes@0.1.0;
-        import materialize:sink/log@0.1.0;
-        import materialize:sink/clock@0.1.0;
-        import materialize:sink/random@0.1.0;
-        export materialize:sink/sink@0.1.0;
-        export materialize:sink/maintenance@0.1.0;
-        export materialize:sink/read-back@0.1.0;
-        export materialize:sink/retirement@0.1.0;
+        import materialize:sink/changes@0.1.1;
+        import materialize:sink/log@0.1.1;
+        import materialize:sink/clock@0.1.1;
+        import materialize:sink/random@0.1.1;
+        export materialize:sink/sink@0.1.1;
+        export materialize:sink/maintenance@0.1.1;
+        export materialize:sink/read-back@0.1.1;
+        export materialize:sink/retirement@0.1.1;
     ",
     imports: {
         "materialize:sink/clock.sleep": async | trappable,

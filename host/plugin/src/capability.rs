@@ -69,6 +69,11 @@ pub trait Capability: Clone + Send + Sync + 'static {
     fn preflight(_config: &Config) -> impl Future<Output = Vec<Finding>> + Send {
         async { Vec::new() }
     }
+
+    /// Findings for `check` about how the sink has used the capability while it was opened.
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
 }
 
 /// Why a capability cannot be built.
@@ -110,6 +115,14 @@ impl Capabilities {
         self.insert(capability);
     }
 
+    /// Collects every [`Capability::findings`].
+    pub fn findings(&self) -> Vec<Finding> {
+        self.0
+            .values()
+            .flat_map(|capability| capability.usage_findings())
+            .collect()
+    }
+
     fn get<C: Capability>(&self) -> C {
         let found = self.0.get(&TypeId::of::<C>());
         let found = found.and_then(|found| (&**found as &dyn Any).downcast_ref());
@@ -127,11 +140,16 @@ impl Capabilities {
 
 trait AnyCapability: Any + Send + Sync {
     fn request_limit(&self) -> usize;
+    fn usage_findings(&self) -> Vec<Finding>;
 }
 
 impl<C: Capability> AnyCapability for C {
     fn request_limit(&self) -> usize {
         self.max_request_bytes()
+    }
+
+    fn usage_findings(&self) -> Vec<Finding> {
+        self.findings()
     }
 }
 

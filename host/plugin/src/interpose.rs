@@ -39,6 +39,8 @@ pub enum Call<'a> {
         capability: &'static str,
         /// The command or function, without row values.
         operation: &'a str,
+        /// The data that it sends.
+        body: &'a [u8],
     },
 }
 
@@ -53,14 +55,14 @@ pub enum FaultAction {
     /// It reaches the target, but no answer comes back.
     AnswerLost,
     /// The sink gets no answer, and the call reaches the target when the pause ends. What the pause
-    /// gives is dropped as soon as the target has answered. Only for HTTP; otherwise like
+    /// gives is dropped as soon as the target has answered. For PostgreSQL, it is like
     /// [`FaultAction::Lost`].
     Late(Pause<Box<dyn Send>>),
-    /// It reaches the target twice, and the second answer comes back. Only for HTTP; otherwise it
+    /// It reaches the target twice, and the second answer comes back. For PostgreSQL, it
     /// passes.
     Twice,
     /// It does not reach the target, and this HTTP status comes back, with `retry-after: 0`.
-    /// PostgreSQL reports that the transaction could not be serialized.
+    /// PostgreSQL reports that the transaction could not be serialized, and Redis that it is loading.
     Status(u16),
 }
 

@@ -140,6 +140,7 @@ impl PluginSink {
     ) -> Result<(), SinkError> {
         self.renew(expected.as_deref()).await?;
         let (mut instance, clocks) = self.begin_call()?;
+        instance.store.data_mut().set_next_checkpoint(&next);
         let batch = instance.store.data_mut().lend(rows);
         let batch = batch.map_err(|exceeded| stopped(exceeded.into()))?;
         let expected = expected.as_deref();

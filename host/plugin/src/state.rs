@@ -48,6 +48,8 @@ pub(crate) struct State {
     capabilities: CapabilityStates,
     views: Vec<View>,
     batch: Option<Lent>,
+    /// The checkpoint of the current write, which identifies the objects that its rows come from.
+    next_checkpoint: String,
     /// JSON is this many times as long as the columns: an estimate from the views, then measured.
     json_factor: usize,
     pub(crate) growth: Growth,
@@ -73,6 +75,7 @@ impl State {
             capabilities: CapabilityStates::new(capabilities),
             views: Vec::new(),
             batch: None,
+            next_checkpoint: String::new(),
             json_factor: 1,
             growth: Growth::new(limits.memory, account.usage.clone()),
             random: 0,
@@ -84,6 +87,10 @@ impl State {
     pub(crate) fn set_views(&mut self, views: Vec<View>) {
         self.json_factor = views.iter().map(json_size::factor).max().unwrap_or(1);
         self.views = views;
+    }
+
+    pub(crate) fn set_next_checkpoint(&mut self, next: &str) {
+        next.clone_into(&mut self.next_checkpoint);
     }
 
     /// Largest size of the arguments of one host call, in bytes. More is a trap.

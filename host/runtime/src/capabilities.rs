@@ -11,6 +11,7 @@ use crate::traces;
 pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&[
     Registration::of::<HttpClient>(),
     Registration::of::<mz_sink_postgres::PostgresClient>(),
+    Registration::of::<mz_sink_redis::RedisClient>(),
 ]);
 
 /// Builds the capabilities of one sink. Reads the secrets.

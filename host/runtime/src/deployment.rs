@@ -96,7 +96,11 @@ impl Deployment {
     pub fn source_policy(&self) -> SourcePolicy {
         let mut policy = self.config.source_policy(self.inspection.guarantee);
         let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
-        policy.marks_violations = schema.is_ok_and(|schema| schema["mz:key-violations"] == true);
+        let schema = schema.unwrap_or_default();
+        policy.marks_violations = schema["mz:key-violations"] == true;
+        // Events that were lost with a checkpoint may have been consumed already.
+        policy.is_target_volatile =
+            schema["mz:volatile"] == true && self.inspection.guarantee != Guarantee::AtLeastOnce;
         policy.schema = schema_policy(&self.config, &self.inspection);
         policy
     }

@@ -174,6 +174,10 @@ pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
             epoch,
             "a command has claimed this sink; resuming after it"
         ),
+        Notice::TargetLostData => tracing::warn!(
+            %sink_id,
+            "the target has lost data, as in a flush, a restart or a failover; refilling it"
+        ),
         Notice::ClaimLost { epoch } => {
             tracing::warn!(%sink_id, epoch, "another worker has written before this one could take over; trying again");
         }
@@ -235,9 +239,19 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
         Change::Followed {
             difference,
             takes_snapshot,
-        } => {
-            tracing::warn!(%sink_id, %object, ?difference, snapshot = takes_snapshot, "following a schema change")
-        }
+        } => tracing::warn!(
+            %sink_id,
+            %object,
+            ?difference,
+            snapshot = takes_snapshot,
+            "following a schema change{}",
+            if *takes_snapshot {
+                ""
+            } else {
+                ": events came from the old object until now, and earlier changes that only the new one has \
+                 are not sent. source.refollow = true sends the whole view after a swap"
+            }
+        ),
         Change::NewColumns { names } => tracing::warn!(
             %sink_id,
             %object,

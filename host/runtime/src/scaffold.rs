@@ -215,7 +215,7 @@ impl Scaffold {
             self.sink_id
         );
         format!(
-            "# Connects to {URL}. More settings: mz-wasm-sink example-config [{}]\n{}",
+            "# Connects to {URL}. More settings: mz-wasm-sink example-config {}\n{}",
             self.sink.name,
             self.render(&dead_letters)
         )
@@ -239,6 +239,8 @@ impl Scaffold {
         }
         if self.preset.receiver.is_some() {
             top += &format!("checkpoint.store = \"file:{sink_id}.checkpoint\"\n");
+        }
+        if self.preset.sends_events {
             source += "# Without RETAIN HISTORY, a restart stops with history-lost instead of dropping events.\n\
                        hold_limit = \"15min\"\n";
         }

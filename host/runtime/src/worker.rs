@@ -1,5 +1,6 @@
 //! Runs one sink.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,7 +133,16 @@ impl Worker {
     ///
     /// # Errors
     /// Returns the error that ended the session.
-    pub async fn run(self, shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+    // Boxed, because every crate that awaits an `async fn` compiles its own copy of the data path.
+    #[inline(never)]
+    pub fn run(
+        self,
+        shutdown: watch::Receiver<bool>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> {
+        Box::pin(self.run_session(shutdown))
+    }
+
+    async fn run_session(self, shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
         let Deployment {
             config, inspection, ..
         } = &self.deployment;
@@ -166,7 +176,8 @@ impl Worker {
             shutdown,
             sink_threads: self.context.sink_threads,
         };
-        let upstream = self.context.upstream.attach(&self.deployment);
+        let mut upstream = self.context.upstream.attach(&self.deployment);
+        upstream.policy.has_connected = first.epoch.is_some();
         let connections = upstream.policy.peak_connections(&options.session);
         let sources = (0..connections).map(|_| self.deployment.source());
         let outcome = mz_sink_driver::run_with(sources, self.sink, options, upstream).await;

@@ -215,6 +215,7 @@ impl Tenant {
         if let Some(token) = &mut tenant.status_token {
             token.start_at(folder);
         }
+        tenant.capabilities.start_at(folder);
         let secrets = tenant.secrets.values_mut().map(|secret| &mut secret.file);
         let registries = tenant.registries.values_mut().flat_map(Registry::files);
         let paths = secrets.chain(registries).chain(tenant.grants.files());

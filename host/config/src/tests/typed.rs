@@ -47,6 +47,13 @@ fn variables_are_expanded_once() {
 }
 
 #[test]
+fn a_whole_value_of_a_sink_can_be_escaped() {
+    let config = load("sink.schema = '$${HOST}'").unwrap();
+    assert_eq!(config.sink["schema"], "${HOST}");
+    assert_eq!(config.warnings().count(), 0);
+}
+
+#[test]
 fn free_text_of_a_sink_is_expanded_only_on_request() {
     for (switch, body, warnings) in [
         ("", "echo ${HOST}", 1),

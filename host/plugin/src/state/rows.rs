@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::batch::{Access, BatchRows, PullError};
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::json;
 use sha2::{Digest, Sha256};
@@ -228,6 +229,17 @@ impl changes::HostBatch for State {
             Ok(lent) => Ok(convert::info(lent.rows.info())),
             Err(error) => Err(Stop::Contract(error.to_string()).into()),
         }
+    }
+
+    fn origin(
+        &mut self,
+        batch: Resource<BatchHandle>,
+        view: u32,
+    ) -> wasmtime::Result<Option<String>> {
+        self.open(&batch)
+            .map_err(|error| Stop::Contract(error.to_string()))?;
+        let view = self.views.get(view as usize);
+        Ok(view.and_then(|view| Checkpoint::origin(&self.next_checkpoint, &view.name)))
     }
 
     async fn next(

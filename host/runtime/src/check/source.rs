@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::materialize::Materialize;
 
 /// The search for a duplicate key reads the whole object. This time is enough for most objects.
-const KEY_LIMIT: &str = "30s";
+const KEY_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// A subscription sends its first row within this time if its cluster works.
 const FIRST_ROW: Duration = Duration::from_secs(10);
@@ -101,7 +101,13 @@ pub(super) async fn check(
                     let key = if no_data {
                         Finding::skipped("key", &object.name(), "not asked for")
                     } else {
-                        key(source, &object, &view.key_names()).await
+                        key(
+                            source,
+                            &object,
+                            &view.key_names(),
+                            session.cluster.as_deref(),
+                        )
+                        .await
                     };
                     report.add(key)?;
                     report.add(check::key_proof(&found, &configured.key, policy))?;
@@ -121,14 +127,18 @@ async fn key(
     source: &mut Materialize,
     object: &mz_sink_core::catalog::Object,
     key: &[String],
+    cluster: Option<&str>,
 ) -> Finding {
-    let limit = format!("SET statement_timeout = '{KEY_LIMIT}'");
-    let answer = match look_up::run(source, &limit).await {
-        Ok(_) => look_up::run(source, &check::doubled_key(object, key)).await,
-        Err(error) => Err(error),
+    // Materialize does not apply statement_timeout to SELECT.
+    let sql = check::doubled_key(object, key);
+    let answer = match tokio::time::timeout(KEY_LIMIT, look_up::run(source, &sql)).await {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => {
+            // This abandons the query. If it fails, so do the checks that follow.
+            let _ = look_up::connect(source, cluster).await;
+            Err(format!("that takes more than {KEY_LIMIT:?}"))
+        }
     };
-    // The statements that follow may take longer; if this one fails, so do they.
-    let _ = look_up::run(source, "SET statement_timeout = 0").await;
     match answer {
         Ok(answer) => check::key(object, &answer),
         Err(error) => Finding {

@@ -27,6 +27,9 @@ pub(super) async fn check(
     let views: Vec<View> = seen.iter().map(|seen| seen.view.clone()).collect();
     let opened = open_to_write(&mut sink, &views).await;
     sink.close().await;
+    for finding in sink.sink.0.capabilities_mut().findings() {
+        report.add(finding)?;
+    }
     let stored = match opened {
         Ok(stored) => stored,
         Err(error) => {

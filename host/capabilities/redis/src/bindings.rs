@@ -1,0 +1,12 @@
+//! Bindings generated from `materialize:sink/redis`.
+
+wasmtime::component::bindgen!({
+    path: "wit/v0.1.1",
+    interfaces: "import materialize:sink/redis@0.1.1;",
+    imports: {
+        "materialize:sink/redis.declare-acl": trappable,
+        default: async | trappable,
+    },
+});
+
+pub(crate) use materialize::sink::redis as wire;

@@ -1,0 +1,82 @@
+//! Connects the Redis client to the sandbox.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mz_sink_config::Config;
+use mz_sink_core::check::Finding;
+use mz_sink_sandbox::{Capability, SetupError, StoreData};
+use wasmtime::component::Linker;
+
+use crate::bindings::wire;
+use crate::check;
+use crate::config::{self, Endpoint};
+use crate::host::{RedisHost, Sessions};
+
+/// The Redis connections that are granted to one sink.
+#[derive(Clone, Default)]
+pub struct RedisClient {
+    pub(crate) endpoints: BTreeMap<String, Arc<Endpoint>>,
+}
+
+impl Capability for RedisClient {
+    const NAME: &str = "redis";
+    const DESCRIPTION: &str = "use the Redis connections that you configure";
+    const NOT_GRANTED: &str = "the component asks for Redis, but there is no connection; add \
+        [capabilities.redis.main] with its url";
+    const NOT_IMPORTED: &str = "there is a Redis connection, but the component does not use it; \
+        remove [capabilities.redis]";
+
+    type State = Sessions;
+
+    fn configure(config: &Config) -> Result<Self, SetupError> {
+        Ok(Self {
+            endpoints: config::endpoints(config)?,
+        })
+    }
+
+    fn deny_all() -> Self {
+        Self::default()
+    }
+
+    fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()> {
+        wire::add_to_linker::<T, RedisHost<'static>>(linker, |data| {
+            let (client, sessions, host) = data.capability::<Self>();
+            RedisHost {
+                client,
+                sessions,
+                host,
+            }
+        })
+    }
+
+    fn new_state(&self) -> Sessions {
+        Sessions::default()
+    }
+
+    /// Connections have no state that a guest could leave behind, so they stay open.
+    fn end_call(&self, _: &mut Sessions) {}
+
+    fn max_request_bytes(&self) -> usize {
+        let limits = self
+            .endpoints
+            .values()
+            .map(|endpoint| endpoint.max_request());
+        limits.max().unwrap_or(0)
+    }
+
+    fn granted(config: &Config) -> Vec<String> {
+        config::names(config)
+    }
+
+    async fn preflight(config: &Config) -> Vec<Finding> {
+        check::servers(config).await
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        self.endpoints
+            .values()
+            .filter_map(|endpoint| check::acl(endpoint))
+            .collect()
+    }
+}

@@ -1,0 +1,113 @@
+//! What `check` reports about the servers that the sink may use.
+
+use std::sync::Arc;
+
+use mz_sink_config::Config;
+use mz_sink_core::check::{Finding, Level};
+use mz_sink_sandbox::budget::Budget;
+
+use crate::cluster::CLUSTER_ACL;
+use crate::config::{self, Endpoint};
+use crate::reply;
+use crate::session::Session;
+
+const CHECK: &str = "redis";
+
+/// For the replies to INFO and CLUSTER SLOTS.
+const BUDGET_BYTES: usize = 64 << 20;
+
+/// Connects to every configured server.
+pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
+    let endpoints = match config::endpoints(config) {
+        Ok(endpoints) => endpoints,
+        Err(error) => return vec![Finding::bad(CHECK, "", Level::Error, error)],
+    };
+    let mut findings = Vec::new();
+    for (name, endpoint) in endpoints {
+        let budget = Budget::new(BUDGET_BYTES, Arc::default());
+        let replies = async { Session::connect(&endpoint, &budget).await?.info().await };
+        match replies.await {
+            Ok(replies) => {
+                let infos: Vec<_> = replies
+                    .iter()
+                    .map(|info| reply::text(info).unwrap_or_default())
+                    .collect();
+                findings.extend(evaluate(&name, &infos));
+            }
+            Err(error) => findings.push(Finding::bad(CHECK, &name, Level::Error, error)),
+        }
+        if user(&endpoint).0.is_none_or(|user| user == "default") {
+            let text = "the sink acts as the default user, which may usually do anything; give it a user with the ACL below";
+            findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
+        }
+    }
+    findings
+}
+
+/// `infos` has the reply to INFO of each primary, or an empty string if it was refused.
+fn evaluate(name: &str, infos: &[&str]) -> Vec<Finding> {
+    fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+        info.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+    let first = infos.first().copied().unwrap_or_default();
+    let valkey = field(first, "valkey_version").map(|version| format!("Valkey {version}"));
+    let Some(server) =
+        valkey.or_else(|| field(first, "redis_version").map(|version| format!("Redis {version}")))
+    else {
+        return vec![Finding::bad(
+            CHECK,
+            name,
+            Level::Warning,
+            "INFO was refused, so the eviction policy is unknown; add +info to the user's ACL",
+        )];
+    };
+    let topology = match field(first, "cluster_enabled") {
+        Some("1") => format!("a cluster of {} primaries", infos.len()),
+        _ => "one primary".into(),
+    };
+    let mut findings = vec![Finding::ok(CHECK, name, format!("{server}, {topology}"))];
+    // The volatile policies evict only keys that expire.
+    let evicts = infos
+        .iter()
+        .filter(|info| field(info, "maxmemory") != Some("0"));
+    if let Some(policy) = evicts
+        .filter_map(|info| field(info, "maxmemory_policy"))
+        .find(|policy| policy.starts_with("allkeys"))
+    {
+        let text = format!(
+            "maxmemory-policy is {policy}, and an evicted key stays missing until its row changes; set it to noeviction or volatile-lru"
+        );
+        findings.push(Finding::bad(CHECK, name, Level::Warning, text));
+    }
+    findings
+}
+
+/// The user's name, and the database.
+fn user(endpoint: &Endpoint) -> (Option<String>, i64) {
+    endpoint.resolve().map_or((None, 0), |resolved| {
+        let info = resolved.login.info;
+        (info.username().map(Into::into), info.db())
+    })
+}
+
+/// The smallest ACL for the rules that the sink has declared.
+pub(crate) fn acl(endpoint: &Endpoint) -> Option<Finding> {
+    let (user, database) = user(endpoint);
+    let user = user
+        .filter(|user| user != "default")
+        .unwrap_or_else(|| "mz_sink".into());
+    let observed = endpoint.observed();
+    if observed.acl.is_empty() {
+        return None;
+    }
+    let mut rules: Vec<&str> = observed.acl.iter().map(String::as_str).collect();
+    rules.push("+info");
+    rules.extend((database != 0).then_some("+select"));
+    rules.extend((!observed.primaries.is_empty()).then_some(CLUSTER_ACL));
+    let text = format!(
+        "the sink asks for no more than: ACL SETUSER {user} reset on >PASSWORD {}",
+        rules.join(" ")
+    );
+    Some(Finding::ok("redis-acl", &endpoint.name, text))
+}

@@ -1,0 +1,156 @@
+//! One connection to one server.
+
+use std::time::Duration;
+
+use mz_sink_sandbox::budget::{Budget, Held};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Cmd, ErrorKind, Pipeline, Value};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::bindings::wire::RedisError;
+use crate::config::{Address, Login};
+use crate::meter::{Meter, Metered};
+
+/// Short enough to try the next sentinel or cluster node during a failover.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Node {
+    connection: MultiplexedConnection,
+    driver: JoinHandle<()>,
+    meter: Meter,
+    timeout: Duration,
+}
+
+impl Node {
+    /// Connects and logs in. The error says what to do, and has no address, because the guest sees it.
+    pub(crate) async fn connect(
+        address: &Address,
+        login: &Login,
+        budget: &Budget,
+    ) -> Result<Self, String> {
+        let connect = async {
+            let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
+            let stream = stream.map_err(|error| {
+                format!("cannot connect ({error}); check the url, and that the server is running")
+            })?;
+            stream
+                .set_nodelay(true)
+                .map_err(|error| error.to_string())?;
+            let Some(tls) = &login.tls else {
+                return Self::log_in(stream, login, budget).await;
+            };
+            let name = ServerName::try_from(address.host.clone())
+                .map_err(|_| "the host name is not valid for TLS")?;
+            let stream = TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
+                // The details name the host.
+                let error = error.to_string();
+                let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end();
+                format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private authority")
+            })?;
+            Self::log_in(stream, login, budget).await
+        };
+        let limit = CONNECT_TIMEOUT.min(login.timeout);
+        let timed_out = || {
+            format!(
+                "no response within {limit:?}; check the url: rediss:// is for a TLS port, and redis:// for any other"
+            )
+        };
+        timeout(limit, connect)
+            .await
+            .unwrap_or_else(|_| Err(timed_out()))
+    }
+
+    async fn log_in(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        login: &Login,
+        budget: &Budget,
+    ) -> Result<Self, String> {
+        let meter = Meter::new(budget);
+        let options = AsyncConnectionConfig::new().set_response_timeout(None);
+        let connected = MultiplexedConnection::new_with_config(
+            &login.info,
+            Metered(stream, meter.clone()),
+            options,
+        )
+        .await;
+        let (connection, driver) = connected.map_err(|error| failure(&error))?;
+        Ok(Self {
+            connection,
+            driver: tokio::spawn(driver),
+            meter,
+            timeout: login.timeout,
+        })
+    }
+
+    /// Whether the server has closed the connection, as it does with idle ones.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.driver.is_finished()
+    }
+
+    /// Returns one reply for each command. The pipeline must not be empty.
+    pub(crate) async fn run(&self, pipeline: &Pipeline) -> Result<Held<Vec<Value>>, RedisError> {
+        let mut connection = self.connection.clone();
+        let replies = timeout(
+            self.timeout,
+            connection.send_packed_commands(pipeline, 0, pipeline.len()),
+        )
+        .await;
+        let permit = self
+            .meter
+            .take()
+            .map_err(|exceeded| RedisError::Limit(exceeded.to_string()))?;
+        match replies {
+            Ok(Ok(replies)) => Ok(Held::new(permit, replies)),
+            Ok(Err(error)) => Err(RedisError::OutcomeUnknown(failure(&error))),
+            Err(_) => Err(RedisError::OutcomeUnknown(format!(
+                "no reply within {:?} (the connection's timeout)",
+                self.timeout
+            ))),
+        }
+    }
+
+    /// Runs a command of the host, whose reply is small.
+    pub(crate) async fn query(&self, command: &mut Cmd) -> Result<Value, String> {
+        let replies = self.run(Pipeline::new().add_command(command.clone())).await;
+        let (mut replies, _) = replies.map_err(RedisError::into_message)?.into_parts();
+        Ok(replies.pop().unwrap_or_default())
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+/// The library's own message can quote a reply, so only its kind is used.
+fn failure(error: &redis::RedisError) -> String {
+    match error.kind() {
+        ErrorKind::AuthenticationFailed => "the login was refused; check the user in the url, and password_secret",
+        ErrorKind::Parse => "the server does not speak the Redis protocol; check the port in the url",
+        ErrorKind::Io => "the connection was closed; if this persists, check whether the server needs rediss:// or client_cert_file",
+        _ => "the database cannot be selected; check its number in the url, and that the user may run SELECT",
+    }
+    .into()
+}
+
+impl RedisError {
+    pub(crate) fn message_mut(&mut self) -> &mut String {
+        match self {
+            Self::Denied(message)
+            | Self::NotSent(message)
+            | Self::OutcomeUnknown(message)
+            | Self::Limit(message)
+            | Self::Invalid(message) => message,
+        }
+    }
+
+    pub(crate) fn into_message(mut self) -> String {
+        std::mem::take(self.message_mut())
+    }
+}

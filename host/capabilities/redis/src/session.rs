@@ -1,0 +1,136 @@
+//! Finds the servers of a connection, and runs requests on them.
+
+use std::sync::Arc;
+
+use mz_sink_sandbox::budget::{Budget, Held};
+use redis::{Value, cmd};
+
+use crate::bindings::wire::RedisError;
+use crate::cluster::Cluster;
+use crate::config::{Address, Endpoint, Resolved};
+use crate::node::Node;
+use crate::reply;
+use crate::request::Request;
+
+/// The open connections of an endpoint.
+pub(crate) enum Session {
+    Primary(Node),
+    Cluster(Box<Cluster>),
+}
+
+impl Session {
+    pub(crate) async fn connect(endpoint: &Arc<Endpoint>, budget: &Budget) -> Result<Self, String> {
+        let shared = endpoint.clone();
+        let resolved = tokio::task::spawn_blocking(move || shared.resolve()).await;
+        let resolved = resolved
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())?;
+        let address = if resolved.sentinels.is_empty() {
+            resolved.address.clone()
+        } else {
+            ask_sentinels(&resolved, budget).await?
+        };
+        let mut result = Self::open(&address, &resolved, budget).await;
+        let mut known = endpoint.observed().primaries.clone();
+        known.retain(|other| *other != address);
+        while let (Err(_), Some(other)) = (&result, known.pop()) {
+            result = Self::open(&other, &resolved, budget).await.or(result);
+        }
+        if let Ok(Self::Cluster(cluster)) = &result {
+            endpoint.observed().primaries = cluster.primaries();
+        }
+        result
+    }
+
+    async fn open(address: &Address, resolved: &Resolved, budget: &Budget) -> Result<Self, String> {
+        let node = Node::connect(address, &resolved.login, budget).await?;
+        // No ACL can deny HELLO. A proxy that does not know it stands for one primary.
+        let hello = node.query(cmd("HELLO").arg(2)).await?;
+        if reply::code(&hello) == Some("NOAUTH") {
+            return Err("the server requires a login; set password_secret".into());
+        }
+        if reply::code(&hello) == Some("DENIED") {
+            return Err("the server is in protected mode; give its user a password, and set password_secret".into());
+        }
+        let field = |name: &str| {
+            let mut pairs = reply::items(&hello).chunks_exact(2);
+            reply::text(&pairs.find(|pair| reply::text(&pair[0]) == Some(name))?[1])
+        };
+        match (field("mode"), field("role")) {
+            (Some("cluster"), _) => Ok(Self::Cluster(Box::new(Cluster::discover(address, node, resolved.login.clone(), budget).await?))),
+            (Some("sentinel"), _) => Err("the server is a sentinel; list it in sentinels, and write the primary's name as the host in url".into()),
+            (_, Some("replica")) => Err("the server is a replica; unless a failover is in progress, name the primary in url".into()),
+            _ => Ok(Self::Primary(node)),
+        }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        match self {
+            Self::Primary(node) => node.is_closed(),
+            Self::Cluster(cluster) => cluster.is_closed(),
+        }
+    }
+
+    /// Returns one reply for each command of the request, MULTI and EXEC included.
+    pub(crate) async fn run(&mut self, request: &Request) -> Result<Held<Vec<Value>>, RedisError> {
+        match self {
+            Self::Primary(node) => node.run(&request.commands).await,
+            Self::Cluster(cluster) => cluster.run(request).await,
+        }
+    }
+
+    /// The reply to INFO of every primary.
+    pub(crate) async fn info(&mut self) -> Result<Vec<Value>, String> {
+        match self {
+            Self::Primary(node) => Ok(vec![node.query(&mut cmd("INFO")).await?]),
+            Self::Cluster(cluster) => {
+                let mut replies = Vec::new();
+                for address in cluster.primaries() {
+                    replies.push(
+                        cluster
+                            .node(&address)
+                            .await?
+                            .query(&mut cmd("INFO"))
+                            .await?,
+                    );
+                }
+                Ok(replies)
+            }
+        }
+    }
+}
+
+/// The address of the primary, from the first sentinel that knows it.
+async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<Address, String> {
+    let mut failure = String::new();
+    for (address, login) in &resolved.sentinels {
+        let asked = async {
+            let node = Node::connect(address, login, budget).await?;
+            let reply = node
+                .query(
+                    cmd("SENTINEL")
+                        .arg("GET-MASTER-ADDR-BY-NAME")
+                        .arg(&resolved.address.host),
+                )
+                .await?;
+            let address = || {
+                let [host, port] = reply::items(&reply) else {
+                    return None;
+                };
+                Some(Address {
+                    host: reply::text(host)?.into(),
+                    port: reply::text(port)?.parse().ok()?,
+                })
+            };
+            address().ok_or_else(|| match reply::code(&reply) {
+                Some(code) => format!("the reply was {code}; check sentinels and sentinel_password_secret"),
+                None => "the primary's name is unknown; the host in url must be the name in `sentinel monitor`".into(),
+            })
+        };
+        match asked.await {
+            Ok(address) => return Ok(address),
+            Err(error) => failure = error,
+        }
+    }
+    Err(format!("no sentinel has named the primary: {failure}"))
+}
