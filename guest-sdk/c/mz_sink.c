@@ -85,6 +85,17 @@ void *cabi_realloc(void *old, size_t old_size, size_t align, size_t size) {
   return made;
 }
 
+// Two arenas take turns, because the last replies can be arguments of the next commands.
+void mz_begin_replies(void) {
+  static arena replies[2];
+  static bool turn;
+  turn = !turn;
+  place = &replies[turn];
+  empty(place);
+}
+
+void mz_end_replies(void) { place = &call_memory; }
+
 // ---- Errors ------------------------------------------------------------------------------------
 
 typedef struct {
@@ -161,12 +172,17 @@ typedef struct {
 
 typedef struct { uint8_t is_error; refusal error; } rejected;
 
+typedef struct { uint8_t is_some; mz_text value; } optional_text;
+
 IMPORT("changes", "[method]batch.info") void mz_host_batch_info(int32_t, mz_batch *);
 IMPORT("changes", "[method]batch.next") void mz_host_batch_next(int32_t, uint32_t, pulled_chunk *);
 IMPORT("changes", "[method]batch.next-json")
 void mz_host_batch_next_json(int32_t, uint32_t, pulled_json *);
 IMPORT("changes", "[method]batch.hash-lines")
 void mz_host_batch_hash_lines(int32_t, const char *, size_t, mz_text *);
+// New in 0.1.1. These names match any compatible version that the world imports.
+IMPORT("changes", "[method]batch.origin")
+void mz_host_batch_origin(int32_t, uint32_t, optional_text *);
 IMPORT("changes", "[method]batch.rewind") void mz_host_batch_rewind(int32_t);
 IMPORT("changes", "[method]batch.reject")
 void mz_host_batch_reject(int32_t, uint64_t, const char *, size_t, const char *, size_t,
@@ -305,6 +321,12 @@ void mz_add_key(mz_buffer *buffer, const mz_view *view, const mz_row *row) {
     add_key_value(buffer, value);
   }
   mz_add(buffer, "]");
+}
+
+mz_text mz_origin(const mz_batch *batch, uint32_t view) {
+  optional_text origin;
+  mz_host_batch_origin(batch->handle, view, &origin);
+  return origin.is_some ? origin.value : (mz_text){0};
 }
 
 void mz_rewind(const mz_batch *batch) { mz_host_batch_rewind(batch->handle); }

@@ -5,6 +5,7 @@
 // Memory: everything that the host hands over belongs to the SDK, and nothing has to be freed.
 // - the context of `sink_open` stays until the next `sink_open`;
 // - rows stay until the next pull, and a response until the next request;
+// - Redis replies stay until the next commands have been sent, so they can be their arguments;
 // - other arguments, and errors, stay until the call returns.
 // Copy what has to live longer into a `mz_buffer`.
 #ifndef MZ_SINK_H
@@ -231,6 +232,10 @@ static inline mz_text mz_bytes(const mz_column_data *column, uint32_t row) {
 
 // ---- Both --------------------------------------------------------------------------------------
 
+// An opaque name for the history that a view's rows come from; absent if there is no such view. It
+// changes when another object takes the view's name, so include it in idempotency keys of your own.
+// The world must import `materialize:sink/changes@0.1.1`.
+mz_text mz_origin(const mz_batch *batch, uint32_t view);
 // Back to the first row.
 void mz_rewind(const mz_batch *batch);
 // Refuses one row, with a category such as `too-large`; the rest is committed.
@@ -281,6 +286,58 @@ typedef struct {
 mz_result mz_read(mz_store *store, const char *path, mz_response *response);
 // Sends JSON with a method such as PATCH. The error is MZ_UNKNOWN if somebody else was faster.
 mz_result mz_change(mz_store *store, const char *method, const char *path, mz_text json);
+
+// ---- Redis and Valkey --------------------------------------------------------------------------
+
+// `connection` is a name in the operator's configuration. In a cluster, each command goes to the
+// primary of its first key, and only the commands for one slot keep their order. SCAN covers all
+// primaries, so treat its cursor as an opaque string.
+
+// The name of a command, then its arguments. They may hold any bytes.
+typedef struct { const mz_text *items; size_t count; } mz_redis_command;
+
+#ifndef __cplusplus
+// A command that lives until the end of the block: `MZ_REDIS_COMMAND(mz_str("GET"), key)`.
+#define MZ_REDIS_COMMAND(...) \
+  ((mz_redis_command){(mz_text[]){__VA_ARGS__}, sizeof((mz_text[]){__VA_ARGS__}) / sizeof(mz_text)})
+#endif
+
+// The type of a reply. The comment says which fields have its value.
+typedef enum {
+  MZ_REDIS_NIL,
+  MZ_REDIS_INT,     // integer
+  MZ_REDIS_STRING,  // text: a bulk string, or a status such as `OK`
+  MZ_REDIS_ERROR,   // text, without the keys and arguments that it quotes; the code comes first
+  MZ_REDIS_ARRAY,   // items, count
+} mz_redis_type;
+
+typedef struct mz_redis_reply {
+  mz_redis_type type;
+  int64_t integer;
+  mz_text text;
+  const struct mz_redis_reply *items;
+  size_t count;
+} mz_redis_reply;
+
+// Sends the commands together, and sets `*replies` to one reply for each, unless `replies` is NULL.
+// An error reply does not stop later commands: the result is `mz_redis_check` of the first one.
+// After any other error, `*replies` is NULL.
+mz_result mz_redis_pipeline(const char *connection, const mz_redis_command *commands, size_t count,
+                            const mz_redis_reply **replies);
+// The same between MULTI and EXEC. If the server refuses to queue a command, none is run and each
+// reply is an error. Nothing is rolled back.
+mz_result mz_redis_transaction(const char *connection, const mz_redis_command *commands,
+                               size_t count, const mz_redis_reply **replies);
+// A pipeline of one command.
+mz_result mz_redis_run(const char *connection, mz_redis_command command,
+                       const mz_redis_reply **reply);
+// An error if the reply is one: retryable during a restart, a failover or a lack of memory, and
+// otherwise permanent.
+mz_result mz_redis_check(const mz_redis_reply *reply);
+// Whether it is a cluster, where the keys of a script or a transaction must be in one slot.
+mz_result mz_redis_is_cluster(const char *connection, bool *is_cluster);
+// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to print.
+void mz_redis_declare_acl(const char *connection, const mz_text *rules, size_t count);
 
 // ---- Log, time, randomness ---------------------------------------------------------------------
 

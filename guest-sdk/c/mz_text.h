@@ -1,4 +1,4 @@
-// What the two sources of the SDK share. Sinks use `mz_sink.h`.
+// What the sources of the SDK share. Sinks use `mz_sink.h`.
 #ifndef MZ_TEXT_H
 #define MZ_TEXT_H
 
@@ -13,5 +13,8 @@ size_t mz_find(mz_text text, size_t at, char wanted);
 bool mz_next_field(mz_text object, size_t *at, mz_text *name, mz_text *value);
 // Ends the sink if there is no memory. The host then names `limits.memory`.
 void *mz_checked(void *memory);
+// What the host hands over between these two calls stays until the end of the next such pair.
+void mz_begin_replies(void);
+void mz_end_replies(void);
 
 #endif

@@ -18,6 +18,20 @@ type Batch struct {
 	handle     int32
 }
 
+// Origin returns an opaque name for the history that a view's rows come from; "" if there is no
+// such view. It changes when another object takes the view's name, so include it in idempotency
+// keys of your own. The world must import materialize:sink/changes@0.1.1.
+func Origin(batch *Batch, view *View) string {
+	// Not a method: the linker keeps all exported methods in programs that look them up by
+	// reflection, and these would no longer build with contract 0.1.0.
+	for index := range batch.views {
+		if batch.views[index].Name == view.Name {
+			return origin(batch.handle, uint32(index))
+		}
+	}
+	return ""
+}
+
 // Change is one row that was put or deleted.
 type Change struct {
 	// Position is for Reject.

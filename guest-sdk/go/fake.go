@@ -13,6 +13,9 @@ type Fake struct {
 	// Server answers requests. Without a response, the sink does not learn whether the server got
 	// the request.
 	Server func(Request) *Response
+	// Redis answers the commands of all connections, none of which is to a cluster. An error
+	// stands for a call without replies.
+	Redis func(RedisCommand) (RedisReply, error)
 	// Rejected has the positions of refused rows.
 	Rejected []uint64
 	rows     []string
@@ -41,6 +44,8 @@ func nextJSON(int32, uint32) (string, error) {
 func next(int32, uint32) (*Chunk, error) {
 	return nil, Permanent("fake", "a native test has no columns")
 }
+
+func origin(_ int32, view uint32) string { return fmt.Sprint("origin-", view) }
 
 func rewind(int32) { fake.pulled = 0 }
 
@@ -72,6 +77,21 @@ func (exchange *Exchange) Wait() (*Response, error) {
 	}
 	return nil, Unknown("no-answer", "the server did not answer")
 }
+
+func redisSend(_ Redis, commands []RedisCommand, _ bool) (replies []RedisReply, _ error) {
+	for _, command := range commands {
+		reply, err := fake.Redis(command)
+		if err != nil {
+			return nil, err
+		}
+		replies = append(replies, reply)
+	}
+	return replies, nil
+}
+
+func redisIsCluster(Redis) (bool, error) { return false, nil }
+
+func redisDeclareACL(Redis, []string) {}
 
 // Log writes a line to the host's log. Neither the message nor the fields may have row values.
 func Log(_ Level, message string, fields ...Header) { fmt.Println(message, fields) }

@@ -19,6 +19,9 @@ func hostNextJSON(batch int32, size uint32, result area)
 //go:wasmimport materialize:sink/changes@0.1.0 [method]batch.hash-lines
 func hostHashLines(batch int32, lines string, result area)
 
+//go:wasmimport materialize:sink/changes@0.1.1 [method]batch.origin
+func hostOrigin(batch int32, view uint32, result area)
+
 //go:wasmimport materialize:sink/changes@0.1.0 [method]batch.rewind
 func rewind(batch int32)
 
@@ -112,6 +115,16 @@ func hashLines(batch int32, lines string) (hashes string) {
 	return
 }
 
+func origin(batch int32, view uint32) (name string) {
+	outside(func(result area) {
+		hostOrigin(batch, view, result)
+		if read[uint8](result) != 0 {
+			name = text(result + 4)
+		}
+	})
+	return
+}
+
 func reject(batch int32, position uint64, category, message string) (err error) {
 	outside(func(result area) {
 		hostReject(batch, position, category, message, result)
@@ -127,15 +140,19 @@ func pairs(headers []Header) ([]uint32, *runtime.Pinner) {
 	var pinner runtime.Pinner
 	layout := make([]uint32, 0, 4*len(headers)+1)
 	for _, header := range headers {
-		for _, part := range [2]string{header.Name, header.Value} {
-			start := unsafe.StringData(part)
-			if len(part) > 0 {
-				pinner.Pin(start)
-			}
-			layout = append(layout, uint32(uintptr(unsafe.Pointer(start))), uint32(len(part)))
-		}
+		layout = appendString(layout, header.Name, &pinner)
+		layout = appendString(layout, header.Value, &pinner)
 	}
 	return layout, &pinner
+}
+
+// Appends the address and size of a string, and pins it.
+func appendString(layout []uint32, value string, pinner *runtime.Pinner) []uint32 {
+	start := unsafe.StringData(value)
+	if len(value) > 0 {
+		pinner.Pin(start)
+	}
+	return append(layout, address(start), uint32(len(value)))
 }
 
 func httpError(place area) error {

@@ -168,6 +168,12 @@ export interface Batch extends Iterable<Change> {
   chunks<Values = Row>(options?: PullOptions): Iterable<Change<Values>[]>;
   /** The SHA-256 of a text without line breaks, in hex. The host computes it much faster. */
   digest(text: string): string;
+  /**
+   * An opaque name for the history that a view's rows come from; undefined if there is no such view.
+   * It changes when another object takes the view's name, so include it in idempotency keys of your
+   * own. The world must export `materialize:sink/sink@0.1.1`.
+   */
+  origin(view: View): string | undefined;
   /** Goes back to the first row. */
   rewind(): void;
   /** Rejects one row; the rest may still be committed. Neither text may contain a row value. */
@@ -351,6 +357,64 @@ export class CheckpointTable {
     next: string,
     write: (transaction: Transaction) => T,
   ): T;
+}
+
+export type RedisArgument = string | number | bigint | Uint8Array;
+
+/** The name of a command, then its arguments. */
+export type RedisCommand = readonly RedisArgument[];
+
+/** Integers are BigInt. A status, such as `OK`, is a string like any other. */
+export type RedisReply = null | bigint | string | Uint8Array | redis.ErrorReply | RedisReply[];
+
+export interface RedisOptions {
+  /** Whether strings are returned as `Uint8Array`. Otherwise, invalid UTF-8 in them is replaced. */
+  bytes?: boolean;
+  /** With `false`, error replies are returned instead of thrown. Those in arrays always are. */
+  throwOnError?: boolean;
+}
+
+/**
+ * Redis and Valkey, over connections that the operator has named in the configuration. Errors are
+ * `SinkError`s. In a cluster, each command goes to the primary of its first key, and only the commands
+ * for one slot keep their order. SCAN covers all primaries, so treat its cursor as an opaque string.
+ */
+export namespace redis {
+  /** Runs one command. */
+  function command(connection: string, command: RedisCommand, options?: RedisOptions): RedisReply;
+  /**
+   * Sends the commands together, and returns one reply for each. An error reply does not stop later
+   * commands. The first one is thrown.
+   */
+  function pipeline(
+    connection: string,
+    commands: Iterable<RedisCommand>,
+    options?: RedisOptions,
+  ): RedisReply[];
+  /**
+   * The same between MULTI and EXEC. If the server refuses to queue a command, none is run and each
+   * reply is an error. Nothing is rolled back.
+   */
+  function transaction(
+    connection: string,
+    commands: Iterable<RedisCommand>,
+    options?: RedisOptions,
+  ): RedisReply[];
+  /** Whether it is a cluster, where the keys of a script or a transaction must be in one slot. */
+  function isCluster(connection: string): boolean;
+  /** Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to print. */
+  function declareAcl(connection: string, rules: Iterable<string>): void;
+
+  /** An error reply. It is the `cause` of the `SinkError` that is thrown for it. */
+  class ErrorReply {
+    constructor(message: string);
+    /** The first word of the message, such as `WRONGTYPE`. */
+    readonly code: string;
+    /** The server's text, without the keys and arguments that it quotes. */
+    readonly message: string;
+    /** Retryable during a restart, a failover or a lack of memory, and otherwise permanent. */
+    toSinkError(): SinkError;
+  }
 }
 
 type LogLine = (message: string, fields?: Record<string, unknown>) => void;

@@ -8,3 +8,4 @@ export * as http from './src/http.js';
 export * as log from './src/log.js';
 export * as postgres from './src/postgres.js';
 export * as random from './src/random.js';
+export * as redis from './src/redis.js';

@@ -58,6 +58,10 @@ void mz_host_batch_hash_lines(int32_t handle, const char *text, size_t size, mz_
   CHECK(handle == 7 && text != NULL && size > 0);
   *hashes = given("ab\n");
 }
+void mz_host_batch_origin(int32_t handle, uint32_t view, optional_text *origin) {
+  CHECK(handle == 7);
+  *origin = (optional_text){view == 0, given("u1")};
+}
 void mz_host_batch_rewind(int32_t handle) { CHECK(handle == 7); pulls = 0; }
 void mz_host_batch_reject(int32_t handle, uint64_t row, const char *category, size_t category_size,
                           const char *message, size_t message_size, rejected *result) {
@@ -302,11 +306,22 @@ static void test_broken_json(void) {
   mz_free(&out);
 }
 
+static void test_origin(void) {
+  mz_batch batch = {.handle = 7};
+  SAYS(mz_origin(&batch, 0), "u1");
+  CHECK(mz_origin(&batch, 1).data == NULL);
+}
+
+#include "redis_test.c"
+
 int main(void) {
   test_a_sink();
   test_columns();
   test_text();
   test_the_host();
   test_broken_json();
+  test_origin();
+  test_redis_replies();
+  test_redis_errors();
   printf("%u passed, 0 failed\n", checks);
 }

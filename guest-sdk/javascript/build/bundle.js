@@ -42,7 +42,7 @@ export async function bundle(project) {
       conditions: ['mz-sink-component', 'module'],
       logLevel: 'silent',
       absWorkingDir: folder,
-      plugins: [globals(project), contract(), noNode()],
+      plugins: [globals(project), contract(project), noNode()],
     });
   } catch (error) {
     if (!error.errors) throw error;
@@ -79,13 +79,20 @@ function globals({ capabilities, folder }) {
   };
 }
 
-/** Keeps the contract's interfaces as imports, and removes those that nothing uses. */
-function contract() {
+/**
+ * Keeps the contract's interfaces as imports, in the versions that the world names, and removes
+ * those that nothing uses.
+ */
+function contract({ versions }) {
+  const inWorld = (path) => {
+    const [start, name] = CONTRACT.exec(path);
+    return versions.has(name) ? start + versions.get(name) : path;
+  };
   return {
     name: 'contract',
     setup(build) {
       build.onResolve({ filter: CONTRACT }, ({ path }) => ({
-        path,
+        path: inWorld(path),
         external: true,
         sideEffects: false,
       }));

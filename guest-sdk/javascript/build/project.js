@@ -10,10 +10,10 @@ import { Refusal } from './refusal.js';
 export const WITH_GLOBALS = ['http', 'log', 'clock', 'random'];
 
 /** The interfaces of the contract that a world may import, apart from the one for the rows. */
-const CAPABILITIES = [...WITH_GLOBALS, 'postgres'];
+const CAPABILITIES = [...WITH_GLOBALS, 'postgres', 'redis'];
 
-/** The version of the contract that this SDK is for. */
-const CONTRACT = '0.1.0';
+/** The versions of the contract that this SDK is for. A world may mix them. */
+const CONTRACTS = ['0.1.0', '0.1.1'];
 
 const SOURCES = ['src/sink.ts', 'src/sink.js'];
 
@@ -31,7 +31,7 @@ export async function readProject(folder) {
   return { folder, name, source: join(folder, source), ...readWorld(world) };
 }
 
-/** Returns the name and the capabilities of the world. */
+/** Returns the name of the world, the version of each interface, and the capabilities. */
 function readWorld(text) {
   const code = text.replace(/\/\/.*$/gm, '');
   const world = /\bworld\s+([\w-]+)/.exec(code)?.[1];
@@ -41,17 +41,19 @@ function readWorld(text) {
       'wit/world.wit includes another world: name each import, so that operators see what the sink asks for',
     );
   }
-  for (const [, version] of code.matchAll(/materialize:sink\/[\w-]+@([\w.+-]+)/g)) {
-    if (version !== CONTRACT) {
+  const versions = new Map();
+  for (const [, name, version] of code.matchAll(/materialize:sink\/([\w-]+)@([\w.+-]+)/g)) {
+    versions.set(name, version);
+    if (!CONTRACTS.includes(version)) {
       throw new Refusal(
-        `wit/world.wit names version ${version} of the contract, but this SDK is for ${CONTRACT}: change the version, or use the SDK for ${version}`,
+        `wit/world.wit names version ${version} of the contract, but this SDK is for ${CONTRACTS.join(' and ')}: change the version, or use the SDK for ${version}`,
       );
     }
   }
   const imports = [...code.matchAll(/\bimport\s+materialize:sink\/([\w-]+)/g)].map(
     ([, name]) => name,
   );
-  return { world, capabilities: CAPABILITIES.filter((name) => imports.includes(name)) };
+  return { world, versions, capabilities: CAPABILITIES.filter((name) => imports.includes(name)) };
 }
 
 async function read(folder, name, purpose) {

@@ -109,6 +109,17 @@ export class Batch {
     return this.changes();
   }
 
+  origin({ name }) {
+    if (!this.#host.origin) {
+      throw permanent(
+        'old-contract',
+        'batch.origin needs contract 0.1.1: export materialize:sink/sink@0.1.1 in wit/world.wit',
+      );
+    }
+    const index = this.#shared.layouts.findIndex((layout) => layout.view.name === name);
+    return index < 0 ? undefined : this.#host.origin(index);
+  }
+
   rewind() {
     this.#host.rewind();
   }

@@ -95,7 +95,7 @@ export class Transaction {
   }
 
   copyIn(sql, pieces) {
-    const isOne = typeof pieces === 'string' || pieces instanceof Uint8Array;
+    const isOne = typeof pieces === 'string' || isBytes(pieces);
     this.runAll([]);
     const copy = asked(ERRORS, () => this.#host.copyIn(sql));
     try {
@@ -134,7 +134,7 @@ function statementOf({ sql, params = [] }) {
 
 function valueOf(param, index) {
   if (param === null) return { tag: 'null' };
-  if (param instanceof Uint8Array) return { tag: 'bytes', val: param };
+  if (isBytes(param)) return { tag: 'bytes', val: param };
   switch (typeof param) {
     case 'string':
       return { tag: 'text', val: param };
@@ -158,4 +158,9 @@ function valueOf(param, index) {
 function outcomeOf({ affected, rows }) {
   const plain = ({ tag, val }) => (tag === 'null' ? null : val);
   return { affected: Number(affected), rows: rows.map((row) => row.map(plain)) };
+}
+
+// Bytes from the host belong to another realm, so `instanceof` is false for them.
+function isBytes(value) {
+  return ArrayBuffer.isView(value) && value[Symbol.toStringTag] === 'Uint8Array';
 }

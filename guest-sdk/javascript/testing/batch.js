@@ -65,6 +65,10 @@ export class MemoryBatch {
       .join('');
   }
 
+  origin(view) {
+    return `origin-${view}`;
+  }
+
   rewind() {
     this.#next = 0;
   }

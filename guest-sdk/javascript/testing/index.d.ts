@@ -1,4 +1,4 @@
-import type { ColumnType, Outcome, Refusal, Sink } from '../index.js';
+import type { ColumnType, Outcome, RedisReply, Refusal, Sink } from '../index.js';
 
 /** `{ name: 'items', key: ['id'], columns: { id: 'int64', price: 'numeric' } }` */
 export interface TestView {
@@ -97,6 +97,23 @@ export function pglite(
   database: { execProtocolRawSync(message: Uint8Array): Uint8Array },
   protocol: { serialize: any; Parser: any },
 ): AnswerStatement;
+
+/** A Redis command. Numbers are strings here. `MULTI` and `EXEC` are commands, too. */
+export type TestCommand = (string | Uint8Array)[];
+
+/**
+ * Answers all Redis commands from now on; `undefined` stands for `OK`. There is one connection,
+ * whatever its name, and it is not to a cluster.
+ */
+export function fakeRedis(answer: (command: TestCommand) => RedisReply | number | void): {
+  commands: TestCommand[];
+};
+
+/** The function throws this when there are no replies. */
+export function redisFailure(
+  tag: 'denied' | 'not-sent' | 'outcome-unknown' | 'limit' | 'invalid',
+  text?: string,
+): unknown;
 
 /** The pauses that sinks have made with `clock.sleep`, in milliseconds. A test does not wait. */
 export const pauses: number[];

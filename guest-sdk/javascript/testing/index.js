@@ -8,6 +8,7 @@ export { fakeHttp, maybeSent, notSent } from './host/http.js';
 export { pauses } from './host/clock.js';
 export { lines as logLines } from './host/log.js';
 export { connectionLost, fakePostgres, refused } from './host/postgres.js';
+export { fakeRedis, redisFailure } from './host/redis.js';
 export { pglite } from './pglite.js';
 
 /** Creates and opens a sink, and returns an object whose methods call it. */

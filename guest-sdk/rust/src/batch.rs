@@ -32,6 +32,13 @@ pub trait Batch {
     /// Describes the batch.
     fn info(&self) -> Info;
 
+    /// An opaque name for the history that a view's rows come from. It changes when another object takes
+    /// the view's name, so include it in new schemes for idempotency keys. `None` if it is unknown.
+    fn origin(&self, view: usize) -> Option<String> {
+        let _ = view;
+        None
+    }
+
     /// Returns the next rows, about `max_bytes` at most; `None` at the end.
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError>;
 

@@ -10,11 +10,12 @@ use crate::sink::{Context, Envelope, Guarantee, Maintain, ReadBack, Retire, Sink
 use crate::view::{Column, ColumnType, View};
 
 mod postgres;
+mod redis;
 
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "wit/v0.1",
+        path: "wit/v0.1.1",
         world: "plugin",
         pub_export_macro: true,
         export_macro_name: "export_component",
@@ -26,13 +27,13 @@ pub mod bindings {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod maintained {
     wit_bindgen::generate!({
-        path: "wit/v0.1",
+        path: "wit/v0.1.1",
         world: "maintained",
         pub_export_macro: true,
         export_macro_name: "export_maintenance",
         default_bindings_module: "mz_sink_guest::component::maintained",
         with: {
-            "materialize:sink/types@0.1.0": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -41,13 +42,13 @@ pub mod maintained {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod readable {
     wit_bindgen::generate!({
-        path: "wit/v0.1",
+        path: "wit/v0.1.1",
         world: "readable",
         pub_export_macro: true,
         export_macro_name: "export_read_back",
         default_bindings_module: "mz_sink_guest::component::readable",
         with: {
-            "materialize:sink/types@0.1.0": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -56,13 +57,13 @@ pub mod readable {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod retirable {
     wit_bindgen::generate!({
-        path: "wit/v0.1",
+        path: "wit/v0.1.1",
         world: "retirable",
         pub_export_macro: true,
         export_macro_name: "export_retirement",
         default_bindings_module: "mz_sink_guest::component::retirable",
         with: {
-            "materialize:sink/types@0.1.0": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -191,6 +192,10 @@ impl Batch for wire::Batch {
             bytes: info.bytes,
             snapshot_of: info.snapshot_of,
         }
+    }
+
+    fn origin(&self, view: usize) -> Option<String> {
+        changes::Batch::origin(self, view.try_into().ok()?)
     }
 
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {

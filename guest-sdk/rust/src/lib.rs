@@ -14,7 +14,7 @@
 //! # Capabilities
 //!
 //! A sink gets each capability through a trait bound on its host type: [`Http`], [`Log`],
-//! [`Clock`], [`Random`], [`Postgres`](postgres::Postgres). A finished component imports only the capabilities that the sink really
+//! [`Clock`], [`Random`], [`Postgres`](postgres::Postgres), [`Redis`](redis::Redis). A finished component imports only the capabilities that the sink really
 //! calls. These imports are the permissions that an operator sees and grants.
 //!
 //! ```
@@ -87,6 +87,7 @@ mod json_rows;
 pub mod nested;
 mod panics;
 pub mod postgres;
+pub mod redis;
 mod sink;
 mod stored_view;
 pub mod testing;

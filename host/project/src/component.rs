@@ -54,12 +54,14 @@ fn encode(project: &Path, module: &[u8]) -> Result<Vec<u8>, String> {
     let wit = project.join("wit");
     // The sinks of this repository have no copy of the contract.
     if !wit.join("deps").exists() {
-        let mut contract = SourceMap::default();
-        for (name, text) in template::contract() {
-            contract.push_str(name, text);
+        for files in template::contracts() {
+            let mut contract = SourceMap::default();
+            for (name, text) in files {
+                contract.push_str(name, text);
+            }
+            let contract = contract.parse().map_err(|(_, error)| text(error))?;
+            resolve.push_group(contract).map_err(text)?;
         }
-        let contract = contract.parse().map_err(|(_, error)| text(error))?;
-        resolve.push_group(contract).map_err(text)?;
     }
     let (package, _) = resolve.push_dir(&wit).map_err(text)?;
     let module = described(module.to_owned(), &resolve, package)?;

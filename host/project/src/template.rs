@@ -17,6 +17,13 @@ const PAGE: (&str, Option<&str>) = ("guest-sdk/README.md", Some("sdk/CONTRACT.md
 /// The page about `mz-wasm-sink test`.
 const TESTING: (&str, Option<&str>) = ("guest-sdk/TESTING.md", Some("sdk/TESTING.md"));
 
+/// The version that the SDKs other than Rust's export, and import most interfaces from.
+const CONTRACT_0_1_0: (&str, Option<&str>) = ("wit/v0.1/", Some("wit/deps/materialize-sink/"));
+
+/// A world can name its additions beside the interfaces of 0.1.0.
+const CONTRACT_0_1_1: (&str, Option<&str>) =
+    ("wit/v0.1.1/", Some("wit/deps/materialize-sink-0.1.1/"));
+
 const RUST: Places = &[
     PAGE,
     TESTING,
@@ -24,7 +31,7 @@ const RUST: Places = &[
     ("guest-sdk/rust/", Some("sdk/rust/")),
     ("guest-sdk/text/", Some("sdk/text/")),
     ("sinks/examples/kv/rust/src/", Some("src/")),
-    ("wit/v0.1/", Some("wit/v0.1/")),
+    ("wit/v0.1.1/", Some("wit/v0.1.1/")),
     // The versions that this release was tested with; cargo removes those that a sink does not
     // need.
     ("Cargo.lock", Some("Cargo.lock")),
@@ -36,7 +43,8 @@ const JAVASCRIPT: Places = &[
     ("guest-sdk/javascript/template/", Some("")),
     ("guest-sdk/javascript/template-typescript/", None),
     ("guest-sdk/javascript/", Some("sdk/")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 const TYPESCRIPT: Places = &[
@@ -45,7 +53,8 @@ const TYPESCRIPT: Places = &[
     ("guest-sdk/javascript/template-typescript/", Some("")),
     ("guest-sdk/javascript/template/", None),
     ("guest-sdk/javascript/", Some("sdk/")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 const C: Places = &[
@@ -54,7 +63,8 @@ const C: Places = &[
     ("guest-sdk/c/template/", Some("")),
     ("guest-sdk/c/", Some("sdk/")),
     ("sinks/examples/kv/c/src/", Some("src/")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 const GO: Places = &[
@@ -63,14 +73,16 @@ const GO: Places = &[
     ("guest-sdk/go/template/", Some("")),
     ("guest-sdk/go/", Some("sdk/")),
     ("sinks/examples/kv/go/main", Some("main")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 const WIT: Places = &[
     PAGE,
     TESTING,
     ("guest-sdk/wit/template/", Some("")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 const PYTHON: Places = &[
@@ -78,7 +90,8 @@ const PYTHON: Places = &[
     TESTING,
     ("guest-sdk/python/template/", Some("")),
     ("guest-sdk/python/", Some("sdk/")),
-    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
 ];
 
 /// A file of a new project.
@@ -191,10 +204,12 @@ fn workspace() -> toml::Value {
     manifest["workspace"].clone()
 }
 
-/// The files of the contract, by name.
-pub(crate) fn contract() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let named = |(path, text): &(&'static str, _)| Some((path.strip_prefix("wit/v0.1/")?, *text));
-    FILES.iter().filter_map(named)
+/// For each version of the contract, its files by name.
+pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 2] {
+    [CONTRACT_0_1_0, CONTRACT_0_1_1].map(|(folder, _)| {
+        let files = FILES.iter();
+        files.filter_map(move |&(path, text)| Some((path.strip_prefix(folder)?, text)))
+    })
 }
 
 /// An embedded file; empty when there is none.
@@ -228,8 +243,10 @@ mod tests {
             let page = &page.expect("the page about the contract").text;
             assert!(page.contains("JavaScript (all of it):"), "{page}");
             assert!(!page.contains("]("), "{page}");
-            let contract = |file: &&File| file.path.ends_with("types.wit");
-            assert_eq!(files.iter().filter(contract).count(), 1, "{language}");
+            let count = |name| files.iter().filter(|it| it.path.ends_with(name)).count();
+            let versions = if language == Language::Rust { 1 } else { 2 };
+            assert_eq!(count("types.wit"), versions, "{language}");
+            assert_eq!(count("redis.wit"), 1, "{language}");
             let mut paths: Vec<_> = files.iter().map(|file| &file.path).collect();
             paths.sort();
             paths.dedup();

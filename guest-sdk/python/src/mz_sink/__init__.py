@@ -1,9 +1,9 @@
 """Write a Materialize sink in Python.
 
 A sink is a class with `describe`, `open`, `checkpoint` and `write`. `python -m mz_sink.build` makes
-a component from it. The modules `mz_sink.http`, `mz_sink.postgres`, `mz_sink.log`, `mz_sink.clock` and
-`mz_sink.random` provide HTTP, PostgreSQL, log lines, time and random numbers. Each needs an import in
-`wit/world.wit`.
+a component from it. The modules `mz_sink.http`, `mz_sink.postgres`, `mz_sink.redis`, `mz_sink.log`,
+`mz_sink.clock` and `mz_sink.random` provide HTTP, PostgreSQL, Redis, log lines, time and random numbers.
+Each needs an import in `wit/world.wit`.
 """
 
 from mz_sink.batch import Batch, Change

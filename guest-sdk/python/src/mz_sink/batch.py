@@ -32,6 +32,7 @@ class HostBatch(Protocol):
     snapshot_of: list[int]
 
     def next_json(self, max_bytes: int) -> str | None: ...
+    def origin(self, view: int) -> str | None: ...
     def rewind(self) -> None: ...
     def reject(self, row: int, category: str, message: str) -> None: ...
 
@@ -88,6 +89,13 @@ class Batch:
     def __iter__(self) -> Iterator[Change]:
         for chunk in self.chunks():
             yield from chunk
+
+    def origin(self, view: View) -> str | None:
+        """An opaque name for the history that a view's rows come from; None if there is no such
+        view. It changes when another object takes the view's name, so include it in idempotency
+        keys of your own. The world must export `materialize:sink/sink@0.1.1`."""
+        names = [layout.view.name for layout in self._layouts]
+        return self._host.origin(names.index(view.name)) if view.name in names else None
 
     def rewind(self) -> None:
         """Goes back to the first row."""

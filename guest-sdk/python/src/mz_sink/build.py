@@ -18,7 +18,11 @@ from pathlib import Path
 from mz_sink import host
 
 CONTRACT = "0.1.0"
-"""The version of the contract that this SDK is for."""
+"""The oldest version of the contract that this SDK is for."""
+CONTRACTS = (CONTRACT, "0.1.1")
+"""All these versions. A world may mix them."""
+ADDED_IN = {"redis": "0.1.1"}
+"""The first version of each interface that the oldest one does not have."""
 
 APP = """\
 from mz_sink import imports, runtime
@@ -92,10 +96,10 @@ def _read_world(text: str) -> tuple[str, tuple[str, ...]]:
             "the sink asks for"
         )
     for version in re.findall(r"materialize:sink/[\w-]+@([\w.+-]+)", code):
-        if version != CONTRACT:
+        if version not in CONTRACTS:
             raise Refusal(
                 f"wit/world.wit names version {version} of the contract, but this SDK is for "
-                f"{CONTRACT}: change the version, or use the SDK for {version}"
+                f"{' and '.join(CONTRACTS)}: change the version, or use the SDK for {version}"
             )
     imports = re.findall(r"\bimport\s+materialize:sink/([\w-]+)", code)
     return world[1], tuple(name for name in host.CAPABILITIES if name in imports)
@@ -128,7 +132,7 @@ def check(project: Project) -> None:
     for name in sorted(host.needed - set(project.capabilities)):
         raise Refusal(
             f"the sink uses {name}, which its world does not have: add "
-            f"`import materialize:sink/{name}@0.1.0;` to wit/world.wit"
+            f"`import materialize:sink/{name}@{ADDED_IN.get(name, CONTRACT)};` to wit/world.wit"
         )
 
 

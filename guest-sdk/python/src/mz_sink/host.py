@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-CAPABILITIES = ("http", "log", "clock", "random", "postgres")
+CAPABILITIES = ("http", "log", "clock", "random", "postgres", "redis")
 
 present: dict[str, Any] = {}
 """For each capability, a module or object with the functions of the contract's interface."""
@@ -50,3 +50,14 @@ class Refusal(Exception):
         self.table = table
         self.column = column
         self.constraint = constraint
+
+
+class ErrorReply(Exception):
+    """An error reply of a Redis server."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        self.code = message.partition(" ")[0]
+        """The first word of the message, such as `WRONGTYPE`."""
+        self.message = message
+        """The server's text, without the keys and arguments that it quotes."""

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import importlib
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Self, TypeVar
 
 from componentize_py_types import Err
 
 from mz_sink import host
 from mz_sink.errors import Permanent, Retryable
-from mz_sink.host import Refusal, Refused
+from mz_sink.host import ErrorReply, Refusal, Refused
 
 T = TypeVar("T")
 
@@ -20,7 +20,7 @@ def connect(capabilities: tuple[str, ...]) -> None:
     """Gives the SDK the interfaces that the component's world imports."""
     for name in capabilities:
         interface = importlib.import_module(f"wit_world.imports.{name}")
-        adapters = {"http": _Http, "log": _Log, "postgres": _Postgres}
+        adapters = {"http": _Http, "log": _Log, "postgres": _Postgres, "redis": _Redis}
         host.present[name] = adapters.get(name, lambda found: found)(interface)
 
 
@@ -40,6 +40,15 @@ class HostBatch:
 
     def next_json(self, max_bytes: int) -> str | None:
         return self._pulled(lambda: self._batch.next_json(max_bytes))
+
+    def origin(self, view: int) -> str | None:
+        if not hasattr(self._batch, "origin"):
+            raise Permanent(
+                "old-contract",
+                "batch.origin needs contract 0.1.1: export materialize:sink/sink@0.1.1 in "
+                "wit/world.wit",
+            )
+        return self._batch.origin(view)
 
     def rewind(self) -> None:
         self._batch.rewind()
@@ -158,6 +167,43 @@ class _Copy:
 
     def __exit__(self, *raised: object) -> None:
         self._copy.__exit__(*raised)
+
+
+class _Redis:
+    def __init__(self, interface: Any) -> None:
+        self._interface = interface
+        self.declare_acl = interface.declare_acl
+
+    def pipeline(self, connection: str, commands: list[list[bytes]]) -> list[Any]:
+        return self._send(self._interface.pipeline, connection, commands)
+
+    def transaction(self, connection: str, commands: list[list[bytes]]) -> list[Any]:
+        return self._send(self._interface.transaction, connection, commands)
+
+    def is_cluster(self, connection: str) -> bool:
+        return _asked(lambda: self._interface.is_cluster(connection))
+
+    def _send(self, call: Any, connection: str, commands: list[list[bytes]]) -> list[Any]:
+        wire = [[self._argument(argument) for argument in command] for command in commands]
+        values = iter(_asked(lambda: call(connection, wire)))
+        return [self._reply(values) for _ in commands]
+
+    def _argument(self, argument: bytes) -> Any:
+        try:
+            # The runtime never frees bytes that it passes to the host.
+            return self._interface.Argument_Text(argument.decode())
+        except UnicodeDecodeError:
+            return self._interface.Argument_Bytes(argument)
+
+    def _reply(self, values: Iterator[Any]) -> Any:
+        """Takes one reply from values in prefix order."""
+        value = next(values)
+        if isinstance(value, self._interface.Value_Array):
+            return [self._reply(values) for _ in range(value.value)]
+        if isinstance(value, self._interface.Value_Error):
+            return ErrorReply(value.value)
+        # Only the case for nil has no value.
+        return getattr(value, "value", None)
 
 
 class _Log:

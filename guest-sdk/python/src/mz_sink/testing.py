@@ -18,6 +18,8 @@ from mz_sink.calls import Calls
 from mz_sink.fake_postgres import FakePostgres as FakePostgres
 from mz_sink.fake_postgres import Sent as Sent
 from mz_sink.fake_postgres import connection_lost as connection_lost
+from mz_sink.fake_redis import FakeRedis as FakeRedis
+from mz_sink.fake_redis import redis_failure as redis_failure
 from mz_sink.sink import Column, Context, Sink, View
 from mz_sink.values import FLOATS, float_text
 
@@ -155,6 +157,9 @@ class MemoryBatch:
             taken.append(text)
         self._next += len(taken)
         return f"[{','.join(taken)}]" if taken else None
+
+    def origin(self, view: int) -> str | None:
+        return f"origin-{view}"
 
     def rewind(self) -> None:
         self._next = 0

@@ -7,6 +7,7 @@ mod exactness;
 mod memory;
 mod misbehaviour;
 mod projects;
+mod redis;
 
 /// Makes a test of each function for each language. The function gets the name of the component.
 macro_rules! in_each_language {

@@ -1,0 +1,61 @@
+//! The capability to use Redis, in a component.
+
+use super::Imports;
+use super::bindings::materialize::sink::redis as wire;
+use crate::redis::{Command, Redis, RedisError, Reply};
+
+impl Redis for Imports {
+    fn pipeline(&self, connection: &str, commands: Vec<Command>) -> Result<Vec<Reply>, RedisError> {
+        Ok(replies(wire::pipeline(connection, &lower(commands))?))
+    }
+
+    fn transaction(
+        &self,
+        connection: &str,
+        commands: Vec<Command>,
+    ) -> Result<Vec<Reply>, RedisError> {
+        Ok(replies(wire::transaction(connection, &lower(commands))?))
+    }
+
+    fn is_cluster(&self, connection: &str) -> Result<bool, RedisError> {
+        Ok(wire::is_cluster(connection)?)
+    }
+
+    fn declare_acl(&self, connection: &str, rules: &[String]) {
+        wire::declare_acl(connection, rules);
+    }
+}
+
+fn lower(commands: Vec<Command>) -> Vec<wire::Command> {
+    let arguments = |command: Command| command.0.into_iter().map(wire::Argument::Bytes).collect();
+    commands.into_iter().map(arguments).collect()
+}
+
+fn replies(values: Vec<wire::Value>) -> Vec<Reply> {
+    let mut values = values.into_iter();
+    std::iter::from_fn(|| reply(&mut values)).collect()
+}
+
+fn reply(values: &mut std::vec::IntoIter<wire::Value>) -> Option<Reply> {
+    Some(match values.next()? {
+        wire::Value::Nil => Reply::Nil,
+        wire::Value::Int(number) => Reply::Int(number),
+        wire::Value::Bytes(bytes) => Reply::Bytes(bytes),
+        wire::Value::Error(text) => Reply::Error(text),
+        wire::Value::Array(length) => {
+            Reply::Array((0..length).map_while(|_| reply(values)).collect())
+        }
+    })
+}
+
+impl From<wire::RedisError> for RedisError {
+    fn from(error: wire::RedisError) -> Self {
+        match error {
+            wire::RedisError::Denied(text) => Self::Denied(text),
+            wire::RedisError::NotSent(text) => Self::NotSent(text),
+            wire::RedisError::OutcomeUnknown(text) => Self::OutcomeUnknown(text),
+            wire::RedisError::Limit(text) => Self::Limit(text),
+            wire::RedisError::Invalid(text) => Self::Invalid(text),
+        }
+    }
+}
