@@ -33,6 +33,7 @@ mod native;
 mod opensearch;
 mod postgres;
 mod process;
+mod redis;
 mod secrets;
 mod start;
 mod target;
@@ -63,6 +64,8 @@ enum Command {
     Turbopuffer(turbopuffer::Arguments),
     /// Measure the PostgreSQL sink beside psql and psycopg, with a real server.
     Postgres(postgres::Arguments),
+    /// Measure the Redis sink beside redis-cli and redis-py, with a real server.
+    Redis(redis::Arguments),
     /// Measure a view far above the result limit, into PostgreSQL while it changes.
     Scale(postgres::scale::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
@@ -122,6 +125,7 @@ async fn main() -> anyhow::Result<()> {
     // This sets the provider for the whole process. It fails only if there is one already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     match Arguments::parse().command {
+        Command::Redis(arguments) => redis::measure(&arguments).await,
         Command::Native(arguments) => native::run(arguments).await,
         Command::Path(path) => measure(&path).await,
         Command::Turbopuffer(arguments) => turbopuffer::measure(&arguments).await,

@@ -130,7 +130,11 @@ impl Http for NativeHost {
 
 async fn send(client: reqwest::Client, request: Request) -> Result<Response, HttpError> {
     let maybe = |e: reqwest::Error| HttpError::MaybeSent(e.without_url().to_string());
-    let mut builder = client.post(request.url).body(request.body);
+    let method = request
+        .method
+        .parse()
+        .map_err(|_| HttpError::Invalid("the method is invalid".into()))?;
+    let mut builder = client.request(method, request.url).body(request.body);
     for (name, value) in request.headers {
         builder = builder.header(name, value);
     }

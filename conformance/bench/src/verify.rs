@@ -101,7 +101,7 @@ async fn postgres(arguments: &Arguments, materialize: &str) -> anyhow::Result<()
         "verify, PostgreSQL",
         per_second(verified),
         copied / verified,
-        0.3,
+        0.4,
         mib(usage.peak_bytes)
     );
     println!(

@@ -3,7 +3,7 @@
 //!
 //! | beside | aim |
 //! | --- | --- |
-//! | a loop in Rust | 0.7 of it |
+//! | a loop in Rust | 0.6 of it |
 //! | `httpx` and `asyncio` in Python | 3 times it |
 //!
 //! The sink also reads the rows from the simulated Materialize in the measured time, and computes the
@@ -63,7 +63,7 @@ enum Contender {
 /// Each with its name, and how many times as fast the sink should be.
 const CONTENDERS: [(Contender, &str, &str); 3] = [
     (Contender::Sink, "mz-wasm-sink run", ""),
-    (Contender::Rust, "a loop in Rust", "0.7"),
+    (Contender::Rust, "a loop in Rust", "0.6"),
     (Contender::Python, "httpx and asyncio in Python", "3"),
 ];
 

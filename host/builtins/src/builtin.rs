@@ -40,6 +40,20 @@ static BUILTINS: &[Builtin] = &[
         compressed: include_bytes!("../components/webhook.wasm.gz"),
         preset: presets::webhook,
     },
+    Builtin {
+        name: "redis",
+        example_target: "redis://mz_sink@cache.example.com:6379",
+        default_target: None,
+        compressed: include_bytes!("../components/redis.wasm.gz"),
+        preset: presets::redis,
+    },
+    Builtin {
+        name: "redis-streams",
+        example_target: "redis://mz_sink@cache.example.com:6379",
+        default_target: None,
+        compressed: include_bytes!("../components/redis-streams.wasm.gz"),
+        preset: presets::redis_streams,
+    },
 ];
 
 /// A sink that is embedded in the program.

@@ -114,7 +114,37 @@ pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
         ),
         grant: format!("POST {grant}"),
         receiver: Some(target.address.into()),
+        sends_events: true,
         ..Preset::default()
+    })
+}
+
+pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
+    // The variable that redis-cli reads.
+    const PASSWORD: &str = "REDISCLI_AUTH";
+    let mut url = target.url(&["redis", "rediss", "valkey", "valkeys"])?;
+    let password = take_password(&mut url);
+    let mut tables = format!(
+        "[capabilities.redis.main]\nurl = {}\n",
+        Value::from(url.as_str())
+    );
+    if password.is_some() || (target.is_set)(PASSWORD) {
+        tables +=
+            &format!("password_secret = \"redis\"\n\n[secrets.redis]\nenv = \"{PASSWORD}\"\n");
+    }
+    Ok(Preset {
+        tables: tables + "\n[sink]\n",
+        grant: url.into(),
+        privileges: "-- in Redis: the ACL that `mz-wasm-sink check` prints\n".into(),
+        credential: password.map(|password| (PASSWORD, password)),
+        ..Preset::default()
+    })
+}
+
+pub(crate) fn redis_streams(target: &Target) -> Result<Preset, TargetError> {
+    Ok(Preset {
+        sends_events: true,
+        ..redis(target)?
     })
 }
 

@@ -36,7 +36,9 @@ pub struct Preset {
     pub privileges: String,
     /// A credential removed from the URL: the variable that the tables read it from, and its value.
     pub credential: Option<(&'static str, String)>,
-    /// For an event sink, whose checkpoint is local: what distinguishes its receiver from others.
+    /// Whether the sink sends events.
+    pub sends_events: bool,
+    /// For an event sink whose checkpoint is local: what distinguishes its receiver from others.
     pub receiver: Option<String>,
 }
 

@@ -15,7 +15,7 @@ mod changes;
 mod latency;
 pub mod scale;
 mod snapshot;
-mod source;
+pub mod source;
 mod target;
 
 use std::path::{Path, PathBuf};

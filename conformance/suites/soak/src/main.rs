@@ -7,7 +7,7 @@
 //!              ─> the next life: catch up, and prove: target == SELECT … AS OF frontier - 1
 //! ```
 //!
-//! The command `postgres` does the same with the PostgreSQL sink and a real server, and `serve` with
+//! The commands `postgres` and `redis` do the same with those sinks and real servers, and `serve` with
 //! many sinks in one process. `webhook` kills a sink for events. The command `memory` writes many
 //! batches with one instance of a sink in each language.
 
@@ -16,6 +16,7 @@ mod deployment;
 mod memory;
 mod plan;
 mod postgres;
+mod redis;
 mod report;
 mod serve;
 mod webhook;
@@ -40,6 +41,8 @@ enum What {
     Sim(Options),
     /// Kill workers and servers of the PostgreSQL sink, and lose answers to COMMIT.
     Postgres(postgres::Options),
+    /// Kill workers of the Redis sink, and flush its servers: one primary, then a cluster.
+    Redis(redis::Options),
     /// Kill a process with many sinks, and check all their targets each time.
     Serve(serve::Options),
     /// Kill workers of the webhook sink, and lose answers of the endpoint.
@@ -71,6 +74,7 @@ async fn main() -> ExitCode {
     match Arguments::parse().what {
         What::Sim(options) => sim(&options).await,
         What::Postgres(options) => finish(postgres::run(&options).await),
+        What::Redis(options) => finish(redis::run(&options).await),
         What::Serve(options) => finish(serve::run(&options).await),
         What::Webhook(options) => finish(webhook::run(&options).await),
         What::Memory(options) => finish(memory::run(&options).await),

@@ -25,6 +25,7 @@ mod policies;
 mod postgres;
 mod postgres_failures;
 mod postgres_servers;
+mod redis;
 mod registry;
 mod renewal;
 mod restarts;

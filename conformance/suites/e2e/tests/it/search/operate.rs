@@ -141,7 +141,7 @@ async fn a_repair_removes_documents_that_are_not_of_any_row() {
     command(&search, "verify").await.assert(1, &["DIFFERS"]);
     let repaired = command(&search, "verify -- --repair --yes").await;
     let told = repaired.assert_clean();
-    assert!(told.contains("the target is right now"), "{told}");
+    assert!(told.contains("the target now matches"), "{told}");
     search.caught_up(&table, &mut host).await.unwrap();
 }
 

@@ -1,0 +1,203 @@
+//! Appends each change of a view to a stream in Redis or Valkey.
+//!
+//! This is a component of its own because a sink has one guarantee, and the host treats events differently
+//! from rows: it neither nets them nor sends a view again unasked.
+
+use std::collections::BTreeMap;
+
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::redis::Redis;
+use mz_sink_guest::{
+    Batch, Context, Description, Envelope, Error, Guarantee, Op, Result, Retire, Sink, View,
+    json_rows,
+};
+use redis_fence::{Action, KEY_PREFIX, Operation, Store, Write, acl_pattern};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+const PULL_BYTES: u32 = 1 << 20;
+
+/// Settings of the Redis Streams sink.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("mz:schema-changes" = true))]
+pub struct Settings {
+    /// The connection: `main` stands for `[capabilities.redis.main]`.
+    #[serde(default = "default_connection")]
+    connection: String,
+    /// The key of each view's stream. By default it is the view's name. Views may share one.
+    #[serde(default)]
+    streams: BTreeMap<String, String>,
+    /// Trims each stream to about this many entries, whether or not they were read.
+    #[schemars(range(min = 1))]
+    max_length: Option<u32>,
+    /// Whether the rows of a snapshot become entries.
+    #[serde(default)]
+    #[schemars(extend("default" = "send"))]
+    snapshot: Snapshot,
+    /// A row whose JSON has more bytes becomes a dead letter.
+    #[serde(default = "default_max_row_bytes")]
+    #[schemars(range(min = 1, max = 536_870_912))]
+    max_row_bytes: usize,
+}
+
+/// What to do with the rows of a snapshot.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum Snapshot {
+    /// Append them.
+    #[default]
+    Send,
+    /// Append only later changes.
+    Ignore,
+}
+
+fn default_connection() -> String {
+    "main".into()
+}
+
+fn default_max_row_bytes() -> usize {
+    4 << 20
+}
+
+impl Settings {
+    fn stream<'a>(&'a self, view: &'a View) -> &'a str {
+        self.streams.get(&view.name).unwrap_or(&view.name)
+    }
+}
+
+/// The Redis Streams sink.
+pub struct StreamsSink<H> {
+    store: Store<H>,
+    context: Context<Settings>,
+}
+
+impl<H: Redis> Sink for StreamsSink<H> {
+    type Host = H;
+    type Config = Settings;
+
+    fn describe() -> Description {
+        Description {
+            name: "redis-streams".into(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            guarantee: Guarantee::AtLeastOnce,
+            envelope: Envelope::Upsert,
+            netted: false,
+        }
+    }
+
+    fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
+        let (settings, views) = (&context.config, &context.views);
+        let invalid = |message| Err(Error::permanent("invalid-config", message));
+        if let Some(name) = settings
+            .streams
+            .keys()
+            .find(|name| views.iter().all(|view| view.name != **name))
+        {
+            return invalid(format!(
+                "sink.streams.{name} is none of the views; correct or remove it"
+            ));
+        }
+        if let Some(view) = views
+            .iter()
+            .find(|view| settings.stream(view).starts_with(KEY_PREFIX))
+        {
+            return invalid(format!(
+                "keys that begin with {KEY_PREFIX} hold checkpoints; set sink.streams.{} to another",
+                view.name
+            ));
+        }
+        let keys = views
+            .iter()
+            .map(|view| format!("~{}", acl_pattern(settings.stream(view))));
+        let rules = keys.chain(["+type".into(), "+xadd".into()]).collect();
+        let mut store = Store::open(host, settings.connection.clone(), &context.sink_id, rules)?;
+        let checkpoint = store.checkpoint()?;
+        Ok((Self { store, context }, checkpoint))
+    }
+
+    fn checkpoint(&mut self) -> Result<Option<String>> {
+        self.store.checkpoint()
+    }
+
+    fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
+        let Context {
+            sink_id,
+            config: settings,
+            views,
+        } = &self.context;
+        let snapshots = batch.info().snapshot_of;
+        let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
+        let trim = settings
+            .max_length
+            .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
+        let mut write = Write::begin(&mut self.store, expected, next)?;
+        while let Some(chunk) = batch.next_json(PULL_BYTES)? {
+            for row in json_rows(&chunk)? {
+                let (view, is_snapshot) =
+                    (&views[row.view], snapshots.contains(&(row.view as u32)));
+                if is_snapshot && settings.snapshot == Snapshot::Ignore {
+                    continue;
+                }
+                if row.row.get().len() > settings.max_row_bytes {
+                    batch.reject(
+                        row.position,
+                        "row-too-large",
+                        "the row exceeds sink.max_row_bytes",
+                    )?;
+                    continue;
+                }
+                let identity = (
+                    sink_id,
+                    &view.name,
+                    &origins[row.view],
+                    is_snapshot,
+                    row.timestamp,
+                    row.key(view)?,
+                    row.ordinal,
+                );
+                let fields = [
+                    ("view", view.name.clone()),
+                    (
+                        "op",
+                        if row.op == Op::Put { "put" } else { "delete" }.into(),
+                    ),
+                    ("timestamp", row.timestamp.to_string()),
+                    ("count", row.count.to_string()),
+                    (
+                        "idempotency_key",
+                        digest(&serde_json::to_string(&identity)?),
+                    ),
+                    ("row", row.row.get().into()),
+                ];
+                let fields = fields
+                    .into_iter()
+                    .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
+                let arguments = trim
+                    .iter()
+                    .flatten()
+                    .cloned()
+                    .chain(["*".into()])
+                    .chain(fields);
+                write.push(Operation {
+                    key: settings.stream(view).into(),
+                    action: Action::Append(arguments.collect()),
+                })?;
+            }
+        }
+        write.commit(next, None)
+    }
+}
+
+/// Streams stay, because their consumers may not have read them yet.
+impl<H: Redis> Retire for StreamsSink<H> {
+    fn belongings(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    fn retire(&mut self, expected: &str, _: bool) -> Result {
+        self.store.retire(expected)
+    }
+}
+
+mz_sink_guest::export!(StreamsSink<mz_sink_guest::Imports>, Retire);

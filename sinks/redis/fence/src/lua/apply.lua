@@ -1,0 +1,27 @@
+local function refusal(plan)
+  if not string.find(plan, 'X', 1, true) then return end
+  for k = 2, #KEYS do
+    local kind = redis.call('TYPE', KEYS[k]).ok
+    if kind ~= 'stream' and kind ~= 'none' then return {'wrong-type'} end
+  end
+end
+local function apply(plan, at)
+  local strings, n = {}, 0
+  for k = 2, #KEYS do
+    local op, key = string.byte(plan, k - 1), KEYS[k]
+    if op == 83 then -- S
+      strings[n + 1], strings[n + 2] = key, ARGV[at]
+      n, at = n + 2, at + 1
+    else
+      if n > 0 then redis.call('MSET', unpack(strings, 1, n)) end
+      n = 0
+      if op ~= 88 then redis.call('UNLINK', key) end -- not X
+      if op ~= 68 then -- not D
+        local last = at + ARGV[at]
+        redis.call(op == 88 and 'XADD' or 'HSET', key, unpack(ARGV, at + 1, last))
+        at = last + 1
+      end
+    end
+  end
+  if n > 0 then redis.call('MSET', unpack(strings, 1, n)) end
+end

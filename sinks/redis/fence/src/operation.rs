@@ -1,0 +1,75 @@
+//! One change of one key, and its encoding for `lua/apply.lua`.
+
+use mz_sink_guest::redis::Command;
+
+/// A change of a key.
+pub struct Operation {
+    /// The key.
+    pub key: Vec<u8>,
+    /// What happens to it.
+    pub action: Action,
+}
+
+/// What happens to a key.
+pub enum Action {
+    /// It is deleted.
+    Delete,
+    /// It becomes a string, whatever it was.
+    Set(Vec<u8>),
+    /// It becomes a hash with exactly these names and values, whatever it was.
+    Hash(Vec<Vec<u8>>),
+    /// Its stream gets an entry. These are the arguments of XADD after the key.
+    Append(Vec<Vec<u8>>),
+}
+
+impl Operation {
+    fn arguments(&self) -> &[Vec<u8>] {
+        match &self.action {
+            Action::Delete => &[],
+            Action::Set(value) => std::slice::from_ref(value),
+            Action::Hash(arguments) | Action::Append(arguments) => arguments,
+        }
+    }
+
+    /// The size of its key and values.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.arguments().iter().map(Vec::len).sum::<usize>()
+    }
+
+    /// The number of arguments, which decides the script's time when values are small.
+    pub(crate) fn words(&self) -> usize {
+        2.max(1 + self.arguments().len())
+    }
+}
+
+/// Runs `script` with `fence` and the operations' keys. Its `ARGV` is `header`, a plan with one letter for
+/// each operation, and then their arguments.
+pub(crate) fn eval(
+    script: &str,
+    fence: Vec<u8>,
+    header: &[&str],
+    operations: Vec<Operation>,
+) -> Command {
+    let (mut keys, mut plan, mut arguments) = (vec![fence], Vec::new(), Vec::new());
+    for Operation { key, action } in operations {
+        keys.push(key);
+        let (letter, list) = match action {
+            Action::Delete => (b'D', None),
+            Action::Set(value) => {
+                arguments.push(value);
+                (b'S', None)
+            }
+            Action::Hash(list) => (b'H', Some(list)),
+            Action::Append(list) => (b'X', Some(list)),
+        };
+        plan.push(letter);
+        if let Some(list) = list {
+            arguments.push(list.len().to_string().into());
+            arguments.extend(list);
+        }
+    }
+    Command::eval(script, keys)
+        .args(header.iter().copied())
+        .arg(plan)
+        .args(arguments)
+}

@@ -1,0 +1,22 @@
+//! Keeps each row of a view under a key in Redis or Valkey.
+//!
+//! ```text
+//!   rows ──> Layout: key Pattern + value Format ──> redis_fence::Write ──> Redis
+//!   snapshot: claim the patterns ─> write the rows in place ─> sweep the keys that were not written
+//! ```
+//!
+//! The sink owns the keys that match its patterns, and touches no others.
+
+mod layout;
+mod pattern;
+mod read_back;
+mod settings;
+mod shape;
+mod sink;
+mod sweep;
+mod value;
+
+pub use settings::Settings;
+pub use sink::RedisSink;
+
+mz_sink_guest::export!(RedisSink<mz_sink_guest::Imports>, ReadBack, Retire);

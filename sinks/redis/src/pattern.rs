@@ -1,0 +1,283 @@
+//! Key templates: different rows always get different keys, and a key can be parsed back.
+//!
+//! A value that is followed by another has `%` and the separator's first character percent-encoded. The
+//! last value is written as it is.
+
+use percent_encoding::{percent_decode, percent_encode_byte};
+use redis_fence::{KEY_PREFIX, acl_pattern};
+use serde::{Deserialize, Serialize};
+
+use crate::shape::Shape;
+
+/// The keys of one view. It is stored in Redis, so that they can be removed after the settings have changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pattern {
+    pub view: String,
+    prefix: String,
+    /// Never empty.
+    fields: Vec<Field>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Field {
+    shape: Shape,
+    /// The text after the value. Only the last may be empty.
+    suffix: String,
+}
+
+/// Splits a template into its literals, and the names between them.
+pub(crate) fn split(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
+    const BRACES: &str = "has an unmatched brace; write {{ and }} for literal ones";
+    let (mut literals, mut literal, mut names, mut rest) =
+        (Vec::new(), String::new(), Vec::new(), template);
+    while let Some(at) = rest.find(['{', '}']) {
+        literal += &rest[..at];
+        rest = &rest[at..];
+        if rest.starts_with("{{") || rest.starts_with("}}") {
+            literal += &rest[..1];
+            rest = &rest[2..];
+        } else {
+            let (name, after) = rest
+                .strip_prefix('{')
+                .and_then(|rest| rest.split_once('}'))
+                .ok_or(BRACES)?;
+            literals.push(std::mem::take(&mut literal));
+            names.push(name);
+            rest = after;
+        }
+    }
+    literals.push(literal + rest);
+    Ok((literals, names))
+}
+
+impl Pattern {
+    /// `literals` surround the values, which have these `shapes`.
+    pub fn new(
+        view: &str,
+        mut literals: Vec<String>,
+        shapes: &[Shape],
+    ) -> Result<Self, &'static str> {
+        let prefix = literals.remove(0);
+        if prefix.is_empty() {
+            return Err(
+                "must begin with a prefix, as in `user:{id}`, because the sink owns every key that matches it",
+            );
+        }
+        let is_separator = |text: &String| {
+            text.starts_with(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '%')
+        };
+        if !literals.iter().rev().skip(1).all(is_separator) {
+            return Err("needs a separator such as `:` directly after each column but the last");
+        }
+        if prefix.starts_with(KEY_PREFIX)
+            || KEY_PREFIX.starts_with(&prefix) && shapes.first() == Some(&Shape::Any)
+        {
+            return Err("could match the checkpoint's key; choose another prefix");
+        }
+        let fields = shapes
+            .iter()
+            .zip(literals)
+            .map(|(&shape, suffix)| Field { shape, suffix });
+        Ok(Self {
+            view: view.into(),
+            prefix,
+            fields: fields.collect(),
+        })
+    }
+
+    /// The byte that ends a value, unless it is the last.
+    fn separator(&self, index: usize) -> Option<u8> {
+        self.fields[index]
+            .suffix
+            .bytes()
+            .next()
+            .filter(|_| index + 1 < self.fields.len())
+    }
+
+    /// Makes a key. `value` appends the text of a field, or returns false if it has none.
+    pub fn render(&self, mut value: impl FnMut(usize, &mut Vec<u8>) -> bool) -> Option<Vec<u8>> {
+        let mut key = Vec::with_capacity(self.prefix.len() + 24);
+        key.extend_from_slice(self.prefix.as_bytes());
+        for (index, field) in self.fields.iter().enumerate() {
+            let start = key.len();
+            if !value(index, &mut key) {
+                return None;
+            }
+            if let Some(separator) = self.separator(index) {
+                for byte in key.split_off(start) {
+                    if byte == separator || byte == b'%' {
+                        key.extend_from_slice(percent_encode_byte(byte).as_bytes());
+                    } else {
+                        key.push(byte);
+                    }
+                }
+            }
+            key.extend_from_slice(field.suffix.as_bytes());
+        }
+        Some(key)
+    }
+
+    /// The values in a key, if [`Self::render`] can make it.
+    pub fn parse(&self, key: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let mut rest = key.strip_prefix(self.prefix.as_bytes())?;
+        let mut values = Vec::with_capacity(self.fields.len());
+        for (index, field) in self.fields.iter().enumerate() {
+            let value: Vec<u8> = if let Some(separator) = self.separator(index) {
+                let (value, after) =
+                    rest.split_at(rest.iter().position(|byte| *byte == separator)?);
+                rest = after.strip_prefix(field.suffix.as_bytes())?;
+                percent_decode(value).collect()
+            } else {
+                rest.strip_suffix(field.suffix.as_bytes())?.into()
+            };
+            if !field.shape.matches(&value) {
+                return None;
+            }
+            values.push(value);
+        }
+        let again = self.render(|index, out| {
+            out.extend_from_slice(&values[index]);
+            true
+        });
+        (again? == key).then_some(values)
+    }
+
+    pub fn matches(&self, key: &[u8]) -> bool {
+        self.parse(key).is_some()
+    }
+
+    /// Whether it is certain that no key matches both.
+    pub fn is_disjoint(&self, other: &Self) -> bool {
+        let start = |pattern: &Self| (pattern.prefix.clone().into_bytes(), pattern.fields[0].shape);
+        let end = |pattern: &Self| {
+            let last = &pattern.fields[pattern.fields.len() - 1];
+            (last.suffix.bytes().rev().collect(), last.shape)
+        };
+        diverge(start(self), start(other)) || diverge(end(self), end(other))
+    }
+
+    /// For SCAN. It matches more than [`Self::matches`].
+    pub fn glob(&self) -> String {
+        let escape = |c: char| "*?[]\\".contains(c).then_some('\\').into_iter().chain([c]);
+        self.join(|literal| literal.chars().flat_map(escape).collect())
+    }
+
+    pub fn acl_rule(&self) -> String {
+        format!("~{}", self.join(acl_pattern))
+    }
+
+    fn join(&self, escape: impl Fn(&str) -> String) -> String {
+        let literals = [&self.prefix]
+            .into_iter()
+            .chain(self.fields.iter().map(|field| &field.suffix));
+        literals
+            .map(|literal| escape(literal))
+            .collect::<Vec<_>>()
+            .join("*")
+    }
+}
+
+/// Whether two keys must differ if they begin with these literals, each followed by a value.
+fn diverge(a: (Vec<u8>, Shape), b: (Vec<u8>, Shape)) -> bool {
+    let ((short, shape), (long, _)) = if a.0.len() <= b.0.len() {
+        (a, b)
+    } else {
+        (b, a)
+    };
+    match long.strip_prefix(&*short) {
+        None => true,
+        Some([next, ..]) => !shape.may_border(*next),
+        Some([]) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    /// Columns named `n` are integers.
+    fn pattern(template: &str) -> Result<Pattern, &'static str> {
+        let (literals, names) = split(template)?;
+        let shapes: Vec<_> = names
+            .iter()
+            .map(|name| {
+                if *name == "n" {
+                    Shape::Integer
+                } else {
+                    Shape::Any
+                }
+            })
+            .collect();
+        Pattern::new("v", literals, &shapes)
+    }
+
+    #[test]
+    fn templates_that_could_collide_are_refused() {
+        for template in [
+            "{a}",
+            "u:{a}{b}",
+            "u:{a}x{b}",
+            "u:{a}%{b}",
+            "u:{a",
+            "u:a}",
+            "m{a}",
+            "mz-wasm-sink:{n}",
+        ] {
+            assert!(pattern(template).is_err(), "{template}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_matches_only_keys_that_it_can_make() {
+        for (template, key, matches) in [
+            ("user:{n}", "user:-7", true),
+            ("user:{n}", "user:7:sessions", false),
+            ("user:{n}", "user:07", false),
+            ("user:{a}", "user:7:sessions", true),
+            ("u:{a}:{b}", "u:x%3Ay:z:%", true),
+            ("u:{a}:{b}", "u:x%41:z", false),
+            ("u:{{{a}}}:cart", "u:{x}:cart", true),
+        ] {
+            assert_eq!(
+                pattern(template).expect(template).matches(key.as_bytes()),
+                matches,
+                "{template} {key}"
+            );
+        }
+    }
+
+    #[test]
+    fn patterns_are_disjoint_only_if_no_key_can_match_both() {
+        for (a, b, is_disjoint) in [
+            ("user:{a}", "order:{a}", true),
+            ("user:{n}", "user:{n}:profile", true),
+            ("user:{n}", "user:email:{a}", true),
+            ("user:{a}:x", "user:{a}:y", true),
+            ("user:{a}", "user:{a}:profile", false),
+            ("user:{a}", "user:email:{a}", false),
+            ("user:{n}", "user:1{n}", false),
+            ("user:{n}", "user:{n}", false),
+        ] {
+            let (first, second) = (pattern(a).expect(a), pattern(b).expect(b));
+            assert_eq!(
+                [first.is_disjoint(&second), second.is_disjoint(&first)],
+                [is_disjoint; 2],
+                "{a} {b}"
+            );
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_values_are_parsed_back(values in proptest::array::uniform3("[-:%3A{}*x]{0,5}"), separator in "[-:][-:x]?") {
+            let pattern = pattern(&format!("k{{a}}{separator}{{b}}:{{c}}:")).expect("valid");
+            let key = pattern.render(|index, out| { out.extend(values[index].bytes()); true }).expect("a key");
+            prop_assert_eq!(pattern.parse(&key), Some(values.map(String::into_bytes).to_vec()));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Reads keys back as rows, for `verify`.
+
+use std::collections::BTreeMap;
+
+use mz_sink_guest::json::push_text;
+use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
+use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::layout::{Format, Layout};
+use crate::settings::RowFormat;
+use crate::sink::RedisSink;
+use crate::sweep::{self, Cursor, SCAN_COUNT};
+
+/// Stands for every value of a key that has another type or no JSON object, so that the row differs.
+const UNREADABLE: &[u8] = b"(unreadable)";
+
+#[derive(Serialize, Deserialize)]
+struct Position {
+    cursor: Cursor,
+    /// Keys that SCAN has returned, and that did not fit into the page.
+    keys: Vec<Vec<u8>>,
+}
+
+impl<H: Redis + Log> ReadBack for RedisSink<H> {
+    fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
+        let (layout, max) = (&self.layouts[view], max.max(1) as usize);
+        let mut position = after.map_or_else(
+            || {
+                Ok(Position {
+                    cursor: sweep::start(),
+                    keys: Vec::new(),
+                })
+            },
+            serde_json::from_slice,
+        )?;
+        // SCAN can return more than it is asked for.
+        let wanted = max.div_ceil(2);
+        while position.keys.len() < wanted {
+            let count = (wanted - position.keys.len()).clamp(16, SCAN_COUNT);
+            let Some(keys) =
+                sweep::scan(&self.store, &layout.pattern, &mut position.cursor, count)?
+            else {
+                break;
+            };
+            position.keys.extend(keys);
+        }
+        let name = if layout.format == Format::Row(RowFormat::Hash) {
+            "HGETALL"
+        } else {
+            "GET"
+        };
+        let mut count = position.keys.len().min(max);
+        let replies = loop {
+            let commands = position.keys[..count]
+                .iter()
+                .map(|key| Command::new(name).arg(&**key));
+            match self
+                .store
+                .host
+                .pipeline(&self.store.connection, commands.collect())
+            {
+                Err(RedisError::Limit(_)) if count > 1 => count = count.div_ceil(4),
+                Err(RedisError::OutcomeUnknown(message)) => {
+                    return Err(Error::retryable("redis-unavailable", message));
+                }
+                replies => break replies?,
+            }
+        };
+        let mut rows = vec![b'['];
+        for (key, reply) in position.keys.drain(..count).zip(replies) {
+            let reply = match reply {
+                Reply::Error(error) if error.starts_with("WRONGTYPE") => None,
+                // It was deleted after the SCAN.
+                Reply::Nil => continue,
+                Reply::Array(fields) if fields.is_empty() => continue,
+                reply => Some(reply.checked()?),
+            };
+            rows.extend((rows.len() > 1).then_some(b','));
+            push_row(layout, &key, reply, &mut rows);
+        }
+        rows.push(b']');
+        let is_last = position.cursor.is_none() && position.keys.is_empty();
+        Ok(Page {
+            rows: String::from_utf8_lossy(&rows).into_owned(),
+            next: (!is_last)
+                .then(|| serde_json::to_vec(&position))
+                .transpose()?,
+        })
+    }
+}
+
+/// The key columns come from the key, because a repair must find it again.
+fn push_row(layout: &Layout, key: &[u8], reply: Option<Reply>, out: &mut Vec<u8>) {
+    let key_values = layout.pattern.parse(key).unwrap_or_default();
+    let mut stored = reply.and_then(|reply| stored_values(layout, reply));
+    let mut from_key = BTreeMap::new();
+    for (&column, value) in layout.key_columns.iter().zip(key_values) {
+        let mut json = Vec::new();
+        layout.codecs[column].push_read_back(&value, &mut json);
+        let copy = stored.as_ref().and_then(|values| values.get(&column));
+        match copy.map(|copy| (unquoted(copy), copy)) {
+            // Both zeros have the same key.
+            Some((b"-0" | b"-0.0", copy)) if value == b"0" => json.clone_from(copy),
+            Some((copy, _)) if copy == unquoted(&json) => {}
+            None if matches!(layout.format, Format::Column(_)) => {}
+            _ => stored = None,
+        }
+        from_key.insert(column, json);
+    }
+    let start = out.len();
+    for (column, codec) in layout.codecs.iter().enumerate() {
+        if matches!(layout.format, Format::Column(only) if only != column)
+            && !from_key.contains_key(&column)
+        {
+            continue;
+        }
+        out.push(if out.len() == start { b'{' } else { b',' });
+        out.extend_from_slice(&codec.member);
+        match (from_key.get(&column), &stored) {
+            (Some(json), _) => out.extend_from_slice(json),
+            (None, Some(values)) => {
+                out.extend_from_slice(values.get(&column).map_or(b"null", |json| json))
+            }
+            (None, None) => push_text(UNREADABLE, out),
+        }
+    }
+    out.push(b'}');
+}
+
+fn unquoted(json: &[u8]) -> &[u8] {
+    json.strip_prefix(b"\"")
+        .and_then(|rest| rest.strip_suffix(b"\""))
+        .unwrap_or(json)
+}
+
+/// The values by column, in the JSON form of the contract. `None` if the sink cannot have written them.
+fn stored_values(layout: &Layout, reply: Reply) -> Option<BTreeMap<usize, Vec<u8>>> {
+    let column = |name: &[u8]| {
+        layout
+            .view
+            .columns
+            .iter()
+            .position(|column| column.name.as_bytes() == name)
+    };
+    let plain = |column: usize, stored: &[u8]| {
+        let mut json = Vec::new();
+        layout.codecs[column].push_read_back(stored, &mut json);
+        (column, json)
+    };
+    match layout.format {
+        Format::Column(column) => Some([plain(column, &reply.into_bytes()?)].into()),
+        Format::Row(RowFormat::Hash) => {
+            let fields: Vec<_> = reply
+                .into_array()
+                .into_iter()
+                .filter_map(Reply::into_bytes)
+                .collect();
+            fields
+                .chunks_exact(2)
+                .map(|pair| Some(plain(column(&pair[0])?, &pair[1])))
+                .collect()
+        }
+        Format::Row(RowFormat::Json) => {
+            let bytes = reply.into_bytes()?;
+            let members: BTreeMap<String, &RawValue> = serde_json::from_slice(&bytes).ok()?;
+            let value = |(name, json): (String, &RawValue)| {
+                let (column, json) = (column(name.as_bytes())?, json.get().as_bytes());
+                Some(if layout.codecs[column].ty == ColumnType::Json {
+                    plain(column, json)
+                } else {
+                    (column, json.into())
+                })
+            };
+            members.into_iter().map(value).collect()
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Finds the sink's keys, and deletes those that belong to no row.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use mz_sink_guest::Result;
+use mz_sink_guest::redis::{Command, Redis, Reply};
+use redis_fence::{Action, Operation, Store, Write};
+
+use crate::pattern::Pattern;
+
+/// How many keys the server examines in one SCAN.
+pub(crate) const SCAN_COUNT: usize = 1000;
+
+/// The digests of this many keys take 64 MiB. A larger snapshot is swept in several passes.
+const KEYS_PER_PASS: u64 = 8 << 20;
+
+/// The position of a SCAN; `None` at its end.
+pub(crate) type Cursor = Option<String>;
+
+pub(crate) fn start() -> Cursor {
+    Some("0".into())
+}
+
+/// The next keys of a pattern, perhaps none; `None` at the end.
+pub(crate) fn scan(
+    store: &Store<impl Redis>,
+    pattern: &Pattern,
+    cursor: &mut Cursor,
+    count: usize,
+) -> Result<Option<Vec<Vec<u8>>>> {
+    let Some(at) = cursor.take() else {
+        return Ok(None);
+    };
+    let command = Command::new("SCAN").args([
+        at,
+        "MATCH".into(),
+        pattern.glob(),
+        "COUNT".into(),
+        count.to_string(),
+    ]);
+    let mut page = store.read(command)?.into_array().into_iter();
+    *cursor = page
+        .next()
+        .and_then(Reply::into_text)
+        .filter(|next| next != "0");
+    let keys = page
+        .flat_map(Reply::into_array)
+        .filter_map(Reply::into_bytes);
+    Ok(Some(keys.filter(|key| pattern.matches(key)).collect()))
+}
+
+/// Whether a key of the pattern satisfies `is_wanted`.
+pub(crate) fn any_key(
+    store: &Store<impl Redis>,
+    pattern: &Pattern,
+    mut is_wanted: impl FnMut(&[u8]) -> bool,
+) -> Result<bool> {
+    let mut cursor = start();
+    while let Some(keys) = scan(store, pattern, &mut cursor, SCAN_COUNT)? {
+        if keys.iter().any(|key| is_wanted(key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Deletes the keys of the patterns, except those that `is_live` accepts.
+pub(crate) fn sweep(
+    write: &mut Write<impl Redis>,
+    patterns: &[Pattern],
+    is_live: impl Fn(&[u8]) -> bool,
+) -> Result {
+    write.flush()?;
+    for pattern in patterns {
+        let mut cursor = start();
+        while let Some(keys) = scan(write.store, pattern, &mut cursor, SCAN_COUNT)? {
+            for key in keys.into_iter().filter(|key| !is_live(key)) {
+                write.push(Operation {
+                    key,
+                    action: Action::Delete,
+                })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The keys of a snapshot that fall into one pass, as 64-bit digests. A collision can only keep a stale key.
+pub(crate) struct WrittenKeys<'a> {
+    /// Differs between attempts, so that no row can be made to collide.
+    seed: &'a str,
+    pass: u64,
+    passes: u64,
+    digests: Vec<u64>,
+}
+
+impl<'a> WrittenKeys<'a> {
+    pub fn new(seed: &'a str, rows: u64) -> Self {
+        Self::with_passes(seed, rows.div_ceil(KEYS_PER_PASS).max(1))
+    }
+
+    fn with_passes(seed: &'a str, passes: u64) -> Self {
+        Self {
+            seed,
+            pass: 0,
+            passes,
+            digests: Vec::new(),
+        }
+    }
+
+    /// `None` for a key of another pass.
+    fn digest(&self, key: &[u8]) -> Option<u64> {
+        let mut hasher = DefaultHasher::new();
+        (self.seed, key).hash(&mut hasher);
+        Some(hasher.finish()).filter(|digest| digest % self.passes == self.pass)
+    }
+
+    pub fn insert(&mut self, key: &[u8]) {
+        self.digests.extend(self.digest(key));
+    }
+
+    /// Ends the inserts of this pass.
+    pub fn seal(&mut self) {
+        self.digests.sort_unstable();
+    }
+
+    /// Whether this pass must keep a key.
+    pub fn keeps(&self, key: &[u8]) -> bool {
+        self.digest(key)
+            .is_none_or(|digest| self.digests.binary_search(&digest).is_ok())
+    }
+
+    /// Begins the next pass, if there is one.
+    pub fn next_pass(&mut self) -> bool {
+        self.digests.clear();
+        self.pass += 1;
+        self.pass < self.passes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_passes_together_keep_exactly_the_written_keys() {
+        let mut stored: Vec<u8> = (0..200).collect();
+        let mut written = WrittenKeys::with_passes("seed", 3);
+        loop {
+            (0..100).for_each(|key| written.insert(&[key]));
+            written.seal();
+            assert!(written.digests.len() < 60);
+            stored.retain(|key| written.keeps(&[*key]));
+            if !written.next_pass() {
+                break;
+            }
+        }
+        assert_eq!(stored, Vec::from_iter(0..100));
+    }
+}

@@ -1,0 +1,93 @@
+//! The values of one column as Redis stores them, and as `verify` reads them.
+
+use mz_sink_guest::json::{PlainText, push_plain, push_text};
+use mz_sink_guest::{Column, ColumnType, ValueRef, text};
+
+/// The largest integer that every JSON reader keeps exact.
+const EXACT: u64 = 1 << 53;
+
+pub(crate) struct Codec {
+    pub ty: ColumnType,
+    plain: Option<PlainText>,
+    /// The column's name as a JSON string, and a colon.
+    pub member: Vec<u8>,
+}
+
+impl Codec {
+    pub fn new(column: &Column) -> Self {
+        let mut member = Vec::new();
+        push_text(column.name.as_bytes(), &mut member);
+        member.push(b':');
+        Self {
+            ty: column.ty.clone(),
+            plain: PlainText::of(&column.ty),
+            member,
+        }
+    }
+
+    /// Appends the text in a key, where both zeros are the same.
+    pub fn push_key(&self, value: ValueRef<'_>, out: &mut Vec<u8>) {
+        if let ValueRef::Bytes(bytes) = value {
+            out.extend_from_slice(bytes);
+        } else {
+            push_plain(Some(value), self.plain, out);
+        }
+    }
+
+    fn push_plain(&self, value: ValueRef<'_>, out: &mut Vec<u8>) {
+        match value {
+            ValueRef::Float(_) => drop(self.plain.map(|plain| plain.push(value, out))),
+            _ => self.push_key(value, out),
+        }
+    }
+
+    /// The value of a hash field, or of a key that holds one column.
+    pub fn plain(&self, value: ValueRef<'_>) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.push_plain(value, &mut out);
+        out
+    }
+
+    /// Appends the name and the value as a member of a JSON object.
+    pub fn push_member(&self, value: Option<ValueRef<'_>>, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.member);
+        let Some(value) = value else {
+            return out.extend_from_slice(b"null");
+        };
+        let is_bare = match value {
+            ValueRef::Text(text) if self.ty != ColumnType::Json => {
+                return push_text(text.as_bytes(), out);
+            }
+            ValueRef::Bytes(bytes) => return push_hex(bytes, out),
+            // JSON readers drop the sign of the integer -0.
+            ValueRef::Float(number) if number == 0.0 && number.is_sign_negative() => {
+                return out.extend_from_slice(b"-0.0");
+            }
+            ValueRef::Float(number) => number.is_finite(),
+            ValueRef::Int(number) => {
+                self.plain == Some(PlainText::Integer) && number.unsigned_abs() <= EXACT
+            }
+            ValueRef::Uint(number) => number <= EXACT,
+            ValueRef::Text(_) | ValueRef::Bool(_) => true,
+        };
+        out.extend((!is_bare).then_some(b'"'));
+        self.push_plain(value, out);
+        out.extend((!is_bare).then_some(b'"'));
+    }
+
+    /// Appends a result of [`Self::plain`] in the JSON form of the contract.
+    pub fn push_read_back(&self, stored: &[u8], out: &mut Vec<u8>) {
+        match (&self.ty, stored) {
+            (ColumnType::Bytes, _) => push_hex(stored, out),
+            (ColumnType::Boolean, b"true" | b"false") => out.extend_from_slice(stored),
+            _ => push_text(String::from_utf8_lossy(stored).as_bytes(), out),
+        }
+    }
+}
+
+fn push_hex(bytes: &[u8], out: &mut Vec<u8>) {
+    // The text begins with a backslash, which this one escapes.
+    out.extend_from_slice(b"\"\\");
+    text::write_bytes(bytes, out);
+    out.push(b'"');
+}
