@@ -76,6 +76,7 @@ function bytes(value) {
 }
 
 function history(status) {
+  if (status.is_history_held) return "held";
   if (status.history_left_ms === null) return "–";
   return status.history_left_ms < 0 ? "gone" : duration(status.history_left_ms);
 }

@@ -73,6 +73,9 @@ pub struct Status {
     pub history_left_ms: Option<i64>,
     /// Whether that is so short that a longer failure would need a new snapshot.
     pub is_history_short: bool,
+    /// Whether this process holds history, which then lasts only while it runs.
+    #[serde(default)]
+    pub is_history_held: bool,
     /// Commits, also of empty batches.
     pub commits: u64,
     /// Changes that were read.
@@ -180,6 +183,7 @@ impl Status {
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,
             is_history_short: worker.is_margin_low,
+            is_history_held: record.progress.hold_age().is_some(),
             commits: worker.batches,
             changes_read: worker.rows_read,
             changes_committed: worker.rows_committed,

@@ -5,6 +5,7 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod allocator;
 mod commands;
 mod format;
 mod help;
@@ -63,13 +64,13 @@ enum Command {
     Sinks(commands::remote::ListArguments),
     /// Pause a running sink. It stops after its write in flight.
     Pause(commands::remote::ActArguments),
-    /// Let a paused sink go on from its last commit.
+    /// Resume a paused sink from its last commit.
     Resume(commands::remote::ActArguments),
     /// Start a sink of a running process again, also one that has failed.
     Restart(commands::remote::ActArguments),
     /// Show the log of a running process, or of one of its sinks.
     Logs(commands::remote::LogsArguments),
-    /// Compare the target with its views, and show what differs. The sink can go on running.
+    /// Compare the target with its views, and show what differs. The sink can keep running.
     ///
     /// The exit code is 0 if the target is right, and 1 if something differs.
     Verify(commands::verify::Arguments),
@@ -80,7 +81,7 @@ enum Command {
     Resnapshot(commands::operate::ResnapshotArguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::CheckpointArguments),
-    /// End a sink for good. Removes what it has put into its target, its checkpoint and its dead
+    /// Decommission a sink. Removes what it has put into its target, its checkpoint and its dead
     /// letters. A worker that still runs stops.
     Retire(commands::operate::RetireArguments),
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
@@ -132,7 +133,10 @@ fn main() -> ExitCode {
         _ => LogFormat::Text,
     };
     let result = match arguments.command {
-        Command::Run(arguments) => commands::run::run(arguments),
+        Command::Run(arguments) => {
+            allocator::share_arena();
+            commands::run::run(arguments)
+        }
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::Plan(arguments) => commands::plan::run(&arguments),
         Command::Apply(arguments) => commands::apply::run(&arguments),
@@ -169,6 +173,10 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             report(&error, format);
+            if format == LogFormat::Text && commands::endpoints::is_used(&matches) {
+                // Without a reader only the exit code is left.
+                drop(output::tell(commands::endpoints::NOTE));
+            }
             error.exit_code()
         }
     }

@@ -9,7 +9,7 @@ use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::SessionError;
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{ReadBack as _, Sink as _};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Deployment, Failure, Worker, WorkerContext, load, random_seed};
@@ -116,6 +116,14 @@ impl DevSession {
                 "The target is the REAL PostgreSQL server {} (postgres.{name})\n",
                 options.target()
             );
+        }
+        for name in config.capability_names() {
+            lines += &format!("The target is the REAL server in [capabilities.{name}]\n");
+        }
+        if isolation::has_real_target(config)
+            && self.deployment.inspection.guarantee == Guarantee::AtLeastOnce
+        {
+            lines += "Its events reach that server like those of a deployed sink. For HTTP, `--target receiver` keeps them here.\n";
         }
         if isolation::has_real_target(config) {
             let names = config

@@ -182,6 +182,8 @@ impl Target for SinkUnderTest {
     }
 
     fn is_new(&self, place: &RunTarget) -> bool {
-        !place.servers.is_empty() && place.config.postgres.is_empty()
+        !place.servers.is_empty()
+            && place.config.postgres.is_empty()
+            && place.config.capability_names().next().is_none()
     }
 }

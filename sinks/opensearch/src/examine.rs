@@ -123,6 +123,18 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     fn tell_alias(&self, view: usize, index: &str, behind: &Behind) {
         let alias = &self.aliases[view];
         let former = behind.own.keys().find(|holder| *holder != index);
+        let stored = StoredView::all(self.control.text()).len();
+        if stored != 0 && stored != self.aliases.len() {
+            // The names of the aliases depend on the number of views, so they are about to change.
+            if former.is_some() {
+                let name = &self.document.views[view].name;
+                let what = format!(
+                    "`{alias}` served a view that is being removed, and will serve `{name}`"
+                );
+                self.client.host().log(Level::Warn, &what, &[]);
+            }
+            return;
+        }
         let (level, what) = match (behind.own.get(index), former) {
             (Some(definition), None) if Self::is_right(definition) => return,
             (Some(_), None) => (

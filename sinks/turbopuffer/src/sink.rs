@@ -100,7 +100,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         for (attribute, namespace) in self.document.pointers.stored() {
             if !known.is_active(&namespace) {
                 let message = "a view was removed: the control document no longer names its namespace, \
-                               which is deleted after `retired_grace`";
+                               which is deleted after `retired_grace`. If one view remains, `active` names that one";
                 host.log(
                     Level::Warn,
                     message,

@@ -10,7 +10,7 @@ use crate::host::{Exchanges, HttpHost};
 
 impl Capability for HttpClient {
     const NAME: &str = "http";
-    const DESCRIPTION: &str = "send HTTP requests to granted places";
+    const DESCRIPTION: &str = "send HTTP requests to the URLs that you grant";
     const NOT_GRANTED: &str = "the component asks for HTTP, but nothing is granted; add [grants] \
         http = [\"https://...\"]";
     const NOT_IMPORTED: &str =

@@ -102,7 +102,7 @@ impl Secret {
             HeaderValue::from_bytes(&filled(&value)).map_err(|_| PolicyError::Setting {
                 field: format!("secrets.{name}"),
                 reason: "the value or the template has a character that no header can have, such \
-                         as a line break; remove it"
+                         as a line break; remove it, and any blank lines in the secret's file"
                     .into(),
             })?;
         sent.set_sensitive(true);

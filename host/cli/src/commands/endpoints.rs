@@ -12,6 +12,20 @@ use crate::config::ComponentPlace;
 /// Stands for the configuration file in messages.
 const ORIGIN: &str = "(command line)";
 
+/// Follows an error, whose advice is written for a sink with a file.
+pub const NOTE: &str = "\
+note: with --from, passwords come from the URLs, or from MATERIALIZE_PASSWORD and the sink's variable, such as PGPASSWORD.
+      Give other commands the same sink, --from, --key and --to. To change a setting, give them to `init`, and edit its file.";
+
+/// Whether the command ran with a configuration derived from `--from` and `--to`.
+pub fn is_used(matches: &clap::ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("init", _)) => false,
+        Some((_, inner)) => is_used(inner),
+        None => matches.ids().any(|id| id == "to"),
+    }
+}
+
 /// The source and the target.
 #[derive(Default, clap::Args)]
 pub struct Endpoints {

@@ -10,7 +10,7 @@ pub mod demo;
 pub mod dev;
 pub mod dlq;
 mod emulated;
-mod endpoints;
+pub mod endpoints;
 pub mod example_config;
 pub mod init;
 pub mod inspect;

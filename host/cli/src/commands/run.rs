@@ -1,8 +1,10 @@
 //! `mz-wasm-sink run`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
+use mz_sink_runtime::Builtin;
+use mz_sink_runtime::load::CONFIG_FILE;
 use mz_sink_runtime::{Failure, Worker};
 use mz_sink_supervisor::{locate, run_single};
 
@@ -51,6 +53,11 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
             }
             sink
         }
+        None if arguments.config.is_none() && is_unconfigured_builtin(named) => {
+            let text =
+                format!("there is no {CONFIG_FILE}; pass --from OBJECT --to URL, or --config FILE");
+            return Err(Failure::usage("config", text));
+        }
         None => locate::in_files(named, arguments.config.as_deref())?,
     };
     let _published = sink.launch().and_then(|launch| launch.publish());
@@ -66,4 +73,9 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
         let shutdown = signals::watch(config.limits.stop_within)?;
         run_single(&component, config, log, shutdown, show).await
     })
+}
+
+fn is_unconfigured_builtin(component: Option<&ComponentPlace>) -> bool {
+    matches!(component, Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_some())
+        && !Path::new(CONFIG_FILE).exists()
 }

@@ -88,7 +88,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         // The target can have rows that no write replaces, for example without a key.
         let verified = verify(&deployment, arguments).await?;
         if is_right(&verified) {
-            return output::print("the target is right now\n");
+            return output::print("the target now matches\n");
         }
         print(&verified, arguments)?;
         Err(Failure::failed(

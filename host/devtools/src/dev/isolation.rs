@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::Operator;
 use mz_sink_core::types::{Guarantee, View};
@@ -42,7 +43,7 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
 /// Whether the sink can reach anything but emulators.
 pub fn has_real_target(config: &Config) -> bool {
     let has_real_http = config.test.stand_ins.is_empty() && !config.grants.http.is_empty();
-    has_real_http || !config.postgres.is_empty()
+    has_real_http || !config.postgres.is_empty() || config.capability_names().next().is_some()
 }
 
 /// The views as the sink gets them.
@@ -112,7 +113,13 @@ async fn check_unused(
     views: &[View],
     guarantee: Guarantee,
 ) -> Result<(), String> {
-    let failed = |call, error| SessionError::of_sink(call, error).to_string();
+    let failed = |call, error| match error {
+        // The sink advises freeing the name, which the deployed sink's readers use.
+        SinkError::Permanent(failure) if failure.code.ends_with("-taken") => {
+            format!("the target is in use by another sink ({})", failure.code)
+        }
+        error => SessionError::of_sink(call, error).to_string(),
+    };
     let stored = sink
         .open(views)
         .await

@@ -4,7 +4,7 @@ use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::{counted, file_failure, remove};
 
-use super::{Chosen, Place, warn_of_cut};
+use super::{Chosen, FileArguments, warn_of_cut};
 use crate::commands::confirm::confirm;
 use crate::output;
 
@@ -14,7 +14,7 @@ pub struct Arguments {
     #[command(flatten)]
     chosen: Chosen,
     #[command(flatten)]
-    place: Place,
+    place: FileArguments,
     /// Do not ask.
     #[arg(long, short)]
     yes: bool,

@@ -9,7 +9,7 @@ use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::{counted, entries, file_failure};
 use serde_json::json;
 
-use super::{Filters, Place, warn_of_cut};
+use super::{FileArguments, Filters, warn_of_cut};
 use crate::commands::component;
 use crate::config::ComponentPlace;
 use crate::format;
@@ -26,7 +26,7 @@ pub struct ListArguments {
     #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
     component: Option<ComponentPlace>,
     #[command(flatten)]
-    place: Place,
+    place: FileArguments,
     #[command(flatten)]
     filters: Filters,
     /// Print one JSON object a line, without values.
@@ -43,7 +43,7 @@ pub struct ShowArguments {
     /// The id, or enough of its beginning.
     id: String,
     #[command(flatten)]
-    place: Place,
+    place: FileArguments,
 }
 
 /// Shows which there are.

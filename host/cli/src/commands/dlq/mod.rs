@@ -57,7 +57,7 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
 
 /// Where the file is.
 #[derive(Args)]
-struct Place {
+struct FileArguments {
     /// The file of dead letters; otherwise `dead_letter.path` of the configuration.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -65,7 +65,7 @@ struct Place {
     scope: Scope,
 }
 
-impl Place {
+impl FileArguments {
     fn path(&self, sink: Option<&ComponentPlace>) -> Result<PathBuf, Failure> {
         match &self.file {
             Some(file) => Ok(file.clone()),

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::client::part;
-use super::{Place, here, name, resolve_name};
+use super::{ProcessArguments, here, name, resolve_name};
 use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
 
@@ -20,7 +20,7 @@ pub struct Arguments {
     #[arg(long, short, value_name = "FILE", conflicts_with = "sink")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    place: Place,
+    place: ProcessArguments,
 }
 
 /// Has the running processes do something with one of their sinks.
@@ -46,7 +46,12 @@ pub fn ask_running(sink: &str, action: &str, details: &Value) -> Result<String, 
     block_on(ask(&here(), sink, action, details))
 }
 
-async fn ask(place: &Place, sink: &str, action: &str, details: &Value) -> Result<String, Failure> {
+async fn ask(
+    place: &ProcessArguments,
+    sink: &str,
+    action: &str,
+    details: &Value,
+) -> Result<String, Failure> {
     let mut text = String::new();
     let mut found = place.find(sink).await?;
     // The others follow what is written to the target.

@@ -6,7 +6,7 @@ use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
 use mz_sink_runtime::Failure;
 
-use super::{Place, name};
+use super::{ProcessArguments, name};
 use crate::commands::runtime::block_on;
 use crate::format::{self, DurationStyle};
 use crate::output::{self, one_line};
@@ -18,7 +18,7 @@ const NAME: usize = 32;
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
-    place: Place,
+    place: ProcessArguments,
     /// Print one JSON object a line.
     #[arg(long)]
     json: bool,
@@ -44,7 +44,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     output::print(&table(&sinks, &flagged))
 }
 
-async fn with_dead_letters(place: &Place) -> Result<Vec<String>, Failure> {
+async fn with_dead_letters(place: &ProcessArguments) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for process in place.processes()? {
         // An older process lacks this route, and an unreachable one was already reported.
@@ -103,6 +103,7 @@ fn table(sinks: &[Status], with_dead_letters: &[String]) -> String {
     for sink in sinks {
         let history = match sink.history_left_ms {
             Some(..0) => "gone".into(),
+            _ if sink.is_history_held => "held".into(),
             left => short(left.map(i64::unsigned_abs)),
         };
         table.add_row([

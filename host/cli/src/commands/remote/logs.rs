@@ -5,7 +5,7 @@ use mz_sink_runtime::Failure;
 use reqwest::Method;
 
 use super::client::{Process, part};
-use super::{Place, name, resolve_name};
+use super::{ProcessArguments, name, resolve_name};
 use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
 
@@ -15,7 +15,7 @@ pub struct Arguments {
     /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Without it, the whole log of the process.
     sink: Option<String>,
     #[command(flatten)]
-    place: Place,
+    place: ProcessArguments,
     /// Go on with new lines as they come.
     #[arg(long, short)]
     follow: bool,

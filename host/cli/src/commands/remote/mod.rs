@@ -25,7 +25,7 @@ const STANDING_BY: &str = "standing-by";
 
 /// Which processes are asked.
 #[derive(Args)]
-pub struct Place {
+pub struct ProcessArguments {
     /// The address of a process, such as http://127.0.0.1:6880. Without it, all processes of your user
     /// on this machine are asked.
     #[arg(long, env = "MZ_WASM_SINK_URL")]
@@ -43,7 +43,7 @@ pub struct Place {
     socket: Option<PathBuf>,
 }
 
-impl Place {
+impl ProcessArguments {
     /// All processes that are meant.
     fn processes(&self) -> Result<Vec<Process>, Failure> {
         if let Some(url) = &self.url {
@@ -102,8 +102,8 @@ impl Place {
 }
 
 /// The processes of this user on this machine.
-fn here() -> Place {
-    Place {
+fn here() -> ProcessArguments {
+    ProcessArguments {
         url: None,
         token_env: String::new(),
         socket: None,

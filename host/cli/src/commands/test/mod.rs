@@ -55,7 +55,7 @@ pub struct Arguments {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// Also write the results into this file, in the form of JUnit.
+    /// Also write the results to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
     /// Build and test again whenever a file of the project changes.
