@@ -16,6 +16,9 @@ const TURBOPUFFER: &str = "turbopuffer";
 /// With this one, the PostgreSQL sink is compared with psql and psycopg.
 const POSTGRES: &str = "postgres";
 
+/// With this one, the Redis sink is compared with redis-cli and redis-py.
+const REDIS: &str = "redis";
+
 /// With this one, the sink for OpenSearch is compared with the official client.
 const OPENSEARCH: &str = "opensearch";
 
@@ -55,7 +58,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | VERIFY | SCALE)
+        Some(POSTGRES | REDIS | VERIFY | SCALE)
     ) {
         crate::setup::servers()?;
     }
@@ -63,6 +66,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == LANGUAGES => languages(others)?,
         Some((first, others)) if first == TURBOPUFFER => of_sink(TURBOPUFFER, TURBOPUFFER, others)?,
         Some((first, others)) if first == POSTGRES => of_sink(POSTGRES, POSTGRES, others)?,
+        Some((first, others)) if first == REDIS => of_sink(REDIS, REDIS, others)?,
         Some((first, others)) if first == OPENSEARCH => of_sink(OPENSEARCH, OPENSEARCH, others)?,
         Some((first, others)) if first == WEBHOOK => of_sink(WEBHOOK, WEBHOOK, others)?,
         Some((first, _)) if first == TENANTS || first == "catalog" => tenants(arguments)?,

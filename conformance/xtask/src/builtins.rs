@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
 
@@ -25,11 +26,17 @@ struct Sink {
 
 impl Sink {
     fn all() -> Result<Vec<Self>> {
+        Self::wanted(&|_| true)
+    }
+
+    fn wanted(is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<Self>> {
         let root = process::root()?;
         let folder = root.join("host/builtins/components");
         let names = guests::names().into_iter();
         names
-            .filter(|name| root.join(format!("sinks/{name}/Cargo.toml")).exists())
+            .filter(|name| {
+                is_wanted(name) && root.join(format!("sinks/{name}/Cargo.toml")).exists()
+            })
             .map(|name| {
                 Ok(Self {
                     name: name.into(),
@@ -90,6 +97,25 @@ pub fn regenerate() -> Result<()> {
             .with_context(|| format!("writing {}", sink.component.display()))?;
     }
     check()
+}
+
+/// Unpacks the wanted components that are current into `directory`, and returns their names. Tests then run
+/// the bytes that ship, without compiling them again.
+pub fn unpack(directory: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for sink in Sink::wanted(is_wanted)?
+        .into_iter()
+        .filter(Sink::is_current)
+    {
+        let mut bytes = Vec::new();
+        GzDecoder::new(fs::File::open(&sink.component)?).read_to_end(&mut bytes)?;
+        let file = directory.join(format!("{}.wasm", sink.name));
+        if fs::read(&file).ok().as_ref() != Some(&bytes) {
+            fs::write(&file, bytes)?;
+        }
+        names.push(sink.name);
+    }
+    Ok(names)
 }
 
 /// Fails if a component is stale.

@@ -39,7 +39,12 @@ const HOST_LAYERS: &[&[&str]] = &[
 ];
 
 /// The same for code that runs in the sandbox.
-const GUEST_LAYERS: &[&[&str]] = &[&["guest-sdk/text"], &["guest-sdk/rust"], &["sinks"]];
+const GUEST_LAYERS: &[&[&str]] = &[
+    &["guest-sdk/text"],
+    &["guest-sdk/rust"],
+    &["sinks/redis/fence"],
+    &["sinks"],
+];
 
 /// Dependencies that would bring I/O, async code or random numbers into the core.
 const NOT_IN_CORE: [&str; 6] = [

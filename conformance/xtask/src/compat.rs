@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::{guests, process};
 
 /// The folder of the current version.
-const FOLDER: &str = "conformance/fixtures/compat/v0.1";
+const FOLDER: &str = "conformance/fixtures/compat/v0.1.1";
 
 /// One sink for each compiler and engine, and one for events.
 const KEPT: [&str; 8] = [
@@ -26,6 +26,7 @@ const KEPT: [&str; 8] = [
 pub fn keep() -> Result<()> {
     guests::run(&KEPT.map(str::to_owned))?;
     let (root, built) = (process::root()?, process::target()?.join("guests"));
+    fs::create_dir_all(root.join(FOLDER))?;
     for name in KEPT {
         let file = built.join(name).with_extension("wasm");
         let out = root.join(FOLDER).join(name).with_extension("wasm");

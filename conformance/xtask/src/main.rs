@@ -43,6 +43,7 @@ mod soak;
 mod sources;
 mod test;
 mod toolchain;
+mod valkey;
 
 use std::fmt::Arguments as Text;
 use std::io::Write;
@@ -101,7 +102,7 @@ enum Task {
     /// language.
     Bench {
         /// `--rows N`, `--python-rows N`, `--rounds N`. Before them: `languages`, `turbopuffer`,
-        /// `postgres`, `opensearch`, `webhook`, `secrets`, `verify`, or `tenants`, `catalog` and `neighbours` for many
+        /// `postgres`, `redis`, `opensearch`, `webhook`, `secrets`, `verify`, or `tenants`, `catalog` and `neighbours` for many
         /// sinks in one process.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -116,7 +117,7 @@ enum Task {
     Fuzz(fuzz::Options),
     /// Kill real processes and check the target after each kill, or write very many batches.
     Soak {
-        /// `sim --cycles N`, `--seed S` to repeat a plan, `--json`; `postgres`; `serve --sinks N`;
+        /// `sim --cycles N`, `--seed S` to repeat a plan, `--json`; `postgres`; `redis`; `serve --sinks N`;
         /// `memory --batches N`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<String>,

@@ -84,7 +84,7 @@ fn python() -> Result<()> {
     Ok(())
 }
 
-/// Installs PostgreSQL, PgBouncer, a registry of components, Prometheus and a browser. Tests start their own servers. Those
+/// Installs PostgreSQL, PgBouncer, Redis, a registry of components, Prometheus and a browser. Tests start their own servers. Those
 /// that Debian may start after the installation are not used.
 pub fn servers() -> Result<()> {
     // Debian has these programs in folders that may not be on PATH.
@@ -94,6 +94,7 @@ pub fn servers() -> Result<()> {
             "command -v initdb || ls /usr/lib/postgresql/*/bin/initdb",
         ),
         ("pgbouncer", "PATH=$PATH:/usr/sbin; command -v pgbouncer"),
+        ("redis-server", "command -v redis-server"),
         ("docker-registry", "command -v docker-registry"),
         // With promtool, which checks metrics and alert rules.
         ("prometheus", "command -v promtool"),
@@ -108,10 +109,10 @@ pub fn servers() -> Result<()> {
         .filter_map(|(package, find)| is_missing(find).then_some(package))
         .collect();
     if !missing.is_empty() {
-        let what = "PostgreSQL with PgBouncer, docker-registry, Prometheus or Chromium";
+        let what = "PostgreSQL with PgBouncer, Redis, docker-registry, Prometheus or Chromium";
         debian::install(&missing, what)?;
     }
-    println!("PostgreSQL, PgBouncer, docker-registry, Prometheus, Chromium: ok");
+    println!("PostgreSQL, PgBouncer, Redis, docker-registry, Prometheus, Chromium: ok");
     Ok(())
 }
 

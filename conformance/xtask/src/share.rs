@@ -6,6 +6,8 @@ pub struct Share {
     pub is_full: bool,
     /// Seeds of the simulator. Each is run twice.
     pub seeds: &'static str,
+    /// The simulator injects a fault at every so many points of its sweep.
+    pub sweep_step: &'static str,
     /// How often real processes are killed.
     pub soak_cycles: &'static str,
     /// How often a process with many sinks is killed.
@@ -18,6 +20,7 @@ pub struct Share {
 pub const DEFAULT: Share = Share {
     is_full: false,
     seeds: "600",
+    sweep_step: "7",
     soak_cycles: "6",
     serve_cycles: "2",
     batches: "1000",
@@ -27,6 +30,7 @@ pub const DEFAULT: Share = Share {
 pub const FULL: Share = Share {
     is_full: true,
     seeds: "2000",
+    sweep_step: "1",
     soak_cycles: "20",
     serve_cycles: "5",
     ..DEFAULT

@@ -16,12 +16,15 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     simulate(plants, &arguments).map(|()| ExitCode::SUCCESS)
 }
 
-/// Runs the part of every test run: one fault at every possible point, the fixed seeds, and a check
-/// that each deliberate bug is found.
+/// Runs the part of every test run: one fault at each point, and the fixed seeds. A full run also checks that
+/// each deliberate bug is found, which needs a second build of the core.
 pub fn test(share: &share::Share) -> Result<()> {
-    simulate(false, &["--sweep"])?;
+    simulate(false, &["--sweep", "--step", share.sweep_step])?;
     simulate(false, &["--seeds", share.seeds])?;
-    simulate(true, &["--bites"])
+    if share.is_full {
+        simulate(true, &["--bites"])?;
+    }
+    Ok(())
 }
 
 /// Runs a short test for use between edits.

@@ -26,6 +26,7 @@ pub fn test(share: &share::Share) -> Result<()> {
     for target in ["sim", "postgres", "webhook"] {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
+    soak(&["redis", "--cycles", "20"])?;
     soak(&["serve", "--cycles", share.serve_cycles, "--sinks", "20"])?;
     soak(&["memory", "--batches", share.batches, "--longest", "5000"])
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{
     cargo_test, checks, crates, guests, install, linters, materialize, meilisearch, opensearch,
-    pgvector, process, sdks, setup, share, sim, soak,
+    pgvector, process, sdks, setup, share, sim, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -49,7 +49,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 18] = [
+const STEPS: [Step; 19] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -126,6 +126,12 @@ const STEPS: [Step; 18] = [
         name: "meilisearch",
         about: "a leased sink with a real Meilisearch",
         run: |_| with_server(meilisearch::test()?),
+        is_quick: false,
+    },
+    Step {
+        name: "valkey",
+        about: "the tests of the Redis sinks again, with Valkey",
+        run: |_| with_server(valkey::test()?),
         is_quick: false,
     },
     Step {
@@ -270,7 +276,7 @@ impl Options {
                 _ if step.name == "materialize" => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
-                _ if step.name == "install" && !self.full => {
+                _ if ["install", "valkey"].contains(&step.name) && !self.full => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ => self.only.is_empty() || is_named,
@@ -332,7 +338,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| *name != "materialize");
         assert_eq!(steps("--full"), all);
-        all.retain(|name| *name != "install");
+        all.retain(|name| !["install", "valkey"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only materialize"), ["materialize"]);

@@ -35,6 +35,9 @@ struct Arguments {
     /// Inject one fault at every possible point of short runs, instead of running seeds.
     #[arg(long, conflicts_with = "seed")]
     sweep: bool,
+    /// Sweep only every Nth point.
+    #[arg(long, value_name = "N", default_value = "1", requires = "sweep")]
+    step: std::num::NonZero<usize>,
     /// Add each deliberate bug, and count the seeds until it is found.
     #[arg(long, conflicts_with_all = ["seed", "sweep", "bug"])]
     bites: bool,
@@ -167,7 +170,7 @@ fn many(arguments: &Arguments, bug: Option<Bug>) -> ExitCode {
 
 fn everywhere(arguments: &Arguments, bug: Option<Bug>) -> ExitCode {
     let started = Instant::now();
-    match sweep(arguments.first, threads(), bug) {
+    match sweep(arguments.first, arguments.step, threads(), bug) {
         Ok(runs) => {
             let seconds = started.elapsed().as_secs_f64();
             if arguments.json {

@@ -1,6 +1,7 @@
 //! Injects one fault at every possible point of short runs, because random runs may miss some
 //! points.
 
+use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
@@ -9,11 +10,16 @@ use crate::profile::{Blow, KINDS, Profile, Strike};
 use crate::run::run;
 use crate::search::{Failure, twice};
 
-/// Injects a fault at every point of a run of each kind. Returns the number of runs.
+/// Injects a fault at every point of a run of each kind, or at every `step`th. Returns the number of runs.
 ///
 /// # Errors
 /// The first fault that led to a violation.
-pub fn sweep(first: u64, threads: usize, bug: Option<Bug>) -> Result<u64, Box<Failure>> {
+pub fn sweep(
+    first: u64,
+    step: NonZero<usize>,
+    threads: usize,
+    bug: Option<Bug>,
+) -> Result<u64, Box<Failure>> {
     let mut strikes = Vec::new();
     for seed in first..first + KINDS {
         let report = run(&Profile::quiet(seed, None), bug);
@@ -26,6 +32,7 @@ pub fn sweep(first: u64, threads: usize, bug: Option<Bug>) -> Result<u64, Box<Fa
             strikes.extend((0..count).map(|at| (seed, Strike { blow: *blow, at })));
         }
     }
+    let strikes: Vec<_> = strikes.into_iter().step_by(step.get()).collect();
     let next = AtomicU64::new(0);
     let failed: Mutex<Option<Box<Failure>>> = Mutex::new(None);
     let work = || {

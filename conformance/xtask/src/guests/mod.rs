@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use wit_component::DecodedWasm;
 
-use crate::{process, toolchain};
+use crate::{builtins, process, toolchain};
 
 pub use rust::build;
 
@@ -26,7 +26,9 @@ pub fn run(only: &[String]) -> Result<()> {
     let directory = process::target()?.join("guests");
     fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     let is_wanted = |name: &str| only.is_empty() || only.iter().any(|wanted| wanted == name);
-    let mut components = Vec::new();
+    let unpacked = builtins::unpack(&directory, &is_wanted)?;
+    let is_wanted = |name: &str| is_wanted(name) && unpacked.iter().all(|done| done != name);
+    let mut components: Vec<_> = unpacked.iter().map(|name| file(&directory, name)).collect();
     if rust::names().any(is_wanted) {
         components.extend(rust::components(
             &toolchain::ready()?,

@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 14] = [
+const GUESTS: [Guest; 16] = [
     Guest {
         package: "kv-sink",
         component: "kv-rust",
@@ -33,6 +33,14 @@ const GUESTS: [Guest; 14] = [
     Guest {
         package: "postgres-sink",
         component: "postgres",
+    },
+    Guest {
+        package: "redis-sink",
+        component: "redis",
+    },
+    Guest {
+        package: "redis-streams-sink",
+        component: "redis-streams",
     },
     Guest {
         package: "turbopuffer-sink",

@@ -171,7 +171,7 @@ impl Script {
         };
         let root = process::root()?;
         let mut hasher = DefaultHasher::new();
-        for folder in tools.iter().chain(&[self.folder, "wit/v0.1"]) {
+        for folder in tools.iter().chain(&[self.folder, "wit/v0.1", "wit/v0.1.1"]) {
             hash(&root.join(folder), &mut hasher)?;
         }
         Ok(format!("{:016x}\n", hasher.finish()))
