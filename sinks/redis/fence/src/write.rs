@@ -42,6 +42,8 @@ pub struct Write<'a, H> {
     /// What the last piece has stored as its token; empty before the first.
     previous: String,
     pieces: u64,
+    /// Whether it has had an operation, or a snapshot.
+    has_changes: bool,
     pending: Vec<Operation>,
     words: usize,
     bytes: usize,
@@ -57,6 +59,7 @@ impl<'a, H: Redis> Write<'a, H> {
             committed: String::new(),
             previous: String::new(),
             pieces: 0,
+            has_changes: false,
             pending: Vec::new(),
             words: 0,
             bytes: 0,
@@ -78,6 +81,7 @@ impl<'a, H: Redis> Write<'a, H> {
         if self.words + words > PIECE_WORDS || self.bytes + bytes > PIECE_BYTES {
             self.flush()?;
         }
+        self.has_changes = true;
         self.words += words;
         self.bytes += bytes;
         self.pending.push(operation);
@@ -107,6 +111,7 @@ impl<'a, H: Redis> Write<'a, H> {
     /// Fences earlier attempts out of every slot of a cluster. Otherwise one could add a key to a slot that a
     /// snapshot does not write to, after the stale keys were removed.
     pub fn fence_all_slots(&mut self) -> Result {
+        self.has_changes = true;
         if self.store.tags.is_some() {
             for first in (0..SLOTS).step_by(SLOTS_PER_CALL) {
                 self.write_slots(
@@ -168,6 +173,10 @@ impl<'a, H: Redis> Write<'a, H> {
     pub fn commit(mut self, next: &str, owned: Option<&str>) -> Result {
         if self.store.tags.is_some() {
             self.flush()?;
+        }
+        if !self.has_changes {
+            // A claim races with the tickets of a running worker, and needs only the expected checkpoint.
+            self.previous.clear();
         }
         if let Some(owned) = owned {
             self.store.store_copies(owned)?;
