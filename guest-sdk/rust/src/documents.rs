@@ -2,6 +2,9 @@
 //!
 //! Implement [`DocumentStore`] on the sink's settings, and export [`DocumentSink`]. The host keeps the
 //! checkpoint in `checkpoint.store` and fences workers with a lease, so the guarantee is *leased*.
+//!
+//! A snapshot does not say which rows were deleted since the last one. So without
+//! [`DocumentStore::clear`], only the sink's first attempt at a snapshot is accepted.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +15,32 @@ use serde_json::value::RawValue;
 
 use crate::convergent::digest;
 use crate::{
-    Batch, Clock, Context, Description, Guarantee, Http, Log, Op, Page, ReadBack, Result, Sink,
-    View, json_rows,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, JsonRow, Log, Op, Page, ReadBack,
+    Result, Retire, Sink, View, json_rows,
 };
 
 /// The approximate size of the rows of one call.
 const BATCH_BYTES: u32 = 1 << 20;
+
+/// The most rows of one call.
+const BATCH_ROWS: usize = 1000;
+
+const NEEDS_CLEAR: &str = "snapshot-needs-clear";
+
+/// Divides a batch into calls, each with some rows of one view.
+pub(crate) fn for_each_call(
+    batch: &mut impl Batch,
+    mut call: impl FnMut(&[JsonRow]) -> Result,
+) -> Result {
+    while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
+        let rows = json_rows(&chunk)?;
+        let of_views = rows.chunk_by(|a, b| a.view == b.view);
+        of_views
+            .flat_map(|rows| rows.chunks(BATCH_ROWS))
+            .try_for_each(&mut call)?;
+    }
+    Ok(())
+}
 
 /// The capabilities of a [`DocumentStore`].
 pub trait Host: Http + Clock + Log {}
@@ -50,7 +73,21 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
     fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result;
 
     /// Deletes all documents of a view. This precedes every snapshot, including the first.
-    fn clear(&self, host: &impl Host, view: &str) -> Result;
+    ///
+    /// Without it, a repeated snapshot stops the sink, unless `overwrite_on_snapshot` is set.
+    fn clear(&self, host: &impl Host, view: &str) -> Result {
+        let _ = host;
+        let message = format!(
+            "the sink cannot delete the old rows of `{view}`, because it has no `clear`; add it, or \
+             empty the target and set `overwrite_on_snapshot = true` in [sink]"
+        );
+        Err(Error::permanent(NEEDS_CLEAR, message))
+    }
+
+    /// Removes the collection of a view, for `retire` and `test`: export [`Retire`] too.
+    fn remove(&self, host: &impl Host, view: &str) -> Result {
+        self.clear(host, view)
+    }
 }
 
 /// Lets `verify` and `test` read a [`DocumentStore`]: export [`ReadBack`] too.
@@ -81,33 +118,67 @@ impl<C: JsonSchema> JsonSchema for Leased<C> {
     }
 }
 
+/// The settings of a [`DocumentSink`].
+#[derive(Deserialize)]
+pub struct Settings<S> {
+    #[serde(default)]
+    overwrite_on_snapshot: bool,
+    #[serde(flatten)]
+    store: S,
+}
+
+impl<S: JsonSchema> JsonSchema for Settings<S> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        S::schema_name()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let mut schema = Leased::<S>::json_schema(generator);
+        let properties = schema.ensure_object().entry("properties");
+        properties.or_insert(serde_json::json!({}))["overwrite_on_snapshot"] = serde_json::json!({
+            "type": "boolean",
+            "default": false,
+            "description": "If the sink cannot clear a view, write a repeated snapshot over its \
+                            old rows. Rows that were deleted meanwhile stay in the target.",
+        });
+        schema
+    }
+}
+
 /// A [`DocumentStore`] as a sink: `export!(DocumentSink<Imports, MyStore>)`.
 pub struct DocumentSink<H, S> {
     host: H,
     store: S,
+    overwrite_on_snapshot: bool,
     views: Vec<View>,
 }
 
 impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
     type Host = H;
-    type Config = Leased<S>;
+    type Config = Settings<S>;
 
     fn describe() -> Description {
         Description::keyed(S::NAME, S::VERSION, Guarantee::Convergent)
     }
 
-    fn open(host: H, context: Context<Leased<S>>) -> Result<(Self, Option<String>)> {
-        let (store, views) = (context.config.0, context.views);
+    fn open(host: H, context: Context<Settings<S>>) -> Result<(Self, Option<String>)> {
+        let Context { config, views, .. } = context;
         for view in &views {
             if view.key.is_empty() || view.columns.iter().any(|column| column.name == "mz_id") {
                 let message = format!(
                     "view `{}` needs a key, the upsert envelope, and no column named `mz_id`",
                     view.name
                 );
-                return Err(crate::Error::permanent("invalid-config", message));
+                return Err(Error::permanent("invalid-config", message));
             }
         }
-        Ok((Self { host, store, views }, None))
+        let sink = Self {
+            host,
+            store: config.store,
+            overwrite_on_snapshot: config.overwrite_on_snapshot,
+            views,
+        };
+        Ok((sink, None))
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
@@ -115,33 +186,54 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
-        for view in batch.info().snapshot_of {
-            self.store
-                .clear(&self.host, &self.views[view as usize].name)?;
-        }
-        while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
-            for rows in json_rows(&chunk)?.chunk_by(|a, b| a.view == b.view) {
-                let view = &self.views[rows[0].view];
-                let (mut puts, mut deletes) = (Vec::new(), Vec::new());
-                for row in rows {
-                    let id = digest(&row.key(view)?);
-                    match row.op {
-                        Op::Put => puts.push(Document {
-                            id,
-                            columns: serde_json::from_str(row.row.get())?,
-                        }),
-                        Op::Delete => deletes.push(id),
-                    }
+        let info = batch.info();
+        let may_skip_clear = info.generation <= 1 || self.overwrite_on_snapshot;
+        for view in info.snapshot_of {
+            match self
+                .store
+                .clear(&self.host, &self.views[view as usize].name)
+            {
+                Err(Error::Permanent(failure)) if failure.code == NEEDS_CLEAR && may_skip_clear => {
                 }
-                if !deletes.is_empty() {
-                    self.store.delete(&self.host, &view.name, &deletes)?;
-                }
-                if !puts.is_empty() {
-                    self.store.put(&self.host, &view.name, &puts)?;
-                }
+                cleared => cleared?,
             }
         }
-        Ok(())
+        for_each_call(batch, |rows| {
+            let view = &self.views[rows[0].view];
+            let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+            for row in rows {
+                let id = digest(&row.key(view)?);
+                match row.op {
+                    Op::Put => puts.push(Document {
+                        id,
+                        columns: serde_json::from_str(row.row.get())?,
+                    }),
+                    Op::Delete => deletes.push(id),
+                }
+            }
+            if !deletes.is_empty() {
+                self.store.delete(&self.host, &view.name, &deletes)?;
+            }
+            if !puts.is_empty() {
+                self.store.put(&self.host, &view.name, &puts)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl<H: Host, S: DocumentStore> Retire for DocumentSink<H, S> {
+    fn belongings(&mut self) -> Result<Vec<String>> {
+        let names = self.views.iter().map(|view| &view.name);
+        Ok(names.map(|name| format!("collection {name}")).collect())
+    }
+
+    fn retire(&mut self, _: &str, keep_data: bool) -> Result {
+        if keep_data {
+            return Ok(());
+        }
+        let mut views = self.views.iter();
+        views.try_for_each(|view| self.store.remove(&self.host, &view.name))
     }
 }
 

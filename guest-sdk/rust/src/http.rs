@@ -66,7 +66,7 @@ impl Response {
     /// Returns the response if its status is 2xx.
     ///
     /// # Errors
-    /// [`Error::Retryable`] when the status is 408, 429 or 5xx, with the pause that the server
+    /// [`Error::Retryable`] when the status is 408, 425, 429 or 5xx, with the pause that the server
     /// asked for. [`Error::Permanent`] for all other statuses. The body is not quoted, because it
     /// may contain row values.
     pub fn success(self) -> Result<Self, Error> {
@@ -76,7 +76,7 @@ impl Response {
         );
         match self.status {
             200..=299 => Ok(self),
-            408 | 429 | 500.. => Err(Error::Retryable(
+            408 | 425 | 429 | 500.. => Err(Error::Retryable(
                 failure.retry_after_ms(self.retry_after_ms()),
             )),
             _ => Err(Error::Permanent(failure)),
@@ -195,5 +195,16 @@ pub trait Http {
     /// Sends a request and waits for its response.
     fn send(&self, request: Request) -> Result<Response, HttpError> {
         self.start(request)?.wait()
+    }
+
+    /// Like [`Self::send`], with the types of the `http` crate.
+    fn send_http<B: Into<Vec<u8>>>(
+        &self,
+        request: http::Request<B>,
+    ) -> Result<http::Response<Vec<u8>>, HttpError>
+    where
+        Self: Sized,
+    {
+        self.send(request.try_into()?).map(Into::into)
     }
 }

@@ -58,6 +58,23 @@ impl JsonRow<'_> {
         let key: Option<Vec<Option<String>>> = key.collect();
         serde_json::to_string(&key.ok_or_else(malformed)?).map_err(|_| malformed())
     }
+
+    /// A digest that is the same each time this change is delivered, in every language's SDK.
+    ///
+    /// # Errors
+    /// As [`Self::key`].
+    pub fn idempotency_key(
+        &self,
+        sink_id: &str,
+        view: &View,
+        is_snapshot: bool,
+    ) -> Result<String, PullError> {
+        let kind = if is_snapshot { "snapshot" } else { "change" };
+        let [sink, name] = [sink_id, &view.name].map(serde_json::Value::from);
+        let (time, key, ordinal) = (self.timestamp, self.key(view)?, self.ordinal);
+        let text = format!(r#"["{kind}",{sink},{name},"{time}",{key},{ordinal}]"#);
+        Ok(crate::convergent::digest(&text))
+    }
 }
 
 /// A value in Materialize's own text form. The inner `None` is NULL.

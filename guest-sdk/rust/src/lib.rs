@@ -80,8 +80,10 @@ pub mod component;
 pub mod convergent;
 pub mod documents;
 mod error;
+pub mod events;
 mod export;
 mod http;
+mod http_types;
 pub mod json;
 mod json_rows;
 pub mod nested;
@@ -94,6 +96,7 @@ pub mod testing;
 mod versioned;
 mod view;
 
+pub use self::http::{Exchange, Http, HttpError, Request, Response};
 pub use batch::{Batch, Info};
 pub use capability::{Clock, Level, Log, Random};
 pub use chunk::{
@@ -102,7 +105,6 @@ pub use chunk::{
 #[cfg(target_arch = "wasm32")]
 pub use component::Imports;
 pub use error::{Error, Failure, PullError, Result};
-pub use http::{Exchange, Http, HttpError, Request, Response};
 pub use json_rows::{JsonRow, json_rows};
 /// Materialize's own text form of values.
 pub use mz_sink_text as text;

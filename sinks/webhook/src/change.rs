@@ -27,18 +27,14 @@ pub(crate) struct Change<'a> {
 impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
     pub fn new(row: &JsonRow, sink_id: &str, view: &'a View, is_snapshot: bool) -> Result<Self> {
-        let kind = if is_snapshot { "snapshot" } else { "change" };
         let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
-        let (time, ordinal) = (row.timestamp, row.ordinal);
         Ok(Self {
             view,
             position: row.position,
-            time,
+            time: row.timestamp,
             op: row.op,
             is_snapshot,
-            idempotency_key: digest(&format!(
-                r#"["{kind}",{sink},{name},"{time}",{key},{ordinal}]"#
-            )),
+            idempotency_key: row.idempotency_key(sink_id, view, is_snapshot)?,
             correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
             count: row.count,
             json: row.row.get().into(),

@@ -3,7 +3,7 @@ use mz_sink_guest::{documents::*, *};
 use serde_json::{Value, json};
 
 mod read_back;
-export!(DocumentSink<Imports, Meilisearch>, ReadBack);
+export!(DocumentSink<Imports, Meilisearch>, ReadBack, Retire);
 
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -14,12 +14,21 @@ pub struct Meilisearch {
 impl DocumentStore for Meilisearch {
     const NAME: &str = "meilisearch";
     fn put(&self, host: &impl Host, view: &str, rows: &[Document]) -> Result {
-        self.apply(host, "POST", view, "?primaryKey=mz_id", json!(rows))
+        self.apply(
+            host,
+            "POST",
+            view,
+            "/documents?primaryKey=mz_id",
+            json!(rows),
+        )
     }
     fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result {
-        self.apply(host, "POST", view, "/delete-batch", json!(ids))
+        self.apply(host, "POST", view, "/documents/delete-batch", json!(ids))
     }
     fn clear(&self, host: &impl Host, view: &str) -> Result {
+        self.apply(host, "DELETE", view, "/documents", json!({}))
+    }
+    fn remove(&self, host: &impl Host, view: &str) -> Result {
         self.apply(host, "DELETE", view, "", json!({}))
     }
 }
@@ -33,7 +42,7 @@ impl Meilisearch {
     /// Enqueues a task, and waits until it is applied.
     fn apply(&self, host: &impl Host, verb: &str, view: &str, path: &str, body: Value) -> Result {
         let send = |request| host.send(request)?.success()?.json::<Value>();
-        let request = self.request(verb, &format!("indexes/{view}/documents{path}"));
+        let request = self.request(verb, &format!("indexes/{view}{path}"));
         let path = format!("tasks/{}", send(request.json(&body)?)?["taskUid"]);
         loop {
             let task = send(self.request("GET", &path))?;

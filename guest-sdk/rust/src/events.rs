@@ -1,0 +1,102 @@
+//! Sinks that only send events.
+//!
+//! Implement [`EventTarget`] on the sink's settings, and export [`EventSink`]. The host keeps the
+//! checkpoint in `checkpoint.store`, and every change is sent at least once.
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use crate::documents::{Host, for_each_call};
+use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
+
+/// A change of a row. It serializes as an object with these fields.
+#[derive(Serialize)]
+#[non_exhaustive]
+pub struct Event<'a> {
+    /// The name of the view.
+    pub view: &'a str,
+    /// What happened to the row.
+    #[serde(serialize_with = "op_name")]
+    pub op: Op,
+    /// Its Materialize time, in milliseconds.
+    pub timestamp: u64,
+    /// Its multiplicity; always 1 with the upsert envelope.
+    pub count: u64,
+    /// Whether it is part of a snapshot.
+    pub snapshot: bool,
+    /// The same each time this change is sent, so that the receiver can ignore duplicates.
+    pub idempotency_key: String,
+    /// The columns, as in [`Batch::next_json`].
+    pub row: &'a RawValue,
+}
+
+fn op_name<S: Serializer>(op: &Op, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(match op {
+        Op::Put => "put",
+        Op::Delete => "delete",
+    })
+}
+
+/// A receiver of events.
+pub trait EventTarget: DeserializeOwned + JsonSchema {
+    /// The name of the sink.
+    const NAME: &str;
+    /// Its version.
+    const VERSION: &str = "0.1.0";
+
+    /// Sends changes of one view, in order. Must return only when the receiver has accepted them.
+    fn send(&self, host: &impl Host, events: &[Event]) -> Result;
+}
+
+/// An [`EventTarget`] as a sink: `export!(EventSink<Imports, MyTarget>)`.
+pub struct EventSink<H, T> {
+    host: H,
+    context: Context<T>,
+}
+
+impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
+    type Host = H;
+    type Config = T;
+
+    fn describe() -> Description {
+        Description {
+            name: T::NAME.into(),
+            version: T::VERSION.into(),
+            guarantee: Guarantee::AtLeastOnce,
+            envelope: Envelope::Upsert,
+            netted: false,
+        }
+    }
+
+    fn open(host: H, context: Context<T>) -> Result<(Self, Option<String>)> {
+        Ok((Self { host, context }, None))
+    }
+
+    fn checkpoint(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
+        let (Self { host, context }, snapshot_of) = (&*self, batch.info().snapshot_of);
+        for_each_call(batch, |rows| {
+            let view: &View = &context.views[rows[0].view];
+            let snapshot = snapshot_of.contains(&(rows[0].view as u32));
+            let events = rows.iter().map(|row| {
+                Ok(Event {
+                    view: &view.name,
+                    op: row.op,
+                    timestamp: row.timestamp,
+                    count: row.count,
+                    snapshot,
+                    idempotency_key: row.idempotency_key(&context.sink_id, view, snapshot)?,
+                    row: row.row,
+                })
+            });
+            context
+                .config
+                .send(host, &events.collect::<Result<Vec<_>>>()?)
+        })
+    }
+}
