@@ -33,6 +33,7 @@ pub struct SinkUnderTest {
     name: String,
     facts: Facts,
     is_leased: bool,
+    can_retire: bool,
     schema_policy: SchemaPolicy,
     config_schema: String,
     emulation: Emulation,
@@ -60,6 +61,7 @@ impl SinkUnderTest {
         Ok(Self {
             name: format!("{} {}", inspection.name, inspection.version),
             is_leased: checkpoints::is_leased(&inspection),
+            can_retire: component.has_retirement(),
             schema_policy: mz_sink_runtime::deployment::schema_policy(&config, &inspection),
             facts: Facts {
                 guarantee: inspection.guarantee,
@@ -107,6 +109,10 @@ impl Target for SinkUnderTest {
 
     fn is_leased(&self) -> bool {
         self.is_leased
+    }
+
+    fn can_retire(&self) -> bool {
+        self.can_retire
     }
 
     async fn place(&self, run: &str) -> Result<RunTarget, String> {

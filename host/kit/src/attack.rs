@@ -3,8 +3,8 @@
 mod shrink;
 
 use std::cell::Cell;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use futures::StreamExt as _;
@@ -13,7 +13,7 @@ use mz_sink_core::types::Guarantee;
 
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
-use crate::finding::{Finding, Test};
+use crate::finding::{Finding, Leftover, Test};
 use crate::problem::{Problem, diagnose};
 use crate::random;
 use crate::rules::IN_TIME;
@@ -28,6 +28,11 @@ const SIMPLEST: [&str; 3] = ["snapshot", "empty-batches", "inserts"];
 
 /// The scenario that a sink must pass before faults can tell anything: most of them lead to a conflict.
 const CONFLICT: &str = "conflict";
+
+/// The error with which the SDKs stop a sink that only puts and deletes, instead of keeping stale rows.
+const NEEDS_CLEAR: &str = "snapshot-needs-clear";
+const LACKS_CLEAR: &str = "the sink has no `clear`, so it stops when a snapshot is repeated, as after \
+                           a crash in the first one; such runs ended there";
 
 /// What is run, and how much of it.
 #[derive(Clone, Debug)]
@@ -53,6 +58,15 @@ pub struct Options {
 pub struct Progress {
     /// Runs so far.
     pub runs: AtomicU64,
+    leftovers: Mutex<Vec<Leftover>>,
+}
+
+impl Progress {
+    /// What the runs so far could not remove from the target.
+    pub fn leftovers(&self) -> Vec<Leftover> {
+        let leftovers = self.leftovers.lock();
+        leftovers.unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 /// Everything that the runs of one attack have in common.
@@ -67,6 +81,13 @@ impl<T: Target> Arena<T> {
     /// Plays a scenario in a new place.
     pub(crate) async fn play(&self, scenario: &Scenario, points: &[Point]) -> Played {
         let mut played = self.play_once(scenario, points).await;
+        if played
+            .refusal()
+            .is_some_and(|it| it.failure.code == NEEDS_CLEAR)
+        {
+            (played.problem, played.lacks_clear) = (None, true);
+            played.notes.push(LACKS_CLEAR.into());
+        }
         let refusal = played
             .refusal()
             .filter(|_| scenario.may_reject && points.is_empty());
@@ -92,7 +113,11 @@ impl<T: Target> Arena<T> {
     async fn play_once(&self, scenario: &Scenario, points: &[Point]) -> Played {
         let run = self.progress.runs.fetch_add(1, Relaxed);
         let run = format!("{}{run}", self.token);
-        play(&self.target, &run, scenario, points).await
+        let mut played = play(&self.target, &run, scenario, points).await;
+        let leftovers = self.progress.leftovers.lock();
+        let mut leftovers = leftovers.unwrap_or_else(PoisonError::into_inner);
+        leftovers.extend(played.leftover.take());
+        played
     }
 }
 
@@ -353,20 +378,28 @@ impl<T: Target> Arena<T> {
         jobs: usize,
     ) -> Result<Test, Unusable> {
         let started = Instant::now();
+        // Runs that have started must finish, or they would not clean up.
+        let has_problem = AtomicBool::new(false);
+        let runs = runs.take_while(|_| !has_problem.load(Relaxed));
         let runs = runs.map(|(scenario, points)| async {
             let played = self.play(&scenario, &points).await;
             (scenario, points, played)
         });
         let mut played = futures::stream::iter(runs).buffered(jobs.max(1));
-        let (mut count, mut found) = (0, None);
+        let (mut count, mut found, mut notes) = (0, None, Vec::new());
         while let Some(run) = played.next().await {
+            if found.is_some() {
+                continue;
+            }
             count += 1;
+            if run.2.lacks_clear {
+                notes = vec![LACKS_CLEAR.into()];
+            }
             if run.2.problem.is_some() {
+                has_problem.store(true, Relaxed);
                 found = Some(run);
-                break;
             }
         }
-        drop(played);
         let finding = match found {
             Some((scenario, points, mut played)) => {
                 self.finding(&scenario, &points, &mut played).await?
@@ -378,7 +411,7 @@ impl<T: Target> Arena<T> {
             about,
             runs: count,
             took: started.elapsed(),
-            notes: Vec::new(),
+            notes,
             finding,
         })
     }

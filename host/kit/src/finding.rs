@@ -28,6 +28,15 @@ fn id_of<S: Serializer>(rule: &&'static Rule, serializer: S) -> Result<S::Ok, S:
     serializer.serialize_str(rule.id)
 }
 
+/// What one run has left in a real target.
+#[derive(Clone, Debug, Serialize)]
+pub struct Leftover {
+    /// The name of its checkpoint, if the sink stores one.
+    pub sink_id: String,
+    /// The names of its views.
+    pub views: Vec<String>,
+}
+
 /// One line of the results.
 #[derive(Clone, Debug, Serialize)]
 pub struct Test {

@@ -38,7 +38,7 @@ mod words;
 pub use attack::{Options, Progress, attack};
 pub use error::Unusable;
 pub use fault::{Fault, Point};
-pub use finding::{Finding, Test};
+pub use finding::{Finding, Leftover, Test};
 pub use junit::junit;
 pub use mask::Mask;
 pub use rules::{RULES, Rule};

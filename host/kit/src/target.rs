@@ -38,6 +38,11 @@ pub trait Target: Send + Sync + 'static {
         false
     }
 
+    /// Whether the sink exports `retirement`.
+    fn can_retire(&self) -> bool {
+        true
+    }
+
     /// What the sink declares about schema changes. Only one that follows gets the scenarios for them.
     fn schema_policy(&self) -> SchemaPolicy {
         SchemaPolicy::default()

@@ -3,7 +3,6 @@
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionError;
-use mz_sink_core::steer::Operator;
 use mz_sink_core::types::{Guarantee, View};
 use mz_sink_core::verify::{Difference, Fault, Form};
 use mz_sink_driver::{
@@ -226,26 +225,6 @@ impl<T: Target> Run<'_, T> {
             stored.map_err(|error| Problem::Ended(SessionError::of_sink("open", error)))?;
         sink.close().await;
         Ok(stored)
-    }
-
-    /// Removes what the sink has written, if it can.
-    pub(super) async fn retire(&mut self) {
-        let Ok(mut sink) = self.instance(None) else {
-            return;
-        };
-        let mut feed = self.world.feed();
-        let operator = Operator {
-            command: 7,
-            beyond: 1 << 32,
-        };
-        let retired = mz_sink_driver::retire(&mut feed, &mut sink, &self.config, operator, false);
-        let is_retired = matches!(timeout(PATIENCE, retired).await, Ok(Ok(true)));
-        let views = self.views().await.unwrap_or_default();
-        let is_clean = self.target.clean(&self.place, &views).await;
-        if !is_retired && !is_clean {
-            self.record
-                .note("-- what this run has written is still in the target");
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Plays a scenario: one worker after another, with faults, and then a look at the target.
 
 mod blame;
+mod cleanup;
 mod intrude;
 mod judge;
 mod stale;
@@ -23,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::events::Sent;
 use crate::fault::{Fault, Point};
+use crate::finding::Leftover;
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
 use crate::problem::{Problem, When};
@@ -50,6 +52,9 @@ pub(crate) struct Played {
     pub(crate) impossible: HashSet<Point>,
     pub(crate) trace: Vec<String>,
     pub(crate) took: Duration,
+    pub(crate) leftover: Option<Leftover>,
+    /// Whether the run ended early, because the sink cannot repeat a snapshot.
+    pub(crate) lacks_clear: bool,
 }
 
 impl Played {
@@ -75,7 +80,7 @@ pub(crate) async fn play<T: Target>(
     if target.is_leased() {
         record.exempt = &[Fault::Late, Fault::Stale];
     }
-    let mut notes = Vec::new();
+    let (mut notes, mut leftover) = (Vec::new(), None);
     let problem = match target.place(run).await {
         Err(reason) => Err(Problem::Unusable(reason)),
         Ok(place) => {
@@ -89,7 +94,7 @@ pub(crate) async fn play<T: Target>(
             let problem = run.whole().await;
             let problem = problem.map_err(|problem| run.blamed(problem));
             notes = std::mem::take(&mut run.notes);
-            run.clean_up().await;
+            leftover = run.clean_up().await;
             problem
         }
     };
@@ -101,6 +106,8 @@ pub(crate) async fn play<T: Target>(
         impossible: record.impossible(),
         trace: record.trace(),
         took: started.elapsed(),
+        leftover,
+        lacks_clear: false,
     }
 }
 
@@ -144,6 +151,9 @@ struct Run<'a, T: Target> {
     /// Whether the target must be right after each batch. With faults, late requests can be on their way,
     /// so then it is looked at in the end.
     has_no_faults: bool,
+    /// Whether the place was free, so that everything in it is from this run.
+    is_claimed: bool,
+    removed_views: Vec<ViewConfig>,
 }
 
 impl<'a, T: Target> Run<'a, T> {
@@ -208,11 +218,14 @@ impl<'a, T: Target> Run<'a, T> {
             delivered: 0,
             notes: Vec::new(),
             has_no_faults,
+            is_claimed: false,
+            removed_views: Vec::new(),
         }
     }
 
     async fn whole(&mut self) -> Result<(), Problem> {
         self.is_free().await?;
+        self.is_claimed = true;
         for step in &self.scenario.steps {
             self.step(step).await?;
         }
@@ -284,16 +297,17 @@ impl<'a, T: Target> Run<'a, T> {
                 self.stop().await?;
                 self.record.note(format!("-- added: {view}"));
                 self.world.create(&view.name, &view.columns, &view.key);
-                self.config
-                    .views
-                    .push(view_config(self.target, &self.place, view));
+                let added = view_config(self.target, &self.place, view);
+                self.removed_views.retain(|view| view.name != added.name);
+                self.config.views.push(added);
                 self.anew.push(view.name.clone());
             }
             Step::RemoveView(view) => {
                 self.stop().await?;
                 self.record.note(format!("-- removed: {view}"));
                 let name = Some(self.target.view_name(&self.place, view));
-                self.config.views.retain(|view| view.name != name);
+                let removed = self.config.views.extract_if(.., |view| view.name == name);
+                self.removed_views.extend(removed);
                 self.anew.push(view.clone());
             }
             Step::Maintain => {
@@ -473,16 +487,5 @@ impl<'a, T: Target> Run<'a, T> {
         landed
             .map_err(|_| Problem::Stuck)?
             .map_or(Ok(()), |_| Ok(()))
-    }
-
-    /// Removes what the run has put into the target.
-    async fn clean_up(&mut self) {
-        if let Some(worker) = self.worker.take() {
-            worker.kill().await;
-        }
-        self.stale.clear();
-        if !self.target.is_new(&self.place) {
-            self.retire().await;
-        }
     }
 }

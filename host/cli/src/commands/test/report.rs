@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use mz_sink_core::plural::counted;
-use mz_sink_kit::{Finding, Progress, Scenario, Test};
+use mz_sink_kit::{Finding, Leftover, Progress, Scenario, Test};
 use mz_sink_runtime::Failure;
 
 use crate::output::{self, LiveLine, one_line};
@@ -22,6 +22,9 @@ const SCENARIO: usize = 30;
 
 /// Lines of a trace that are shown.
 const TRACE: usize = 40;
+
+/// Names of leftover views that are shown.
+const LEFTOVERS: usize = 10;
 
 /// What is shown of one test.
 pub(super) struct Shown {
@@ -107,9 +110,11 @@ impl Shown {
             .collect();
         let runs = self.progress.runs.load(Relaxed);
         let took = self.started.elapsed().as_secs_f64();
+        let leftovers = self.progress.leftovers();
         if self.is_json {
             let json = serde_json::json!({
                 "tests": tests, "runs": runs, "seconds": (took * 1000.0).round() / 1000.0,
+                "left": leftovers,
             });
             output::print(&output::json(&format!("{json}\n")))?;
         } else {
@@ -124,6 +129,7 @@ impl Shown {
             for note in notes {
                 let _ = write!(text, "\nnote: {}\n", one_line(note));
             }
+            text += &left_behind(&leftovers);
             let total = counted(tests.len(), "test", "tests");
             let verdict = match findings.len() {
                 0 => format!("{total} passed"),
@@ -147,6 +153,27 @@ impl Shown {
             }
         }
     }
+}
+
+/// What is still in the target, and how to avoid that.
+fn left_behind(leftovers: &[Leftover]) -> String {
+    let views: Vec<_> = leftovers.iter().flat_map(|run| &run.views).collect();
+    let Some(first) = views.first() else {
+        return String::new();
+    };
+    let prefix = first.split_inclusive('x').next().unwrap_or(first);
+    let mut text = format!(
+        "\nleft in the target: the data of {} from {}, all with names that begin with `{prefix}`\n",
+        counted(views.len(), "view", "views"),
+        counted(leftovers.len(), "run", "runs"),
+    );
+    for view in views.iter().take(LEFTOVERS) {
+        let _ = writeln!(text, "  {}", one_line(view));
+    }
+    if views.len() > LEFTOVERS {
+        let _ = writeln!(text, "  ({} more; --json has all)", views.len() - LEFTOVERS);
+    }
+    text + "  hint: `test` removes them if the sink exports `retirement`, or with `test.clean`\n"
 }
 
 /// A mistake, for its author.

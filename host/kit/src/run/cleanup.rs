@@ -1,0 +1,59 @@
+//! Removes what a run has put into a real target.
+
+use mz_sink_core::steer::Operator;
+use mz_sink_core::types::Guarantee;
+use tokio::time::timeout;
+
+use super::Run;
+use super::worker::PATIENCE;
+use crate::finding::Leftover;
+use crate::target::Target;
+
+impl<T: Target> Run<'_, T> {
+    /// Returns what is still in the target, if anything.
+    pub(super) async fn clean_up(&mut self) -> Option<Leftover> {
+        if let Some(worker) = self.worker.take() {
+            worker.kill().await;
+        }
+        self.stale.clear();
+        // A place that was in use holds somebody else's rows.
+        if self.target.is_new(&self.place) || !self.is_claimed {
+            return None;
+        }
+        // Other sinks remove a view when it leaves their checkpoint.
+        if self.target.is_leased() {
+            self.config.views.append(&mut self.removed_views);
+        }
+        let is_retired = self.retire().await;
+        let views = self.views().await.unwrap_or_default();
+        let is_cleaned = self.target.clean(&self.place, &views).await;
+        // Events cannot be taken back.
+        if is_retired || is_cleaned || self.target.facts().guarantee == Guarantee::AtLeastOnce {
+            return None;
+        }
+        self.record
+            .note("-- what this run has written is still in the target");
+        let views = self.config.views.iter().chain(&self.removed_views);
+        Some(Leftover {
+            sink_id: self.config.sink_id.clone(),
+            views: views.filter_map(|view| view.name.clone()).collect(),
+        })
+    }
+
+    async fn retire(&mut self) -> bool {
+        let Some(mut sink) = self
+            .instance(None)
+            .ok()
+            .filter(|_| self.target.can_retire())
+        else {
+            return false;
+        };
+        let mut feed = self.world.feed();
+        let operator = Operator {
+            command: 7,
+            beyond: 1 << 32,
+        };
+        let retired = mz_sink_driver::retire(&mut feed, &mut sink, &self.config, operator, false);
+        matches!(timeout(PATIENCE, retired).await, Ok(Ok(true)))
+    }
+}
