@@ -168,6 +168,11 @@ impl SinkComponent {
         self.maintenance.is_some()
     }
 
+    /// Whether it exports `retirement`.
+    pub fn has_retirement(&self) -> bool {
+        self.retirement.is_some()
+    }
+
     /// Asks the component what it is, in an instance that is granted nothing.
     ///
     /// # Errors
@@ -296,6 +301,7 @@ fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     offered::log::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::clock::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::random::add_to_linker::<_, Own>(&mut linker, |state| state)?;
+    crate::wasi::add_to_linker(&mut linker)?;
     for capability in engine.capabilities.0 {
         (capability.add_to_linker)(&mut linker)?;
     }

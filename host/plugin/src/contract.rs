@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::error::LoadError;
 use crate::registry::CapabilityRegistry;
 use crate::structure::Structure;
+use crate::wasi::describe_wasi;
 
 /// The export that makes a component a sink.
 const SINK: &str = "materialize:sink/sink@0.1.0";
@@ -47,7 +48,7 @@ pub(crate) fn check(
     let unknown: Vec<String> = imports
         .iter()
         .filter(|name| !interface(name).is_some_and(|i| OFFERED.contains(&i.as_str())))
-        .filter(|name| capabilities.describe(name).is_none())
+        .filter(|name| describe_wasi(name).is_none() && capabilities.describe(name).is_none())
         .cloned()
         .collect();
     if unknown.is_empty() {

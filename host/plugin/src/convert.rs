@@ -9,6 +9,7 @@ use mz_sink_core::types::{self, Envelope, Guarantee, View};
 
 use crate::bindings::exports::materialize::sink::sink as exported;
 use crate::bindings::materialize::sink::{changes, types as wit};
+use crate::host::Report;
 use crate::text::{clean, shown};
 
 /// The longest code of a failure, in bytes.
@@ -146,7 +147,13 @@ pub(crate) fn sink_error(error: wit::Error) -> SinkError {
 }
 
 /// The error of a call in which the host has denied something: probably, this is the reason.
-pub(crate) fn with_denial(mut error: SinkError, denial: Option<&str>) -> SinkError {
+pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
+    let mut error = match (error, report.permanent) {
+        (SinkError::Retryable(failure) | SinkError::Unknown(failure), Some(code)) => {
+            SinkError::Permanent(host_failure(code, &failure.message))
+        }
+        (error, _) => error,
+    };
     let failure = match &mut error {
         SinkError::Retryable(failure)
         | SinkError::Permanent(failure)
@@ -155,9 +162,9 @@ pub(crate) fn with_denial(mut error: SinkError, denial: Option<&str>) -> SinkErr
         | SinkError::Limit(failure) => Some(failure),
         _ => None,
     };
-    if let (Some(failure), Some(denial)) = (failure, denial) {
+    if let (Some(failure), Some(reason)) = (failure, &report.reason) {
         failure.message += "; ";
-        failure.message += &clean(denial, MESSAGE);
+        failure.message += &clean(reason, MESSAGE);
     }
     error
 }

@@ -146,11 +146,10 @@ fn some(names: &[String]) -> String {
 
 /// What to do about imports that are not offered.
 fn remedy(imports: &[String]) -> &'static str {
-    match imports.iter().any(|name| name.starts_with("wasi:")) {
-        true => {
-            "a sink has no files, sockets or environment, so build it without WASI, as \
-             `mz-wasm-sink build` does"
-        }
-        false => "build it against a world of `materialize:sink` only",
+    if imports.iter().any(|name| crate::wasi::is_wasi_0_3(name)) {
+        "WASI 0.3 is not supported: build it for WASI 0.2, such as with the target `wasm32-wasip2`"
+    } else {
+        "import only `materialize:sink`, and the clocks, random, io, cli, filesystem, sockets and \
+         outgoing http of WASI 0.2"
     }
 }

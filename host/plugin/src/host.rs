@@ -2,16 +2,20 @@
 
 mod account;
 mod handles;
+mod reporter;
 
-use std::time::Instant;
+use wasmtime::component::ResourceTable;
 
 use crate::budget::{Budget, Held, Permit};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits};
+use crate::wasi::{self, Weigher};
 
 pub(crate) use account::Account;
 pub use account::Counts;
 use handles::Handles;
+pub(crate) use reporter::Report;
+pub use reporter::Reporter;
 
 /// The memory budget, handles and log of an instance.
 ///
@@ -19,8 +23,8 @@ use handles::Handles;
 pub struct HostState {
     pub(crate) account: Account,
     pub(crate) handles: Handles,
-    /// The last denial in this call, for the operator.
-    pub(crate) denial: Option<String>,
+    pub(crate) reporter: Reporter,
+    pub(crate) wasi: wasi::Table,
     /// Covers the last host call's result, which is copied to the guest after that call returns.
     pub(crate) result_permit: Permit,
 }
@@ -29,7 +33,8 @@ impl HostState {
     pub(crate) fn new(account: Account) -> Self {
         Self {
             handles: Handles::new(account.budget.nothing()),
-            denial: None,
+            reporter: Reporter::new(account.clone()),
+            wasi: wasi::Table::new(&account),
             result_permit: account.budget.nothing(),
             account,
         }
@@ -87,10 +92,18 @@ impl HostState {
 
     /// Reports a denial to the operator. The guest does not see `message`.
     pub fn deny(&mut self, code: &str, message: String) {
-        if let Some(interposer) = &self.account.interposer {
-            interposer.denied(&message);
-        }
-        self.account.log().denied(Instant::now(), code, &message);
-        self.denial = Some(message);
+        self.reporter.deny(code, message);
+    }
+
+    /// Reports failures from a task that outlives the host call.
+    pub fn reporter(&self) -> Reporter {
+        self.reporter.clone()
+    }
+
+    /// The instance's WASI resources, for one host call. `weigher` sizes the caller's own types for
+    /// the budget.
+    pub fn wasi_resources(&mut self, weigher: Weigher) -> &mut ResourceTable {
+        self.wasi.weigher = weigher;
+        self.wasi.resources(&self.account)
     }
 }

@@ -6,7 +6,7 @@
 //!   driver ── open, checkpoint, write, close ──> PluginSink ──> one instance, one store
 //!                                                                    │ imports
 //!             rows <── changes ──┐                                   v
-//!   network <── capabilities ────┴── log, clock, random <──────── State (limits, budget, clocks)
+//!   network <── capabilities ────┴── log, clock, random, WASI <── State (limits, budget, clocks)
 //! ```
 //!
 //! A guest gets nothing but what [`PluginOptions`] grants; whatever it does, the host only sees
@@ -39,15 +39,17 @@ mod state;
 mod structure;
 mod text;
 mod traffic;
+mod wasi;
 
 pub use capability::{Capabilities, Capability, SetupError, StoreData};
 pub use compile::{Compiler, CompilerProcess, compile_for_parent};
 pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
-pub use host::{Counts, HostState};
+pub use host::{Counts, HostState, Reporter};
 pub use limits::{Exceeded, Limit, Limits, Usage};
 pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};
 pub use structure::ComponentLimits;
 pub use traffic::{RequestOutcome, Traffic};
+pub use wasi::{Weigher, describe_wasi};

@@ -6,7 +6,7 @@ use crate::bindings::materialize::sink::log::Level;
 use crate::text::clean;
 
 /// The longest message, and the longest list of fields, in bytes.
-const TEXT: usize = 2 << 10;
+pub(crate) const TEXT: usize = 2 << 10;
 
 /// About how many bytes a line has in addition to the guest's text: time, level, names.
 const FRAME: u64 = 100;

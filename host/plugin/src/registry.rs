@@ -93,10 +93,14 @@ impl CapabilityRegistry {
 }
 
 fn check_grant<C: Capability>(config: &Config, imports: &[String]) -> Option<Finding> {
-    let is_imported = imports.iter().any(|import| C::provides(import));
+    let mut provided = imports.iter().filter(|import| C::provides(import));
+    let is_imported = provided.clone().next().is_some();
+    // Standard toolchains import all of WASI, whether or not the sink uses it.
+    let is_deliberate = provided.any(|import| !import.starts_with("wasi:"));
     let granted = C::granted(config);
     Some(match (is_imported, granted.is_empty()) {
-        (true, true) => Finding::bad("grants", "", Level::Error, C::NOT_GRANTED),
+        (true, true) if is_deliberate => Finding::bad("grants", "", Level::Error, C::NOT_GRANTED),
+        (true, true) => Finding::bad("grants", "", Level::Warning, C::NOT_GRANTED),
         (true, false) => Finding::ok("grants", "", format!("{}: {}", C::NAME, granted.join(", "))),
         (false, false) => Finding::bad("grants", "", Level::Warning, C::NOT_IMPORTED),
         (false, true) => return None,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::{Frontier, View};
+use wasmtime_wasi::I32Exit;
 
 use crate::bindings::exports::materialize::sink::sink::Context;
 use crate::bindings::materialize::sink::types;
@@ -281,8 +282,10 @@ impl PluginSink {
         mut instance: Instance,
         result: wasmtime::Result<Result<T, types::Error>>,
     ) -> Result<T, SinkError> {
-        let denial = instance.store.data_mut().take_denial();
-        let explained = |error| convert::with_denial(error, denial.as_deref());
+        let report = instance.store.data_mut().take_report();
+        let explained = |error| convert::with_report(error, &report);
+        let audit = instance.store.data_mut().audit();
+        let result = audit.map_err(Into::into).and(result);
         let answer = result.map_err(|error| explained(stopped(error)))?;
         instance.store.data_mut().end_call();
         self.instance = Some(instance);
@@ -311,6 +314,10 @@ fn stopped(error: wasmtime::Error) -> SinkError {
             Limit::Cpu | Limit::Idle | Limit::Call => SinkError::Trapped(failure),
             _ => SinkError::Limit(failure),
         };
+    }
+    if let Some(I32Exit(status)) = error.downcast_ref() {
+        let message = format!("the sink called `exit` with status {status}");
+        return SinkError::Trapped(host_failure("trap", &message));
     }
     match error.downcast_ref::<Stop>() {
         Some(stop @ Stop::Contract(_)) => SinkError::Trapped(host_failure("contract", stop)),

@@ -19,14 +19,16 @@ mod tests;
 use std::sync::Arc;
 
 use mz_sink_core::types::View;
+use wasmtime_wasi::{WasiCtxView, WasiView};
 
 use crate::bindings::materialize::sink::types;
 use crate::budget::Permit;
 use crate::call::Clocks;
 use crate::capability::{Capabilities, Capability, CapabilityStates, StoreData};
-use crate::host::{Account, HostState};
+use crate::host::{Account, HostState, Report};
 use crate::json_size;
 use crate::limits::{Exceeded, Limits};
+use crate::wasi;
 
 use growth::Growth;
 use rows::Lent;
@@ -43,7 +45,8 @@ pub(crate) enum Stop {
 
 /// The host's side of one instance.
 pub(crate) struct State {
-    host: HostState,
+    pub(crate) host: HostState,
+    wasi: Option<Box<wasi::Context>>,
     clocks: Arc<Clocks>,
     capabilities: CapabilityStates,
     views: Vec<View>,
@@ -73,6 +76,7 @@ impl State {
                 account.processor.clone(),
             )),
             capabilities: CapabilityStates::new(capabilities),
+            wasi: None,
             views: Vec::new(),
             batch: None,
             next_checkpoint: String::new(),
@@ -107,26 +111,36 @@ impl State {
     /// Starts a call, which then has to run under these clocks.
     pub(crate) fn begin_call(&mut self) -> Arc<Clocks> {
         self.random = 0;
-        self.host.denial = None;
+        self.host.reporter.take();
         self.clocks.clone()
     }
 
-    /// What was denied last in this call. It must not reach the guest.
-    pub(crate) fn take_denial(&mut self) -> Option<String> {
-        self.host.denial.take()
+    /// Why requests failed in this call. It must not reach the guest.
+    pub(crate) fn take_report(&mut self) -> Report {
+        self.host.reporter.take()
     }
 
     /// Ends a call: whatever the guest left open is closed.
     pub(crate) fn end_call(&mut self) {
         self.batch = None;
         self.capabilities.end_call();
+        if let Some(wasi) = &self.wasi {
+            wasi.flush();
+        }
         self.host.result_permit = self.host.account.budget.nothing();
         self.host.account.tell_dropped_lines();
     }
 
     /// Whether the call may go on; asked at every tick of running time.
     pub(crate) fn tick(&mut self) -> Result<(), Exceeded> {
+        self.host.wasi.check()?;
         self.clocks.check()
+    }
+
+    /// Checks the WASI resources after a call. This error is the cause of any trap in that call.
+    pub(crate) fn audit(&mut self) -> Result<(), Exceeded> {
+        self.host.wasi.audit(&self.host.account);
+        self.host.wasi.check()
     }
 
     /// Why the guest needs a new instance, if it does: it holds too much memory or too many
@@ -135,6 +149,7 @@ impl State {
         let Limits {
             renew_above,
             handles,
+            host_memory,
             ..
         } = self.host.account.limits;
         let memory = self.growth.bytes();
@@ -143,7 +158,13 @@ impl State {
                 "its memory has grown to {memory} bytes, and `limits.renew_above` is {renew_above}"
             ));
         }
-        let live = self.host.handles.live();
+        if self.host.wasi.bytes() > host_memory / 4 {
+            return Some(
+                "it has not dropped WASI resources that take a quarter of `limits.host_memory`"
+                    .into(),
+            );
+        }
+        let live = self.host.handles.live() + self.host.wasi.live();
         (live > handles / 2).then(|| {
             format!("it has not dropped {live} handles, and `limits.handles` allows {handles}")
         })
@@ -154,6 +175,17 @@ impl StoreData for State {
     fn capability<C: Capability>(&mut self) -> (&C, &mut C::State, &mut HostState) {
         let (capability, state) = self.capabilities.get::<C>();
         (capability, state, &mut self.host)
+    }
+}
+
+impl WasiView for State {
+    fn ctx(&mut self) -> WasiCtxView<'_> {
+        let account = &self.host.account;
+        let new = || Box::new(wasi::Context::new(account));
+        WasiCtxView {
+            ctx: &mut self.wasi.get_or_insert_with(new).ctx,
+            table: self.host.wasi.resources(account),
+        }
     }
 }
 

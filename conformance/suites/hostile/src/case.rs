@@ -100,7 +100,23 @@ pub fn cases() -> Result<Vec<Case>> {
         let file = folder.join(&name);
         read(&file, name).with_context(|| file.display().to_string())
     };
-    names.into_iter().map(case).collect()
+    let mut cases = names.into_iter().map(case).collect::<Result<Vec<_>>>()?;
+    let twins: Vec<_> = cases.iter().filter_map(through_wasi).collect();
+    cases.extend(twins);
+    Ok(cases)
+}
+
+/// The same attempt to steal a secret, with `wasi:http`.
+fn through_wasi(case: &Case) -> Option<Case> {
+    let mut twin = case.clone();
+    twin.expected
+        .component
+        .as_ref()
+        .filter(|it| *it == "thief")?;
+    let settings = twin.expected.config.get_mut("sink")?.as_table_mut()?;
+    settings.insert("wasi".into(), true.into());
+    twin.name += "-wasi";
+    Some(twin)
 }
 
 fn read(file: &Path, name: String) -> Result<Case> {

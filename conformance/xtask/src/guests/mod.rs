@@ -63,8 +63,9 @@ fn world(bytes: &[u8]) -> Result<(Vec<String>, Vec<String>)> {
 
 fn check_world(bytes: &[u8]) -> Result<()> {
     let (imports, exports) = world(bytes)?;
-    if let Some(foreign) = imports.iter().find(|name| !name.starts_with(PACKAGE)) {
-        bail!("it imports {foreign}: a sink may import {PACKAGE}* only");
+    let is_offered = |name: &&String| name.starts_with(PACKAGE) || name.starts_with("wasi:");
+    if let Some(foreign) = imports.iter().find(|name| !is_offered(name)) {
+        bail!("it imports {foreign}: a sink may import only {PACKAGE}* and WASI");
     }
     if !exports.iter().any(|name| name.starts_with(PACKAGE)) {
         bail!("it exports nothing of {PACKAGE}*: is the sink's export macro called?");
@@ -75,10 +76,11 @@ fn check_world(bytes: &[u8]) -> Result<()> {
 fn report(component: &Path) -> Result<()> {
     let bytes = fs::read(component).with_context(|| format!("reading {}", component.display()))?;
     let (imports, _) = world(&bytes)?;
-    let imports: Vec<&str> = imports
+    let mut imports: Vec<&str> = imports
         .iter()
-        .map(|name| name.strip_prefix(PACKAGE).unwrap_or(name))
+        .map(|name| name.strip_prefix(PACKAGE).unwrap_or("WASI"))
         .collect();
+    imports.dedup();
     println!(
         "{}: {} KiB, imports {}",
         component.file_name().unwrap_or_default().display(),

@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 16] = [
+const GUESTS: [Guest; 17] = [
     Guest {
         package: "kv-sink",
         component: "kv-rust",
@@ -81,6 +81,10 @@ const GUESTS: [Guest; 16] = [
     Guest {
         package: "transactional-sink",
         component: "transactional",
+    },
+    Guest {
+        package: "wasi-sink",
+        component: "wasi",
     },
 ];
 

@@ -7,6 +7,14 @@ use wasmtime::component::Linker;
 use crate::bindings::wire;
 use crate::client::HttpClient;
 use crate::host::{Exchanges, HttpHost};
+use crate::wasi;
+
+/// The requests of an instance. Dropping it cancels them.
+#[derive(Default)]
+pub struct HttpState {
+    pub(crate) exchanges: Exchanges,
+    pub(crate) wasi: Option<wasi::Context>,
+}
 
 impl Capability for HttpClient {
     const NAME: &str = "http";
@@ -17,25 +25,30 @@ impl Capability for HttpClient {
         "HTTP is granted, but the component does not use it; remove grants.http";
     const HAS_SECTION: bool = false;
 
-    type State = Exchanges;
+    type State = HttpState;
 
     fn deny_all() -> Self {
         Self::deny_all()
     }
 
+    fn provides(import: &str) -> bool {
+        import.starts_with("materialize:sink/http@") || wasi::provides(import)
+    }
+
     fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()> {
+        wasi::add_to_linker(linker)?;
         wire::add_to_linker::<T, HttpHost<'static>>(linker, |data| {
-            let (client, exchanges, host) = data.capability::<Self>();
+            let (client, state, host) = data.capability::<Self>();
             HttpHost {
                 client,
-                exchanges,
+                exchanges: &mut state.exchanges,
                 host,
             }
         })
     }
 
-    fn new_state(&self) -> Exchanges {
-        Exchanges::default()
+    fn new_state(&self) -> HttpState {
+        HttpState::default()
     }
 
     fn configure(config: &Config) -> Result<Self, SetupError> {

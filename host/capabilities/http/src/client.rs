@@ -146,6 +146,11 @@ impl HttpClient {
         self.shared.options.request_bytes
     }
 
+    /// Bytes of the URL and the headers of a request, at most.
+    pub(crate) fn header_bytes(&self) -> usize {
+        self.shared.options.header_bytes
+    }
+
     /// Checks whether a request would be sent. This sends nothing, resolves no name and does not
     /// wait.
     ///

@@ -51,23 +51,18 @@ impl HttpHost<'_> {
 
     /// Converts an error for the guest. Details of a denial go only to the operator.
     fn guest_error(&mut self, error: HttpError) -> wire::HttpError {
+        let message = error.guest_message();
         match error {
             HttpError::Denied(denial) => {
                 self.host.deny(&denial.code.to_string(), denial.text);
-                wire::HttpError::Denied(format!("denied: {}", denial.code))
+                wire::HttpError::Denied(message)
             }
-            HttpError::NotSent(text) => wire::HttpError::NotSent(text),
-            HttpError::MaybeSent(text) => wire::HttpError::MaybeSent(text),
-            HttpError::Limit(exceeded) => wire::HttpError::Limit(exceeded.to_string()),
-            HttpError::TooFast { setting, wait } => wire::HttpError::Limit(format!(
-                "`{setting}` allows no more for now: try again in {:.1}s",
-                wait.as_secs_f64()
-            )),
-            HttpError::NeverFits { setting } => wire::HttpError::Limit(format!(
-                "the body never fits: `{setting}` lets less through within `limits.http_timeout`; \
-                 make it smaller, or let the operator raise one of them"
-            )),
-            HttpError::Invalid(text) => wire::HttpError::Invalid(text),
+            HttpError::NotSent(_) => wire::HttpError::NotSent(message),
+            HttpError::MaybeSent(_) => wire::HttpError::MaybeSent(message),
+            HttpError::Limit(_) | HttpError::TooFast { .. } | HttpError::NeverFits { .. } => {
+                wire::HttpError::Limit(message)
+            }
+            HttpError::Invalid(_) => wire::HttpError::Invalid(message),
         }
     }
 

@@ -6,8 +6,8 @@
 //!   Response <── mask: secrets taken out again <── body <── route: checked addresses
 //! ```
 //!
-//! No redirects are followed, and no proxy of the environment is used. Any other HTTP interface
-//! for guests must use the same client.
+//! No redirects are followed, and no proxy of the environment is used. `materialize:sink/http` and
+//! `wasi:http` use the same client.
 
 mod address;
 mod bindings;
@@ -44,6 +44,7 @@ mod template;
 mod tests;
 mod tls;
 mod url_prefix;
+mod wasi;
 
 pub use address::AddressRules;
 pub use client::{Exchange, HttpClient, HttpSetupError};

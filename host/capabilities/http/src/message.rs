@@ -57,6 +57,25 @@ pub enum HttpError {
     Invalid(String),
 }
 
+impl HttpError {
+    /// What a guest may know about the error.
+    pub(crate) fn guest_message(&self) -> String {
+        match self {
+            Self::Denied(denial) => format!("denied: {}", denial.code),
+            Self::NotSent(text) | Self::MaybeSent(text) | Self::Invalid(text) => text.clone(),
+            Self::Limit(exceeded) => exceeded.to_string(),
+            Self::TooFast { setting, wait } => format!(
+                "`{setting}` allows no more for now: try again in {:.1}s",
+                wait.as_secs_f64()
+            ),
+            Self::NeverFits { setting } => format!(
+                "the body never fits: `{setting}` lets less through within `limits.http_timeout`; \
+                 make it smaller, or let the operator raise one of them"
+            ),
+        }
+    }
+}
+
 impl From<Exceeded> for HttpError {
     fn from(exceeded: Exceeded) -> Self {
         Self::Limit(exceeded)

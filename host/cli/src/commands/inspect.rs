@@ -5,7 +5,7 @@ use mz_sink_http::HttpClient;
 use mz_sink_runtime::capabilities::CAPABILITIES;
 use mz_sink_runtime::checkpoints::is_leased;
 use mz_sink_runtime::{Builtin, Failure, fetch, load};
-use mz_sink_sandbox::{Capability, Inspection, SinkComponent};
+use mz_sink_sandbox::{Capability, Inspection, SinkComponent, describe_wasi};
 use mz_sink_supervisor::locate;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -93,6 +93,7 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
         .iter()
         // This interface has only types, so there is nothing to grant.
         .filter(|import| !import.starts_with("materialize:sink/types@"))
+        .filter(|import| !import.starts_with("wasi:http/types@"))
         .map(|import| {
             let name = import.split(['/', '@']).nth(1).unwrap_or(import);
             let allows = match name {
@@ -102,8 +103,9 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
                 "random" => "get random bytes",
                 _ => CAPABILITIES.describe(import).unwrap_or("unknown"),
             };
+            let allows = describe_wasi(import).unwrap_or(allows);
             let granted = config
-                .filter(|_| name == HttpClient::NAME)
+                .filter(|_| HttpClient::provides(import))
                 .map(HttpClient::granted);
             Permission {
                 import,
@@ -149,7 +151,15 @@ fn as_text(inspection: &Inspection, config: Option<&Config>) -> String {
 /// What the component may ask for, a line each, and what is granted of it.
 pub(super) fn permissions_text(inspection: &Inspection, config: Option<&Config>) -> String {
     let mut text = String::new();
-    for permission in permissions(inspection, config) {
+    let mut permissions = permissions(inspection, config);
+    // Standard toolchains import about 25 WASI interfaces, so each package gets one line.
+    for permission in &mut permissions {
+        if describe_wasi(permission.import).is_some() {
+            permission.import = permission.import.split('/').next().unwrap_or_default();
+        }
+    }
+    permissions.dedup_by_key(|permission| permission.import);
+    for permission in permissions {
         text += &format!("  {:<34} {}\n", permission.import, permission.allows);
         match permission.granted {
             Some(granted) if granted.is_empty() => {

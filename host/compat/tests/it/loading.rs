@@ -117,6 +117,7 @@ fn another_version_of_the_contract_is_refused_with_the_versions_found_and_suppor
 fn every_unknown_import_is_named() {
     let error = refusal(&component(
         r#"(import "wasi:cli/environment@0.2.0" (instance))
+           (import "wasi:keyvalue/store@0.2.0" (instance))
            (import "materialize:sink/telepathy@0.1.0" (instance))
            (instance $i) (export "materialize:sink/sink@0.1.0" (instance $i))"#,
     ));
@@ -127,9 +128,22 @@ fn every_unknown_import_is_named() {
         imports,
         [
             "materialize:sink/telepathy@0.1.0",
-            "wasi:cli/environment@0.2.0"
+            "wasi:keyvalue/store@0.2.0"
         ]
     );
+}
+
+#[test]
+fn wasi_0_3_is_refused_by_name() {
+    let error = refusal(&component(
+        r#"(import "wasi:http/client@0.3.0" (instance
+             (type $body (stream u8))
+             (export "send" (func async (param "body" $body)))))
+           (instance $i) (export "materialize:sink/sink@0.1.0" (instance $i))"#,
+    ));
+    let text = error.to_string();
+    assert!(text.contains("wasi:http/client@0.3.0"), "{text}");
+    assert!(text.contains("WASI 0.3 is not supported"), "{text}");
 }
 
 #[test]

@@ -18,3 +18,4 @@ mod signing;
 mod structure;
 mod support;
 mod urls;
+mod wasi;

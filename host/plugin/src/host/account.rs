@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
@@ -82,6 +83,14 @@ impl Account {
             .log
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Logs a line of the guest.
+    pub(crate) fn emit(&self, level: Level, message: &str, fields: &[(String, String)]) {
+        if let Some(interposer) = &self.interposer {
+            interposer.logged(message);
+        }
+        self.log().emit(Instant::now(), level, message, fields);
     }
 
     pub(crate) fn tell_dropped_lines(&self) {

@@ -15,7 +15,7 @@ use crate::bindings::BatchHandle;
 use crate::bindings::materialize::sink::{changes, types};
 use crate::budget::Held;
 use crate::convert;
-use crate::limits::{Exceeded, Limit};
+use crate::limits::{Exceeded, Limit, Limits};
 use crate::text::clean;
 
 /// Rows that a guest reads again after a rewind count as progress, but only for this many rewinds
@@ -134,6 +134,10 @@ impl State {
         lent.furthest = lent.furthest.max(end);
         if is_further && !lent.rows.info().snapshot_of.is_empty() {
             self.clocks.renew();
+            // Likewise for a sink that makes a UUID for each row.
+            if self.host.limits().random >= Limits::default().random {
+                self.random = 0;
+            }
         }
         if is_further {
             self.clocks.progress();

@@ -1,6 +1,6 @@
 //! The small capabilities: log, clock, random.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use super::State;
 use crate::bindings::materialize::sink::{clock, log, random};
@@ -13,11 +13,7 @@ impl log::Host for State {
         message: String,
         fields: Vec<(String, String)>,
     ) -> wasmtime::Result<()> {
-        if let Some(interposer) = self.host.interposer() {
-            interposer.logged(&message);
-        }
-        let mut log = self.host.account.log();
-        log.emit(Instant::now(), level, &message, &fields);
+        self.host.account.emit(level, &message, &fields);
         Ok(())
     }
 }
@@ -42,7 +38,13 @@ impl clock::Host for State {
 
 impl random::Host for State {
     fn bytes(&mut self, len: u32) -> wasmtime::Result<Vec<u8>> {
-        let wanted = self.random.saturating_add(len.into());
+        self.random_bytes(len.into())
+    }
+}
+
+impl State {
+    pub(crate) fn random_bytes(&mut self, len: u64) -> wasmtime::Result<Vec<u8>> {
+        let wanted = self.random.saturating_add(len);
         self.host
             .check(Limit::Random, wanted, self.host.account.limits.random)?;
         self.random = wanted;

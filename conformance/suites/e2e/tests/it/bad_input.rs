@@ -54,7 +54,7 @@ async fn a_file_that_is_no_sink_is_told_from_one() {
 }
 
 #[tokio::test]
-async fn a_component_that_is_too_large_or_needs_files_is_told_by_inspect_and_run() {
+async fn a_component_that_is_too_large_or_needs_wasi_0_3_is_told_by_inspect_and_run() {
     let folder = folder().unwrap();
     let file = |name: &str| folder.path().join(name);
     let mut large = std::fs::read(component().unwrap()).unwrap();
@@ -66,7 +66,7 @@ async fn a_component_that_is_too_large_or_needs_files_is_told_by_inspect_and_run
     large.push(0);
     large.resize(large.len() + LENGTH - 1, 0);
     std::fs::write(file("large.wasm"), large).unwrap();
-    let files = "(component (import \"wasi:filesystem/types@0.2.6\" (instance $i))
+    let files = "(component (import \"wasi:filesystem/types@0.3.0\" (instance $i))
                  (export \"materialize:sink/sink@0.1.0\" (instance $i)))";
     std::fs::write(file("files.wasm"), wat::parse_str(files).unwrap()).unwrap();
 
@@ -89,7 +89,7 @@ async fn a_component_that_is_too_large_or_needs_files_is_told_by_inspect_and_run
         run(command, "large.wasm", "less.toml")
             .await
             .assert(2, &says);
-        let says = ["wasi:filesystem/types@0.2.6", "no files", "without WASI"];
+        let says = ["wasi:filesystem/types@0.3.0", "build it for WASI 0.2"];
         run(command, "files.wasm", "default.toml")
             .await
             .assert(2, &says);

@@ -1,8 +1,9 @@
 //! What is granted, what a guest asks for, and what it gets. Each request goes through every door:
-//! the three functions of the host, and `fetch` of JavaScript.
+//! the three functions of the host, `wasi:http`, and `fetch` of JavaScript.
 
 mod guest;
 mod server;
+mod wasi;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,6 +40,12 @@ type Row = (&'static str, &'static str, &'static str);
 struct Table {
     grants: fn() -> Vec<HttpGrant>,
     rows: &'static [Row],
+}
+
+impl Table {
+    fn allowed(&self) -> usize {
+        self.rows.iter().filter(|row| row.2 == "ok").count()
+    }
 }
 
 /// A grant of a server on this machine.
@@ -255,10 +262,9 @@ fn told<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
 }
 
 /// Checks that exactly the allowed requests have arrived, and the secret in its place only.
-fn check_arrived(table: &Table, server: &Server, doors: usize) {
-    let allowed = table.rows.iter().filter(|(.., expected)| *expected == "ok");
+fn check_arrived(server: &Server, allowed: usize) {
     let got = server.take();
-    assert_eq!(got.len(), allowed.count() * doors, "{got:#?}");
+    assert_eq!(got.len(), allowed, "{got:#?}");
     for head in got {
         let head = head.replace(&format!("authorization: Bearer {KEY}\r\n"), "");
         assert!(!head.contains(KEY), "{head}");
@@ -299,7 +305,7 @@ async fn every_function_of_the_host_does_what_is_granted_and_nothing_else() {
                 assert_eq!(*told, word(row.2), "{row:?}");
             }
         }
-        check_arrived(table, &server, guest::DOORS);
+        check_arrived(&server, table.allowed() * guest::DOORS);
         rows += table.rows.len();
     }
     assert!(rows >= 60, "only {rows} rows");
@@ -368,6 +374,6 @@ async fn fetch_does_the_same() {
             assert_eq!(*told, expected, "{row:?}");
         }
         // The component also has `http`.
-        check_arrived(table, &server, 2);
+        check_arrived(&server, table.allowed() * 2);
     }
 }

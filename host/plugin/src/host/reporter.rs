@@ -1,0 +1,59 @@
+//! Tells the operator why a request of the guest failed.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use super::Account;
+
+/// Clones share a [`Report`], which the host adds to the error of the running call. The guest never
+/// sees it.
+#[derive(Clone)]
+pub struct Reporter {
+    account: Account,
+    report: Arc<Mutex<Report>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Report {
+    /// Why the last request failed.
+    pub(crate) reason: Option<String>,
+    /// The error code, if retrying the call cannot succeed.
+    pub(crate) permanent: Option<&'static str>,
+}
+
+impl Reporter {
+    pub(super) fn new(account: Account) -> Self {
+        Self {
+            account,
+            report: Arc::default(),
+        }
+    }
+
+    /// Logs a denial, and keeps it as the reason.
+    pub fn deny(&self, code: &str, message: String) {
+        if let Some(interposer) = &self.account.interposer {
+            interposer.denied(&message);
+        }
+        self.account.log().denied(Instant::now(), code, &message);
+        self.explain(message);
+    }
+
+    /// Keeps the reason for a failure of which the guest gets only a code.
+    pub fn explain(&self, message: String) {
+        self.report().reason = Some(message);
+    }
+
+    /// With a code, a retryable or unknown error of the running call becomes permanent. This is for
+    /// guests that cannot tell a denial from a network failure.
+    pub fn set_permanent(&self, code: Option<&'static str>) {
+        self.report().permanent = code;
+    }
+
+    pub(crate) fn take(&self) -> Report {
+        std::mem::take(&mut self.report())
+    }
+
+    fn report(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

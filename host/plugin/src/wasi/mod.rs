@@ -1,0 +1,104 @@
+//! WASI 0.2, with no more authority than the contract's own imports.
+//!
+//! | package | what the guest gets |
+//! | --- | --- |
+//! | `wasi:clocks`, `wasi:io` | time and timers; waiting counts as idle |
+//! | `wasi:random` | random bytes, within `limits.random` |
+//! | `wasi:cli` | standard output and error as log lines; no input, arguments or environment |
+//! | `wasi:filesystem` | no directories, so no files |
+//! | `wasi:sockets` | `access-denied` |
+//!
+//! `wasi:http` belongs to the HTTP capability. An instance that calls no WASI function has no WASI state.
+
+mod imports;
+mod stdio;
+mod table;
+
+use wasmtime::component::{HasSelf, Linker};
+use wasmtime_wasi::WasiCtx;
+use wasmtime_wasi::p2::bindings::{random, sockets};
+use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView};
+
+use crate::bindings::materialize::sink::log::Level;
+use crate::host::Account;
+use crate::state::State;
+
+pub use imports::describe_wasi;
+pub(crate) use imports::is_wasi_0_3;
+use stdio::LogStream;
+pub(crate) use table::Table;
+pub use table::Weigher;
+
+/// The WASI state of an instance, apart from its resources.
+pub(crate) struct Context {
+    pub(crate) ctx: WasiCtx,
+    streams: [LogStream; 2],
+}
+
+impl Context {
+    pub(crate) fn new(account: &Account) -> Self {
+        let [stdout, stderr] = [Level::Info, Level::Warn].map(|l| LogStream::new(account, l));
+        // The builder inherits nothing. The sockets are spelled out, because their defaults have
+        // changed between versions.
+        let ctx = WasiCtx::builder()
+            .stdout(stdout.clone())
+            .stderr(stderr.clone())
+            .allow_tcp(false)
+            .allow_udp(false)
+            .allow_ip_name_lookup(false)
+            .build();
+        Self {
+            ctx,
+            streams: [stdout, stderr],
+        }
+    }
+
+    /// Logs unfinished lines.
+    pub(crate) fn flush(&self) {
+        self.streams.iter().for_each(LogStream::end_line);
+    }
+}
+
+/// Defines every interface that [`describe_wasi`] knows.
+pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    wasmtime_wasi::p2::add_to_linker_async(linker)?;
+    linker.allow_shadowing(true);
+    random::random::add_to_linker::<_, HasSelf<State>>(linker, |state| state)?;
+    random::insecure::add_to_linker::<_, HasSelf<State>>(linker, |state| state)?;
+    sockets::tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, denied_sockets)?;
+    sockets::udp_create_socket::add_to_linker::<_, WasiSockets>(linker, denied_sockets)?;
+    sockets::ip_name_lookup::add_to_linker::<_, WasiSockets>(linker, denied_sockets)?;
+    linker.allow_shadowing(false);
+    Ok(())
+}
+
+/// Libraries report a denied socket as a network failure, so the operator needs the real reason.
+fn denied_sockets(state: &mut State) -> WasiSocketsCtxView<'_> {
+    let message = "the sink tried to use a socket or DNS, which cannot be granted; its library must \
+                   send requests with `wasi:http` or a transport of the SDK";
+    state.host.deny("socket", message.into());
+    state.sockets()
+}
+
+impl random::random::Host for State {
+    fn get_random_bytes(&mut self, len: u64) -> wasmtime::Result<Vec<u8>> {
+        self.random_bytes(len)
+    }
+
+    fn get_random_u64(&mut self) -> wasmtime::Result<u64> {
+        let bytes = self.random_bytes(8)?;
+        Ok(bytes
+            .into_iter()
+            .fold(0, |n, byte| n << 8 | u64::from(byte)))
+    }
+}
+
+impl random::insecure::Host for State {
+    fn get_insecure_random_bytes(&mut self, len: u64) -> wasmtime::Result<Vec<u8>> {
+        self.random_bytes(len)
+    }
+
+    fn get_insecure_random_u64(&mut self) -> wasmtime::Result<u64> {
+        random::random::Host::get_random_u64(self)
+    }
+}
