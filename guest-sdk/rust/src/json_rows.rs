@@ -70,7 +70,8 @@ impl JsonRow<'_> {
         is_snapshot: bool,
     ) -> Result<String, PullError> {
         let kind = if is_snapshot { "snapshot" } else { "change" };
-        let [sink, name] = [sink_id, &view.name].map(serde_json::Value::from);
+        let quoted = |text| serde_json::to_string::<str>(text).unwrap_or_default();
+        let (sink, name) = (quoted(sink_id), quoted(&view.name));
         let (time, key, ordinal) = (self.timestamp, self.key(view)?, self.ordinal);
         let text = format!(r#"["{kind}",{sink},{name},"{time}",{key},{ordinal}]"#);
         Ok(crate::convergent::digest(&text))

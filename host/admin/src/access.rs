@@ -16,7 +16,7 @@ const SHORTEST: usize = 16;
 pub enum Scope {
     /// All of them, and change them.
     Operator,
-    /// Those of a tenant, without changing them.
+    /// Those of a tenant. Only a [deploy token](Token::deploying) may change them.
     Tenant(String),
 }
 
@@ -37,6 +37,8 @@ pub struct Caller {
     pub who: String,
     /// What they may see.
     pub scope: Scope,
+    /// Whether they may change the sinks that they see.
+    pub(crate) can_write: bool,
     /// Of their token; `None` for the user of the process.
     pub(crate) digest: Option<[u8; 32]>,
 }
@@ -53,6 +55,7 @@ pub struct WeakToken;
 pub struct Token {
     who: String,
     scope: Scope,
+    can_write: bool,
     digest: [u8; 32],
 }
 
@@ -73,9 +76,22 @@ impl Token {
         }
         Ok(Self {
             who: who.into(),
+            can_write: scope == Scope::Operator,
             scope,
             digest: Sha256::digest(value).into(),
         })
+    }
+
+    /// Lets a tenant's token deploy, remove, pause, resume and restart its sinks.
+    #[must_use]
+    pub fn deploying(mut self) -> Self {
+        self.can_write = true;
+        self
+    }
+
+    /// Whether both have the same value.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        self.digest == other.digest
     }
 }
 
@@ -107,6 +123,7 @@ impl Access {
         found.map(|token| Caller {
             who: token.who.clone(),
             scope: token.scope.clone(),
+            can_write: token.can_write,
             digest: Some(digest),
         })
     }

@@ -20,17 +20,21 @@ mod metrics;
 mod operations;
 mod problem;
 mod record;
+mod rollout;
 mod socket;
 mod status;
 
 pub use access::{Access, Scope, Token, WeakToken};
 pub use fleet::Fleet;
-pub use http::{Admin, Listening, openapi, serve_socket, serve_tcp};
+pub use http::{
+    Admin, Listening, Tls, TlsError, TokenInfo, openapi, serve_socket, serve_tcp, serve_tls,
+};
 pub use logs::{Line, RecentLog};
 pub use metrics::table as metrics_table;
-pub use operations::{DeadLetter, Operations, Work};
+pub use operations::{DeadLetter, Operations, Upload, Work};
 pub use problem::Problem;
 pub use record::{Name, OperatorRequest, Record, Setting, SinkInfo};
+pub use rollout::{Rollout, Started};
 pub use socket::{SocketError, folder as socket_folder, sockets};
 pub use status::{Failure, Status, Trouble};
 

@@ -25,6 +25,16 @@ pub struct DeadLetter {
     pub message: String,
 }
 
+/// A sink as a tenant has sent it. Nothing in it is validated but its size.
+pub struct Upload {
+    /// Its settings in TOML.
+    pub config: String,
+    /// Its component.
+    pub component: Option<Vec<u8>>,
+    /// A built-in sink or an image instead.
+    pub reference: Option<String>,
+}
+
 /// What the process does with its sinks. Each method may be called for several sinks at the same time,
 /// but not for one.
 pub trait Operations: Send + Sync + 'static {
@@ -52,4 +62,22 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Gives up the rows of dead letters; of all if none is named.
     fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_>;
+
+    /// The largest component that a tenant may upload.
+    ///
+    /// # Errors
+    /// Returns an error if it may upload none.
+    fn max_component_bytes(&self, _tenant: &str) -> Result<u64, Problem> {
+        Err(Problem::no_uploads())
+    }
+
+    /// Creates or replaces a sink, and undoes that if the sink fails to start. `name` is not validated.
+    fn deploy(&self, _name: Name, _upload: Upload) -> Work<'_> {
+        Box::pin(async { Err(Problem::no_uploads()) })
+    }
+
+    /// Removes a sink, and keeps its data. `name` is not validated.
+    fn remove(&self, _name: Name) -> Work<'_> {
+        Box::pin(async { Err(Problem::no_uploads()) })
+    }
 }

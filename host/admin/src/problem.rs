@@ -37,6 +37,19 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
     }
 
+    /// The sink does not exist, or belongs to somebody else.
+    pub fn unknown_sink() -> Self {
+        let text = "there is no such sink; GET /api/v1/sinks lists them";
+        Self::new(StatusCode::NOT_FOUND, "unknown-sink", text)
+    }
+
+    /// The process does not take its sinks from a directory.
+    pub fn no_uploads() -> Self {
+        let text =
+            "only `serve --config-dir` deploys and removes sinks; on Kubernetes, use `kubectl`";
+        Self::conflict("no-uploads", text)
+    }
+
     /// The action has failed.
     pub fn failed(code: &str, detail: impl ToString) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, code, detail)

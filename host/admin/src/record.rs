@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
+use crate::problem::Problem;
+use crate::rollout::{Rollout, Started};
+
 /// A setting of a sink. Secrets are named by where they come from, and never shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Setting {
@@ -92,6 +95,7 @@ struct RecordState {
     about: Arc<SinkInfo>,
     /// What the component of the last worker has used.
     usage: Arc<Usage>,
+    rollout: Rollout,
 }
 
 /// One sink.
@@ -124,6 +128,7 @@ impl Record {
                 since: Instant::now(),
                 about: Arc::default(),
                 usage: Arc::default(),
+                rollout: Rollout::default(),
             }),
         })
     }
@@ -173,6 +178,36 @@ impl Record {
         state.activity = None;
         state.about = Arc::new(about);
         state.usage = usage;
+    }
+
+    /// Notes that a worker is about to run this configuration.
+    pub fn rollout_started(&self, content: u64) {
+        let progress = self.progress.snapshot();
+        self.state().rollout.started = Some(Started {
+            content,
+            commits: progress.batches,
+            retries: progress.retries,
+        });
+    }
+
+    /// Notes that this configuration could not be prepared, or its worker failed.
+    pub fn rollout_failed(&self, content: u64, code: &str, message: &str) {
+        self.state().rollout.failed = Some((content, Problem::conflict(code, message)));
+    }
+
+    /// Forgets everything but a running worker, before a configuration is tried again.
+    pub fn reset_rollout(&self) {
+        let mut state = self.state();
+        let has_worker = state.activity.is_none();
+        state.rollout = Rollout {
+            started: state.rollout.started.filter(|_| has_worker),
+            failed: None,
+        };
+    }
+
+    /// Which configuration started or failed last.
+    pub fn rollout(&self) -> Rollout {
+        self.state().rollout.clone()
     }
 
     /// Whether a worker may be writing.

@@ -17,7 +17,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "retire",
         ],
     ),
-    ("Multi-tenant", &["serve", "plan", "apply"]),
+    (
+        "Multi-tenant",
+        &["serve", "plan", "apply", "deploy", "remove"],
+    ),
     (
         "Development",
         &["new", "build", "test", "dev", "record", "inspect"],

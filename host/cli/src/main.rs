@@ -50,6 +50,12 @@ enum Command {
     Plan(commands::plan::Arguments),
     /// Put the files of a plan into the directory of `serve`, unless it has changed since.
     Apply(commands::apply::Arguments),
+    /// Upload a sink to a running `serve`. It is rolled back if it fails to start.
+    ///
+    /// A tenant needs its `deploy_token` in MZ_WASM_SINK_TOKEN.
+    Deploy(commands::remote::DeployArguments),
+    /// Remove a sink from a running `serve`. Its target, checkpoint and dead letters are kept.
+    Remove(commands::remote::RemoveArguments),
     /// Check everything that can be known before a run, and say how to fix what is wrong.
     ///
     /// This opens the sink, as a run does. When it is opened, a sink may create what it needs in
@@ -140,6 +146,8 @@ fn main() -> ExitCode {
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::Plan(arguments) => commands::plan::run(&arguments),
         Command::Apply(arguments) => commands::apply::run(&arguments),
+        Command::Deploy(arguments) => commands::remote::deploy(&arguments),
+        Command::Remove(arguments) => commands::remote::remove(&arguments),
         Command::Inspect(arguments) => commands::inspect::run(&arguments),
         Command::Check(arguments) => commands::check::run(&arguments),
         Command::Tail(arguments) => commands::tail::run(&arguments),

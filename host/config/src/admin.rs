@@ -22,6 +22,17 @@ pub struct Admin {
     pub tokens: BTreeMap<String, TokenSource>,
 }
 
+/// The certificate with which `serve` answers at `admin.listen`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+#[non_exhaustive]
+pub struct ServerTls {
+    /// The certificate chain, in PEM.
+    pub cert_file: PathBuf,
+    /// Its private key, in PEM.
+    pub key_file: PathBuf,
+}
+
 /// Where a token comes from. Exactly one is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]

@@ -1,5 +1,6 @@
 //! Keeps the admin API in sync with the desired state.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,9 +10,10 @@ use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_health::Activity;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::escape::one_line;
-use mz_sink_sandbox::Engine;
 
 use crate::admin::{self, SinkOperations, SinkSpec};
+use crate::deploy::Deployer;
+use crate::resources::SharedResources;
 use crate::source::env;
 
 /// This file in the folder of a sink says that an operator has paused it.
@@ -68,14 +70,18 @@ impl AdminServer {
     pub async fn start(
         settings: &config::Admin,
         fleet: &Fleet,
-        engine: &Engine,
+        resources: &SharedResources,
+        deployer: Option<Deployer>,
         log: RecentLog,
     ) -> Result<Self, Failure> {
         let (access, tokens) = (Access::default(), admin::tokens(settings)?);
         access.set(tokens.clone());
-        let deployments = Arc::new(SinkOperations::new(fleet.clone(), Some(engine.clone())));
+        let mut deployments = SinkOperations::new(fleet.clone(), Some(resources.engine.clone()));
+        deployments.deployer = deployer;
+        let deployments = Arc::new(deployments);
         let listening = admin::listen(
             settings,
+            resources.serve.tls.as_ref(),
             fleet.clone(),
             access.clone(),
             log,
@@ -94,6 +100,9 @@ impl AdminServer {
         let sinks = listing.sinks.iter();
         let sinks = sinks.map(|(name, sink)| (admin_name(name), sink.as_ref().ok().map(deployed)));
         self.deployments.set(sinks);
+        if let Some(deployer) = &self.deployments.deployer {
+            deployer.update(listing);
+        }
         let mut errors = Vec::new();
         // A file with a token may have been replaced.
         match admin::tokens(&listing.serve.admin) {
@@ -110,6 +119,23 @@ impl AdminServer {
             });
             match token {
                 Ok(token) => tokens.push(token),
+                Err(diagnostic) => errors.push(diagnostic),
+            }
+        }
+        for (tenant, token) in listing.deploy_tokens(env) {
+            let invalid =
+                |error: &dyn Display| format!("tenants/{tenant}.toml: deploy_token: {error}");
+            let (who, scope) = (format!("tenant {tenant}"), Scope::Tenant(tenant.to_owned()));
+            let token = token.map_err(|error| error.to_string());
+            match token.and_then(|it| Token::new(who, scope, &it).map_err(|error| invalid(&error)))
+            {
+                // A read-only token must never gain the right to write.
+                Ok(token) if tokens.iter().any(|other| other.collides_with(&token)) => {
+                    errors.push(invalid(
+                        &"equals another token, so it is ignored; make a new one",
+                    ));
+                }
+                Ok(token) => tokens.push(token.deploying()),
                 Err(diagnostic) => errors.push(diagnostic),
             }
         }

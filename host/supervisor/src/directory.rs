@@ -8,6 +8,7 @@ use mz_sink_config::tenants::{self, Listing, Serve};
 use mz_sink_runtime::Failure;
 use tokio::sync::Notify;
 
+use crate::deploy::WritableDirectory;
 use crate::source::{DesiredStateSource, env};
 use crate::watcher::DirectoryWatcher;
 
@@ -65,6 +66,13 @@ impl DesiredStateSource for DirectorySource {
         }
         watcher.track(&listing);
         Ok(listing)
+    }
+
+    fn writable(&self) -> Option<WritableDirectory> {
+        Some(WritableDirectory {
+            path: self.path.clone(),
+            reload: self.reload.clone(),
+        })
     }
 
     async fn changed(&mut self) {

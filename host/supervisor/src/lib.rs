@@ -16,6 +16,7 @@ mod admin;
 mod admin_server;
 mod config_errors;
 mod debounce;
+mod deploy;
 mod desired;
 mod directory;
 #[cfg(test)]
@@ -35,6 +36,7 @@ mod source;
 mod tests;
 mod watcher;
 
+pub use deploy::WritableDirectory;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};

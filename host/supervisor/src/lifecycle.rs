@@ -30,8 +30,8 @@ const RESTARTS: RetryPolicy = RetryPolicy {
 const LONGEST_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// An update is rolled back if it has no commit after this long and this many retries.
-const PROBATION: Duration = Duration::from_secs(60);
-const PROBATION_RETRIES: u64 = 5;
+pub const PROBATION: Duration = Duration::from_secs(60);
+pub const PROBATION_RETRIES: u64 = 5;
 
 /// The deadline for stopping a worker whose grants changed, even if its successor is not ready.
 const GRANTS_WITHIN: Duration = Duration::from_secs(5);
@@ -180,6 +180,11 @@ impl SinkSupervisor {
                     has_committed: false,
                 },
             };
+            if let WorkerOutcome::Failed { failure, .. } = &end
+                && !failure.is_fenced()
+            {
+                self.note_failed(&version.sink, failure);
+            }
             next = match end {
                 WorkerOutcome::Finished => {
                     self.sessions = None;
@@ -279,6 +284,7 @@ impl SinkSupervisor {
         self.launcher
             .record
             .works(admin::sink_info(&worker, settings), worker.usage());
+        self.launcher.record.rollout_started(sink.content);
         let (stop, stopped) = watch::channel(false);
         let mut work = tokio::spawn(worker.run(stopped));
         let probation = tokio::time::sleep(PROBATION);
@@ -342,6 +348,9 @@ impl SinkSupervisor {
                         prepared = self.prepare(&version.sink, None) => prepared,
                         () = limit => break Some(version),
                     };
+                    if let Prepared::Failed(failure) = &prepared {
+                        self.note_failed(&version.sink, failure);
+                    }
                     match prepared {
                         Prepared::Ready(worker) => {
                             version.worker = Some(worker);
@@ -460,6 +469,11 @@ impl SinkSupervisor {
         let next = self.desired.changed().await;
         self.standby = None;
         next.map(Version::new)
+    }
+
+    fn note_failed(&self, sink: &TenantSink, failure: &Failure) {
+        let record = &self.launcher.record;
+        record.rollout_failed(sink.content, failure.code(), &one_line(failure.text()));
     }
 
     fn report(&self, failure: &Failure, what: &str) {

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::admin_server::{self, AdminServer};
 use crate::config_errors::ErrorLog;
 use crate::debounce::{Debouncer, SETTLE};
+use crate::deploy::Deployer;
 use crate::handle::SinkHandle;
 use crate::launcher::Launcher;
 use crate::resources::SharedResources;
@@ -56,16 +57,19 @@ pub async fn supervise(
         first = source.read(None) => first?,
         _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
     };
-    let resources = SharedResources::new(&first.serve, threads)?;
+    let resources = Arc::new(SharedResources::new(&first.serve, threads)?);
     let settings = mz_sink_config::Admin {
         listen: options.listen.or(first.serve.admin.listen),
         ..first.serve.admin.clone()
     };
-    let admin = AdminServer::start(&settings, &fleet, &resources.engine, options.log).await?;
+    let deployer = source
+        .writable()
+        .map(|directory| Deployer::new(directory, resources.clone(), fleet.clone(), options.shard));
+    let admin = AdminServer::start(&settings, &fleet, &resources, deployer, options.log).await?;
     let mut sinks = Reconciler {
         fleet,
         admin,
-        resources: Arc::new(resources),
+        resources,
         shard: options.shard,
         handles: BTreeMap::new(),
         debouncer: Debouncer::default(),

@@ -117,5 +117,5 @@ async fn listen(
     deployments.set([(record.name.clone(), Some(deployed))].into_iter());
     fleet.add(record);
     let deployments = Arc::new(deployments);
-    admin::listen(&config.admin, fleet, access, log, deployments).await
+    admin::listen(&config.admin, None, fleet, access, log, deployments).await
 }

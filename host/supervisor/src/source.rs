@@ -5,6 +5,8 @@ use std::fmt::Display;
 use mz_sink_config::tenants::{Listing, Serve};
 use mz_sink_runtime::Failure;
 
+use crate::deploy::WritableDirectory;
+
 /// Supplies the tenants and sinks that should run. `Display` names the source in the log.
 ///
 /// The supervisor applies a change once two consecutive reads agree on it, so a source need not
@@ -26,6 +28,11 @@ pub trait DesiredStateSource: Display {
     /// periodically without a change: each pass retries a failed read, reloads tokens and forgets
     /// sinks that have finished stopping.
     fn changed(&mut self) -> impl Future<Output = ()> + Send;
+
+    /// Where uploaded sinks are written. Without it, the admin API refuses them.
+    fn writable(&self) -> Option<WritableDirectory> {
+        None
+    }
 }
 
 /// The content of an environment variable.

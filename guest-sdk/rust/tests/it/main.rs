@@ -1,6 +1,8 @@
 //! Tests of the SDK's public interface.
 
 mod chunk;
+mod documents;
+mod events;
 mod http;
 mod json_rows;
 mod versioned;

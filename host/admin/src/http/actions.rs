@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::caller::{Body, Operator, Sink};
+use super::caller::{Body, Operator, Sink, Writer};
+use crate::access::Caller;
 use crate::audit::Asked;
 use crate::operations::Operations;
 use crate::problem::Problem;
@@ -38,41 +39,37 @@ pub(super) struct Letters {
     ids: Vec<String>,
 }
 
-type Answer = Result<Json<Done>, Problem>;
+pub(super) type Answer = Result<Json<Done>, Problem>;
 
-/// An action for a sink, with who asks for it.
-pub(super) struct Action {
+/// Who asks for an action, and for which sink.
+pub(super) struct Audited {
     admin: Admin,
     who: String,
-    sink: Arc<Record>,
+    pub(super) name: Name,
+    sink_id: String,
     idempotency_key: Option<String>,
 }
 
-impl FromRequestParts<Admin> for Action {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
-        let Operator(caller) = Operator::from_request_parts(parts, admin).await?;
-        let Sink(sink) = Sink::from_request_parts(parts, admin).await?;
+impl Audited {
+    pub(super) fn new(
+        admin: &Admin,
+        caller: Caller,
+        parts: &Parts,
+        name: Name,
+        sink_id: String,
+    ) -> Self {
         let key = parts.headers.get("idempotency-key");
-        Ok(Self {
+        Self {
             admin: admin.clone(),
             who: caller.who,
-            sink,
+            name,
+            sink_id,
             idempotency_key: key.map(|key| key.to_str().unwrap_or_default().to_owned()),
-        })
-    }
-}
-
-impl Action {
-    /// What the process does for operators, and for which sink.
-    fn of(&self) -> (Arc<dyn Operations>, Name) {
-        (self.admin.operations.clone(), self.sink.name.clone())
+        }
     }
 
-    /// Carries the action out, unless it was carried out before. It goes on to its end also when the
-    /// client goes away.
-    async fn carry_out(
+    /// Runs and logs the action, unless it has run before. It continues if the client disconnects.
+    pub(super) async fn run(
         self,
         action: &'static str,
         about: &str,
@@ -81,26 +78,31 @@ impl Action {
         let Self {
             admin,
             who,
-            sink,
+            name,
+            sink_id,
             idempotency_key: key,
         } = self;
-        let asked = format!("{action} {} {about}", sink.name);
+        let asked = format!("{action} {name} {about}");
         if let Asked::Before(answer) = admin.audit.ask(&who, key.as_deref(), &asked)? {
             return answer.map(|message| Json(Done { message }));
         }
+        // The digests of an upload say what ran. Other details can be long lists of ids.
+        let upload = (action == "deploy").then(|| about.to_owned());
         let doing = tokio::spawn(async move {
-            let done = match admin.audit.begin(&sink.name, action) {
+            let done = match admin.audit.begin(&name, action) {
                 Ok(_busy) => work.await,
                 Err(busy) => Err(busy),
             };
             admin.audit.answer(&who, key.as_deref(), &done);
-            let (name, sink_id) = (&sink.name, &sink.sink_id);
             match &done {
-                Ok(_) => tracing::info!(%sink_id, action, by = who, "action completed for {name}"),
+                Ok(_) => {
+                    tracing::info!(%sink_id, action, by = who, upload, "action completed for {name}")
+                }
                 Err(problem) => tracing::warn!(
                     %sink_id,
                     action,
                     by = who,
+                    upload,
                     code = %problem.code,
                     "not done for {name}: {}",
                     problem.detail
@@ -113,6 +115,39 @@ impl Action {
             Err(Problem::failed("not-finished", text))
         });
         done.map(|message| Json(Done { message }))
+    }
+}
+
+/// An action for an existing sink.
+pub(super) struct Action {
+    audited: Audited,
+    sink: Arc<Record>,
+}
+
+impl FromRequestParts<Admin> for Action {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
+        let Writer(caller) = Writer::from_request_parts(parts, admin).await?;
+        let Sink(sink) = Sink::from_request_parts(parts, admin).await?;
+        let audited = Audited::new(
+            admin,
+            caller,
+            parts,
+            sink.name.clone(),
+            sink.sink_id.clone(),
+        );
+        Ok(Self { audited, sink })
+    }
+}
+
+impl Action {
+    /// What the process does for operators, and for which sink.
+    fn of(&self) -> (Arc<dyn Operations>, Name) {
+        (
+            self.audited.admin.operations.clone(),
+            self.sink.name.clone(),
+        )
     }
 
     /// Pauses the sink, or lets it go on.
@@ -128,7 +163,7 @@ impl Action {
             Ok(text.to_owned())
         };
         let action = if is_paused { "pause" } else { "resume" };
-        self.carry_out(action, "", work).await
+        self.audited.run(action, "", work).await
     }
 }
 
@@ -168,7 +203,7 @@ pub(super) async fn restart(action: Action) -> Answer {
             }
         }
     };
-    action.carry_out("restart", "", work).await
+    action.audited.run("restart", "", work).await
 }
 
 /// Read views again, and replace their rows in the target.
@@ -176,10 +211,14 @@ pub(super) async fn restart(action: Action) -> Answer {
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Views,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn resnapshot(action: Action, Body(Views { views }): Body<Views>) -> Answer {
+pub(super) async fn resnapshot(
+    _: Operator,
+    action: Action,
+    Body(Views { views }): Body<Views>,
+) -> Answer {
     let ((operations, name), about) = (action.of(), views.join(" "));
     let work = async move { operations.resnapshot(name, views).await };
-    action.carry_out("resnapshot", &about, work).await
+    action.audited.run("resnapshot", &about, work).await
 }
 
 /// Write the rows of dead letters to the target, after their cause was corrected.
@@ -187,10 +226,14 @@ pub(super) async fn resnapshot(action: Action, Body(Views { views }): Body<Views
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Letters,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn replay(action: Action, Body(Letters { ids }): Body<Letters>) -> Answer {
+pub(super) async fn replay(
+    _: Operator,
+    action: Action,
+    Body(Letters { ids }): Body<Letters>,
+) -> Answer {
     let ((operations, name), about) = (action.of(), ids.join(" "));
     let work = async move { operations.replay(name, ids).await };
-    action.carry_out("replay", &about, work).await
+    action.audited.run("replay", &about, work).await
 }
 
 /// Give up the rows of dead letters.
@@ -198,8 +241,12 @@ pub(super) async fn replay(action: Action, Body(Letters { ids }): Body<Letters>)
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Letters,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn discard(action: Action, Body(Letters { ids }): Body<Letters>) -> Answer {
+pub(super) async fn discard(
+    _: Operator,
+    action: Action,
+    Body(Letters { ids }): Body<Letters>,
+) -> Answer {
     let ((operations, name), about) = (action.of(), ids.join(" "));
     let work = async move { operations.discard(name, ids).await };
-    action.carry_out("discard", &about, work).await
+    action.audited.run("discard", &about, work).await
 }

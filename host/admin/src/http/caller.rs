@@ -18,6 +18,19 @@ use crate::record::{Name, Record};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Local(pub(super) u32);
 
+/// A request without TLS from another machine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plaintext;
+
+pub(super) fn require_private(parts: &Parts) -> Result<(), Problem> {
+    if parts.extensions.get::<Plaintext>().is_none() {
+        return Ok(());
+    }
+    let text = "from another machine, this needs HTTPS: the operator must set `tls` in serve.toml, and \
+                should replace this token, which has crossed the network unencrypted";
+    Err(Problem::new(StatusCode::FORBIDDEN, "tls-required", text))
+}
+
 impl FromRequestParts<Admin> for Caller {
     type Rejection = Problem;
 
@@ -26,18 +39,40 @@ impl FromRequestParts<Admin> for Caller {
             return Ok(Self {
                 who: format!("user {user}"),
                 scope: Scope::Operator,
+                can_write: true,
                 digest: None,
             });
         }
-        admin.access.caller(&parts.headers).ok_or_else(|| {
+        let caller = admin.access.caller(&parts.headers).ok_or_else(|| {
             let text = "send a token of `admin.tokens` in the header `authorization: Bearer TOKEN`";
             Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
-        })
+        })?;
+        // The other kinds of tokens were released without TLS.
+        if caller.can_write && caller.scope != Scope::Operator {
+            require_private(parts)?;
+        }
+        Ok(caller)
     }
 }
 
-/// Somebody who may change things.
-pub(super) struct Operator(pub(super) Caller);
+/// An operator, or a tenant with its deploy token.
+pub(super) struct Writer(pub(super) Caller);
+
+impl FromRequestParts<Admin> for Writer {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, admin).await?;
+        if !caller.can_write {
+            let text = "this token is read-only; ask the operator for the tenant's `deploy_token`";
+            return Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text));
+        }
+        Ok(Self(caller))
+    }
+}
+
+/// Somebody who may do everything.
+pub(super) struct Operator;
 
 impl FromRequestParts<Admin> for Operator {
     type Rejection = Problem;
@@ -45,10 +80,9 @@ impl FromRequestParts<Admin> for Operator {
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, admin).await?;
         match caller.scope {
-            Scope::Operator => Ok(Self(caller)),
+            Scope::Operator => Ok(Self),
             Scope::Tenant(_) => {
-                let text =
-                    "the token of a tenant is only for looking at its sinks; ask the operator";
+                let text = "the token of a tenant does not allow this; ask the operator";
                 Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text))
             }
         }
@@ -69,10 +103,7 @@ impl FromRequestParts<Admin> for Sink {
         let found = admin.fleet.get(&name);
         // Nobody learns which sinks others have.
         let found = found.filter(|_| caller.scope.has(&name));
-        found.map(Self).ok_or_else(|| {
-            let text = "there is no such sink; GET /api/v1/sinks lists them";
-            Problem::new(StatusCode::NOT_FOUND, "unknown-sink", text)
-        })
+        found.map(Self).ok_or_else(Problem::unknown_sink)
     }
 }
 

@@ -61,7 +61,8 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
         let text = "requests from pages of other origins are refused";
         return Err(Problem::new(StatusCode::FORBIDDEN, "cross-site", text));
     }
-    if [Method::GET, Method::HEAD].contains(request.method()) {
+    // The one route for PUT reads its own body, after it has checked the token.
+    if [Method::GET, Method::HEAD, Method::PUT].contains(request.method()) {
         return Ok(request);
     }
     let (parts, body) = request.into_parts();

@@ -1,6 +1,7 @@
 //! Takes connections, over TCP and over a unix socket.
 
 use std::collections::VecDeque;
+use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
+use axum::http::Extensions;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -17,7 +19,8 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::task::{AbortHandle, JoinHandle};
 use tower::ServiceExt as _;
 
-use super::caller::Local;
+use super::caller::{Local, Plaintext};
+use super::tls::Tls;
 use super::{Admin, router};
 use crate::socket::{self, SocketError};
 
@@ -55,14 +58,30 @@ impl Drop for Listening {
 /// # Errors
 /// When the port is in use, or the address is not one of this machine.
 pub async fn serve_tcp(admin: Admin, address: SocketAddr) -> io::Result<Listening> {
+    serve(admin, address, None).await
+}
+
+/// Serves HTTPS on a TCP address.
+///
+/// # Errors
+/// As [`serve_tcp`].
+pub async fn serve_tls(admin: Admin, address: SocketAddr, tls: Tls) -> io::Result<Listening> {
+    serve(admin, address, Some(tls)).await
+}
+
+async fn serve(admin: Admin, address: SocketAddr, mut tls: Option<Tls>) -> io::Result<Listening> {
     let listener = TcpListener::bind(address).await?;
-    let address = format!("http://{}", listener.local_addr()?);
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let address = format!("{scheme}://{}", listener.local_addr()?);
     let mut server = Server::new(admin);
     let task = tokio::spawn(async move {
         loop {
-            match listener.accept().await {
-                Ok((stream, _)) => server.begin(stream, None),
-                Err(_) => tokio::time::sleep(PAUSE).await,
+            match (listener.accept().await, &mut tls) {
+                (Ok((stream, _)), Some(tls)) => {
+                    server.begin(tls.acceptor().accept(stream), Extensions::new());
+                }
+                (Ok((stream, peer)), None) => server.begin(ready(Ok(stream)), without_tls(peer)),
+                (Err(_), _) => tokio::time::sleep(PAUSE).await,
             }
         }
     });
@@ -71,6 +90,14 @@ pub async fn serve_tcp(admin: Admin, address: SocketAddr) -> io::Result<Listenin
         address,
         socket: None,
     })
+}
+
+pub(super) fn without_tls(peer: SocketAddr) -> Extensions {
+    let mut extensions = Extensions::new();
+    if !peer.ip().to_canonical().is_loopback() {
+        extensions.insert(Plaintext);
+    }
+    extensions
 }
 
 /// Serves on a unix socket, which only the user of this process can use. Whoever can open it may do
@@ -92,7 +119,9 @@ pub async fn serve_socket(admin: Admin, path: &Path) -> Result<Listening, Socket
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let user = stream.peer_cred().map_or(0, |peer| peer.uid());
-                    server.begin(stream, Some(Local(user)));
+                    let mut extensions = Extensions::new();
+                    extensions.insert(Local(user));
+                    server.begin(ready(Ok(stream)), extensions);
                 }
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
@@ -127,11 +156,11 @@ impl Server {
         }
     }
 
-    /// Serves a connection.
-    fn begin(
+    /// Serves a connection after its handshake. `extensions` say where its requests come from.
+    fn begin<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         &mut self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        local: Option<Local>,
+        handshake: impl Future<Output = io::Result<S>> + Send + 'static,
+        extensions: Extensions,
     ) {
         self.connections
             .retain(|connection| !connection.is_finished());
@@ -142,10 +171,11 @@ impl Server {
         }
         let router = self.router.clone();
         let serving = tokio::spawn(async move {
+            let Ok(Ok(stream)) = tokio::time::timeout(HEADERS, handshake).await else {
+                return;
+            };
             let service = service_fn(move |mut request: Request<Incoming>| {
-                if let Some(local) = local {
-                    request.extensions_mut().insert(local);
-                }
+                request.extensions_mut().extend(extensions.clone());
                 router.clone().oneshot(request)
             });
             let connection = http1::Builder::new()

@@ -2,6 +2,7 @@
 
 mod actions;
 mod caller;
+mod deploy;
 mod events;
 mod guard;
 mod health;
@@ -9,6 +10,7 @@ mod listen;
 mod overview;
 mod page;
 mod sinks;
+mod tls;
 
 use std::sync::Arc;
 
@@ -19,7 +21,9 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use listen::{Listening, serve_socket, serve_tcp};
+pub use deploy::TokenInfo;
+pub use listen::{Listening, serve_socket, serve_tcp, serve_tls};
+pub use tls::{Tls, TlsError};
 
 use crate::access::Access;
 use crate::audit::Audit;
@@ -83,7 +87,8 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(health::sink_ready))
         .routes(routes!(sinks::metrics))
         .routes(routes!(sinks::all))
-        .routes(routes!(sinks::one))
+        .routes(routes!(sinks::one, deploy::deploy, deploy::remove))
+        .routes(routes!(deploy::token))
         .routes(routes!(sinks::settings))
         .routes(routes!(sinks::dead_letters))
         .routes(routes!(overview::lag))
@@ -115,5 +120,7 @@ fn router(admin: Admin) -> Router {
         .with_state(admin)
 }
 
+#[cfg(test)]
+mod deploy_tests;
 #[cfg(test)]
 mod tests;

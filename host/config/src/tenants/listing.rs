@@ -8,6 +8,7 @@ use super::files::File;
 use super::name::SinkName;
 use super::operator::{Serve, Tenant};
 use super::sink::{SinkFile, TenantSink, digest};
+use crate::admin::TokenSource;
 use crate::error::ConfigError;
 
 /// Each tenant with its file; `None` while the file cannot be used.
@@ -50,11 +51,36 @@ impl Listing {
         &self,
         env: impl Fn(&str) -> Option<String>,
     ) -> Vec<(&str, Result<String, ConfigError>)> {
+        self.tokens("status_token", |tenant| &tenant.status_token, env)
+    }
+
+    /// The same for the tokens with which they can deploy.
+    pub fn deploy_tokens(
+        &self,
+        env: impl Fn(&str) -> Option<String>,
+    ) -> Vec<(&str, Result<String, ConfigError>)> {
+        self.tokens("deploy_token", |tenant| &tenant.deploy_token, env)
+    }
+
+    /// `limits.component.size` of each valid tenant.
+    pub fn max_component_bytes(&self) -> BTreeMap<String, u64> {
+        let tenants = self.tenants.iter();
+        tenants
+            .filter_map(|(name, it)| Some((name.clone(), it.as_ref()?.0.limits.component.size)))
+            .collect()
+    }
+
+    fn tokens(
+        &self,
+        setting: &str,
+        source: fn(&Tenant) -> &Option<TokenSource>,
+        env: impl Fn(&str) -> Option<String>,
+    ) -> Vec<(&str, Result<String, ConfigError>)> {
         let tenants = self.tenants.iter();
         let tokens = tenants.filter_map(|(name, tenant)| {
             let (tenant, file) = tenant.as_ref()?;
-            let token = tenant.status_token.as_ref()?.read(&env);
-            let refused = |text| file.refused(format!("status_token: {text}"));
+            let token = source(tenant).as_ref()?.read(&env);
+            let refused = |text| file.refused(format!("{setting}: {text}"));
             Some((name.as_str(), token.map_err(refused)))
         });
         tokens.collect()

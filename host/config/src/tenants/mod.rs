@@ -15,6 +15,7 @@ mod listing;
 mod name;
 mod objects;
 mod operator;
+mod proposal;
 mod settings;
 mod sink;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use files::LONGEST;
 pub use listing::Listing;
 pub use name::SinkName;
 pub use operator::{Serve, Tenant};
+pub use proposal::Proposal;
 pub(crate) use settings::collect;
 pub use settings::{Origin, Setting};
 pub use sink::TenantSink;

@@ -55,6 +55,8 @@ pub struct Serve {
     pub take_over_after: Option<Duration>,
     /// How operators reach the process.
     pub admin: Admin,
+    /// With this, `admin.listen` serves HTTPS.
+    pub tls: Option<crate::ServerTls>,
 }
 
 impl Default for Serve {
@@ -69,6 +71,7 @@ impl Default for Serve {
             sessions: 4000,
             take_over_after: Some(Duration::from_secs(60)),
             admin: Admin::default(),
+            tls: None,
         }
     }
 }
@@ -86,6 +89,10 @@ impl Serve {
             false => path.to_owned(),
         };
         self.admin.start_at(directory);
+        if let Some(tls) = &mut self.tls {
+            tls.cert_file = directory.join(&tls.cert_file);
+            tls.key_file = directory.join(&tls.key_file);
+        }
         self.state_dir = directory.join(or(&self.state_dir, "state"));
         self.cache_dir = match self.cache_dir.as_os_str().is_empty() {
             true => self.state_dir.join("components"),
@@ -144,6 +151,9 @@ pub struct Tenant {
     /// With this token, the tenant can look at its sinks.
     #[serde(default)]
     pub status_token: Option<TokenSource>,
+    /// With this token, it can also deploy, remove, pause, resume and restart them.
+    #[serde(default)]
+    pub deploy_token: Option<TokenSource>,
     /// The limits of the sandbox.
     #[serde(default)]
     pub limits: Limits,
@@ -187,7 +197,14 @@ impl Default for TenantBuffer {
 fn digest(text: &str) -> u64 {
     let mut settings: toml::Table = text.parse().unwrap_or_default();
     // These take effect without a new worker.
-    for setting in ["version", "sinks", "share", "sessions", "status_token"] {
+    for setting in [
+        "version",
+        "sinks",
+        "share",
+        "sessions",
+        "status_token",
+        "deploy_token",
+    ] {
         settings.remove(setting);
     }
     let mut hasher = DefaultHasher::new();
@@ -212,7 +229,10 @@ impl Tenant {
         }
         tenant.fits_places(file)?;
         let folder = file.path.parent().unwrap_or(Path::new(""));
-        if let Some(token) = &mut tenant.status_token {
+        for token in [&mut tenant.status_token, &mut tenant.deploy_token]
+            .into_iter()
+            .flatten()
+        {
             token.start_at(folder);
         }
         tenant.capabilities.start_at(folder);

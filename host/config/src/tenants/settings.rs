@@ -23,7 +23,7 @@ const SOURCE: [&str; 6] = [
 const BUFFER: &str = "buffer = { memory = '16MiB', spill = '1GiB' }";
 
 /// These are about the tenant, and not about each of its sinks.
-const OF_TENANT: [&str; 9] = [
+const OF_TENANT: [&str; 11] = [
     "expand_env",
     "version",
     "sinks",
@@ -33,6 +33,8 @@ const OF_TENANT: [&str; 9] = [
     "http_rate",
     "status_token.env",
     "status_token.file",
+    "deploy_token.env",
+    "deploy_token.file",
 ];
 
 /// A setting, for people.

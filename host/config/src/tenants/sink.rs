@@ -82,6 +82,8 @@ pub(super) struct SinkFile {
     _admin: OfOperator,
     #[serde(default, rename = "status_token")]
     _status_token: OfOperator,
+    #[serde(default, rename = "deploy_token")]
+    _deploy_token: OfOperator,
 }
 
 /// Changes with the text. It does not outlive the process.

@@ -5,8 +5,8 @@ mod operations;
 use std::sync::Arc;
 
 use mz_sink_admin::{
-    Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Token, serve_socket,
-    serve_tcp, socket_folder,
+    Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
+    serve_tcp, serve_tls, socket_folder,
 };
 use mz_sink_runtime::{Deployment, Worker};
 
@@ -67,6 +67,7 @@ pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
 /// Returns an error if something that is set cannot be used.
 pub async fn listen(
     settings: &config::Admin,
+    tls: Option<&config::ServerTls>,
     fleet: Fleet,
     access: Access,
     log: RecentLog,
@@ -96,7 +97,15 @@ pub async fn listen(
     };
     listening.extend(socket);
     if let Some(address) = settings.listen {
-        let server = serve_tcp(admin, address).await.map_err(|error| {
+        let server = match tls {
+            Some(files) => {
+                let tls = Tls::load(&files.cert_file, &files.key_file);
+                let tls = tls.map_err(|error| Failure::usage("config", format!("tls: {error}")))?;
+                serve_tls(admin, address, tls).await
+            }
+            None => serve_tcp(admin, address).await,
+        };
+        let server = server.map_err(|error| {
             let text = format!(
                 "admin.listen: {address} cannot be used: {error}; choose another port, or stop what \
                  uses it; `serve --listen` sets one for this process"
@@ -113,6 +122,11 @@ pub async fn listen(
                 "; set admin.tokens to see more than health there"
             }
         );
+        if has_tokens && tls.is_none() && !address.ip().is_loopback() {
+            tracing::warn!(
+                "tokens reach {address} unencrypted; `serve` can use `tls` in serve.toml"
+            );
+        }
         listening.push(server);
     }
     Ok(listening)

@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Work};
+use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 use mz_sink_sandbox::Engine;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+
+use crate::deploy::Deployer;
 
 /// A worker stops after its write in flight. It is not waited for longer than this.
 const STOPS_WITHIN: Duration = Duration::from_secs(120);
@@ -39,6 +41,8 @@ pub struct SinkOperations {
     letter_files: Mutex<BTreeMap<Name, (u64, bool)>>,
     /// Becomes true when the process ends.
     ends: watch::Sender<bool>,
+    /// `None` unless the sinks come from a directory.
+    pub deployer: Option<Deployer>,
 }
 
 impl SinkOperations {
@@ -50,6 +54,7 @@ impl SinkOperations {
             sinks: Mutex::default(),
             letter_files: Mutex::default(),
             ends: watch::Sender::new(false),
+            deployer: None,
         }
     }
 
@@ -76,6 +81,10 @@ impl SinkOperations {
     /// A panic cannot leave the content half changed.
     fn sinks(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<SinkSpec>>> {
         self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deployer(&self) -> Result<&Deployer, Problem> {
+        self.deployer.as_ref().ok_or_else(Problem::no_uploads)
     }
 
     fn get(&self, name: &Name) -> Result<Arc<SinkSpec>, Problem> {
@@ -149,6 +158,18 @@ impl Drop for HoldGuard {
 }
 
 impl Operations for SinkOperations {
+    fn max_component_bytes(&self, tenant: &str) -> Result<u64, Problem> {
+        self.deployer()?.max_component_bytes(tenant)
+    }
+
+    fn deploy(&self, name: Name, upload: Upload) -> Work<'_> {
+        Box::pin(async move { self.deployer()?.deploy(&name, upload).await })
+    }
+
+    fn remove(&self, name: Name) -> Work<'_> {
+        Box::pin(async move { self.deployer()?.remove(&name).await })
+    }
+
     fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
         // Until the end, so that `set` sees both the file and the sink as before, or as after this.
         let sinks = self.sinks();

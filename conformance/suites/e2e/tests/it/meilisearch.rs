@@ -71,7 +71,12 @@ impl Fixture {
     }
 
     async fn documents(&self, method: Method) -> reqwest::Result<Value> {
-        let url = format!("{}/indexes/{}/documents", self.url, self.table);
+        let path = format!("indexes/{}/documents", self.table);
+        self.request(method, &path).await
+    }
+
+    async fn request(&self, method: Method, path: &str) -> reqwest::Result<Value> {
+        let url = format!("{}/{path}", self.url);
         let response = reqwest::Client::builder()
             .no_proxy()
             .build()?
@@ -185,9 +190,12 @@ async fn the_index_follows_its_view_through_a_takeover_a_kill_and_a_repair() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a real server: cargo xtask test --only meilisearch"]
 async fn the_kit_passes_and_names_the_guarantee() {
-    let output = Fixture::start()
-        .await
-        .succeeds("test --calls 2 --only changes")
+    let fixture = Fixture::start().await;
+    let output = fixture
+        .succeeds("test --calls 2 --only changes --only view-set --only schema-change")
         .await;
     assert!(output.contains("leased"), "{output}");
+    assert!(!output.contains("left in the target"), "{output}");
+    let indexes = fixture.request(Method::GET, "indexes").await.unwrap();
+    assert_eq!(indexes["total"], 0, "{indexes}");
 }

@@ -32,12 +32,12 @@ impl Process {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn at(url: &str, token: Option<String>) -> Result<Self, Failure> {
+    pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let text = format!("{url} is not a URL; write it as http://127.0.0.1:6880");
             return Err(Failure::usage("arguments", text));
         }
-        let tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
+        let tls = mz_sink_registry::tls(ca_file).map_err(|error| Failure::failed("tls", error))?;
         let client = Client::builder().tls_backend_preconfigured(tls);
         Self::new(client, url.trim_end_matches('/'), token, url)
     }

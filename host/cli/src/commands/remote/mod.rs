@@ -2,13 +2,16 @@
 
 mod act;
 mod client;
+mod deploy;
 mod list;
 mod logs;
 
 pub use act::{Arguments as ActArguments, ask_running, run as act};
+pub use deploy::{Arguments as DeployArguments, RemoveArguments, deploy, remove};
 pub use list::{Arguments as ListArguments, run as list};
 pub use logs::{Arguments as LogsArguments, run as logs};
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -28,7 +31,7 @@ const STANDING_BY: &str = "standing-by";
 pub struct ProcessArguments {
     /// The address of a process, such as http://127.0.0.1:6880. Without it, all processes of your user
     /// on this machine are asked.
-    #[arg(long, env = "MZ_WASM_SINK_URL")]
+    #[arg(long, visible_alias = "server", env = "MZ_WASM_SINK_URL")]
     url: Option<String>,
     /// The environment variable that has the token for this address.
     #[arg(
@@ -38,18 +41,41 @@ pub struct ProcessArguments {
         requires = "url"
     )]
     token_env: String,
+    /// A PEM file with further certificate authorities for an https:// address.
+    #[arg(long, value_name = "FILE", env = "MZ_WASM_SINK_CA_FILE")]
+    ca_file: Option<PathBuf>,
     /// The socket of a process, if it is not in the usual place.
     #[arg(long, value_name = "PATH", conflicts_with = "url")]
     socket: Option<PathBuf>,
 }
 
 impl ProcessArguments {
+    /// Whether a token would leave this machine without TLS.
+    fn is_plaintext(&self) -> bool {
+        let url = self
+            .url
+            .as_deref()
+            .and_then(|url| reqwest::Url::parse(url).ok());
+        url.is_some_and(|url| {
+            let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+            let is_loopback = host
+                .parse()
+                .map_or(host == "localhost", |ip: IpAddr| ip.is_loopback());
+            url.scheme() == "http" && !is_loopback
+        })
+    }
+
     /// All processes that are meant.
     fn processes(&self) -> Result<Vec<Process>, Failure> {
         if let Some(url) = &self.url {
             let token = std::env::var(&self.token_env).ok();
             let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
-            return Ok(vec![Process::at(url, token)?]);
+            if token.is_some() && self.is_plaintext() {
+                drop(output::tell(
+                    "warning: the token crosses the network unencrypted; use https://",
+                ));
+            }
+            return Ok(vec![Process::at(url, token, self.ca_file.as_deref())?]);
         }
         let sockets = match &self.socket {
             Some(path) => vec![path.clone()],
@@ -106,6 +132,7 @@ fn here() -> ProcessArguments {
     ProcessArguments {
         url: None,
         token_env: String::new(),
+        ca_file: None,
         socket: None,
     }
 }

@@ -1,0 +1,318 @@
+//! A tenant deploys, changes and removes its sinks without access to the directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use e2e::{Directory, Ended, Host, PATIENCE};
+
+use super::says;
+
+const DEPLOY: &str = "acme-deploys-0123456789";
+const STATUS: &str = "acme-looks-0123456789";
+
+trait Prints {
+    fn prints(self, text: &str);
+}
+
+impl Prints for Ended {
+    #[track_caller]
+    fn prints(self, text: &str) {
+        assert!(
+            self.code == Some(0) && self.output.contains(text),
+            "{}",
+            self.output
+        );
+    }
+}
+
+/// A `serve` with TLS, whose sink `acme/s0` is not in the directory but in the tenant's `s0.toml`.
+struct Fixture {
+    directory: Directory,
+    host: Host,
+    url: String,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let directory = Directory::new(1).await.unwrap();
+        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let tenant = fs::read_to_string(directory.path("tenants/acme.toml")).unwrap();
+        let tenant = tenant.replace("sinks = 10000", "sinks = 1")
+            + "deploy_token.file = '../deploy'\nstatus_token.file = '../status'\n\
+               limits.component.size = '2MiB'";
+        let serve = "tls = { cert_file = 'tls.crt', key_file = 'tls.key' }\n\
+                     admin.listen = '127.0.0.1:0'";
+        for (file, text) in [
+            ("tls.crt", &*identity.cert.pem()),
+            ("tls.key", &identity.signing_key.serialize_pem()),
+            ("deploy", DEPLOY),
+            ("status", STATUS),
+            ("serve.toml", serve),
+            ("tenants/acme.toml", &tenant),
+        ] {
+            directory.write(file, text).unwrap();
+        }
+        fs::rename(directory.path("sinks/acme"), directory.path("../home")).unwrap();
+        let (host, url) = Self::serve(&directory).await;
+        Self {
+            directory,
+            host,
+            url,
+        }
+    }
+
+    async fn serve(directory: &Directory) -> (Host, String) {
+        let mut host = directory.serve(&[]).unwrap();
+        says(&mut host, "serving").await;
+        let output = host.output();
+        let url = output.split_once("health are at ").unwrap().1;
+        (host, url.split([';', '\n']).next().unwrap().to_owned())
+    }
+
+    fn spawn(&self, token: &str, words: &str) -> Host {
+        let words = format!(
+            "{words} --server {} --ca-file ../directory/tls.crt",
+            self.url
+        );
+        let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
+        let home = self.directory.path("../home");
+        Host::start_from(&home, &words, &home, &[("MZ_WASM_SINK_TOKEN", token)]).unwrap()
+    }
+
+    async fn run(&self, token: &str, words: &str) -> Ended {
+        self.spawn(token, words).end(PATIENCE).await.unwrap()
+    }
+
+    async fn deploy(&self) {
+        let deployed = self.run(DEPLOY, "deploy s0.wasm --config s0.toml").await;
+        deployed.prints("acme/s0: deployed; its state is `running`");
+    }
+
+    /// Writes `changed.toml`: the good configuration with one replacement.
+    fn change(&self, from: &str, to: &str) {
+        let good = fs::read_to_string(self.directory.path("../home/s0.toml")).unwrap();
+        assert!(good.contains(from), "{from}");
+        let changed = good.replacen(from, to, 1);
+        self.directory
+            .write("../home/changed.toml", &changed)
+            .unwrap();
+    }
+
+    /// A valid component with another digest.
+    fn second_component(&self) {
+        let mut bytes = fs::read(self.directory.kv.component()).unwrap();
+        bytes.extend([0, 2, 1, b'2']);
+        fs::write(self.directory.path("../home/v2.wasm"), bytes).unwrap();
+    }
+
+    fn files(&self) -> BTreeMap<String, Vec<u8>> {
+        let entries = fs::read_dir(self.directory.path("sinks/acme"))
+            .into_iter()
+            .flatten();
+        let entries = entries.map(Result::unwrap);
+        entries
+            .map(|it| {
+                (
+                    it.file_name().into_string().unwrap(),
+                    fs::read(it.path()).unwrap(),
+                )
+            })
+            .collect()
+    }
+
+    async fn delivers(&mut self, key: usize) {
+        for sink in 0..2 {
+            self.directory.insert(sink, key).await.unwrap();
+            self.directory
+                .caught_up(sink, &mut self.host)
+                .await
+                .unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    let first = fixture.files();
+    fixture.deploy().await;
+    assert!(fixture.files() == first);
+
+    fixture.second_component();
+    let updated = fixture
+        .run(DEPLOY, "deploy v2.wasm -c s0.toml --json")
+        .await;
+    updated.prints(r#""sink":"acme/s0""#);
+    let second = fixture.files();
+    assert!(second.len() == 2 && second.keys().ne(first.keys()));
+    // Settings alone keep the component.
+    fixture.change("attempts = 3", "attempts = 4");
+    let changed = fixture
+        .run(DEPLOY, "deploy -c changed.toml --name s0")
+        .await;
+    changed.prints("deployed");
+    assert!(fixture.files().keys().eq(second.keys()));
+    fixture.delivers(2).await;
+
+    for action in ["pause s0", "resume s0", "restart s0"] {
+        fixture
+            .run(STATUS, action)
+            .await
+            .assert(1, &["error[read-only]"]);
+        fixture.run(DEPLOY, action).await.prints("acme/s0: ");
+    }
+    fixture.delivers(3).await;
+
+    fixture
+        .run(DEPLOY, "remove s0")
+        .await
+        .prints("removed; its target");
+    assert!(fixture.files().is_empty());
+    assert!(fixture.directory.sinks[0].2.stored().unwrap().is_some());
+    fixture
+        .run(DEPLOY, "remove s0")
+        .await
+        .assert(1, &["error[unknown-sink]"]);
+    fixture.deploy().await;
+    fixture.delivers(4).await;
+
+    let log = fixture.host.output();
+    let audited = |action: &str| {
+        let action = format!(r#"action="{action}" by="tenant acme""#);
+        log.lines().find(|line| line.contains(&action)).expect(&log)
+    };
+    assert!(audited("deploy").contains("component sha256:"));
+    assert!(audited("remove").contains("acme/s0"));
+    assert!(!log.contains(DEPLOY));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_upload_changes_nothing() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    let before = fixture.files();
+    fixture.second_component();
+    fixture
+        .directory
+        .write("../home/text.wasm", "text")
+        .unwrap();
+    let large = "x".repeat(3 << 20);
+    fixture
+        .directory
+        .write("../home/large.wasm", &large)
+        .unwrap();
+    for (from, to, says) in [
+        ("commit.", "commit", "s0.toml:1:"),
+        (
+            "commit.",
+            "grants.http = ['https://a']\ncommit.",
+            "only the operator can set this",
+        ),
+        (
+            "materialize.public.",
+            "materialize.private.",
+            "not among the objects of the tenant",
+        ),
+        ("store = ", "shop = ", "shop"),
+        (
+            "commit.",
+            "component.digest = 'sha256:0000000000000000000000000000000000000000000000000000000000000000'\ncommit.",
+            "digest",
+        ),
+    ] {
+        fixture.change(from, to);
+        let refused = fixture
+            .run(DEPLOY, "deploy v2.wasm -c changed.toml --name s0")
+            .await;
+        refused.assert(1, &[says]);
+    }
+    for (token, words, code, says) in [
+        (
+            DEPLOY,
+            "deploy text.wasm -c s0.toml",
+            1,
+            "not a WebAssembly component",
+        ),
+        (
+            DEPLOY,
+            "deploy large.wasm -c s0.toml",
+            2,
+            "limits.component.size",
+        ),
+        (
+            DEPLOY,
+            "deploy v2.wasm -c s0.toml --name s1",
+            1,
+            "the tenant may have 1 sink",
+        ),
+        (
+            DEPLOY,
+            "deploy v2.wasm -c s0.toml --name other/s0",
+            1,
+            "error[other-tenant]",
+        ),
+        (DEPLOY, "pause other/s0", 2, "error[unknown-sink]"),
+        (STATUS, "deploy v2.wasm -c s0.toml", 1, "error[read-only]"),
+        (STATUS, "remove s0", 1, "error[read-only]"),
+        (
+            "not-a-token-0123456789",
+            "remove s0",
+            1,
+            "error[unauthorized]",
+        ),
+    ] {
+        fixture.run(token, words).await.assert(code, &[says]);
+    }
+    assert!(fixture.files() == before);
+    fixture.delivers(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_fails_to_start_is_rolled_back() {
+    let mut fixture = Fixture::start().await;
+    fixture.second_component();
+    // The host refuses the request, so nothing is sent there.
+    fixture.change("http://127.0.0.1:", "http://127.0.0.2:");
+    let broken = "deploy v2.wasm -c changed.toml --name s0";
+    let says = ["error[rolled-back]", "it was removed again", "denied"];
+    fixture.run(DEPLOY, broken).await.assert(1, &says);
+    assert!(fixture.files().is_empty());
+
+    fixture.deploy().await;
+    let before = fixture.files();
+    let says = ["error[rolled-back]", "the previous version was restored"];
+    fixture.run(DEPLOY, broken).await.assert(1, &says);
+    fixture.change("materialize.public.", "materialize.public.missing_");
+    fixture.run(DEPLOY, broken).await.assert(1, &says);
+    assert!(fixture.files() == before);
+    fixture.delivers(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_during_an_update_leaves_one_whole_version() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.second_component();
+    let mut client = fixture.spawn(DEPLOY, "deploy v2.wasm -c s0.toml");
+    // The new component is staged, and being compiled.
+    let folder = fixture.directory.path("sinks/acme");
+    let is_component = |entry: &fs::DirEntry| entry.path().extension() == Some("wasm".as_ref());
+    while fs::read_dir(&folder)
+        .unwrap()
+        .flatten()
+        .filter(is_component)
+        .count()
+        < 2
+        && client.runs().unwrap()
+    {
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+    }
+    fixture.host.kill_9().unwrap();
+    client.end(PATIENCE).await.unwrap();
+    (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
+    fixture.delivers(1).await;
+    fixture.deploy().await;
+    assert_eq!(fixture.files().len(), 2);
+}

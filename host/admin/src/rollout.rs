@@ -1,0 +1,24 @@
+//! Which configuration of a sink started or failed last, for whoever waits for a change.
+
+use crate::problem::Problem;
+
+/// A configuration is identified by a hash of its content.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Rollout {
+    /// The latest worker.
+    pub started: Option<Started>,
+    /// The configuration that failed last, and why.
+    pub failed: Option<(u64, Problem)>,
+}
+
+/// A worker, with the sink's counters from before it ran.
+#[derive(Clone, Copy, Debug)]
+pub struct Started {
+    /// Its configuration.
+    pub content: u64,
+    /// The commits of earlier workers.
+    pub commits: u64,
+    /// Their retries.
+    pub retries: u64,
+}

@@ -1,0 +1,202 @@
+//! `mz-wasm-sink deploy` and `remove`.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use mz_sink_admin::TokenInfo;
+use mz_sink_runtime::{Builtin, ComponentPlace, Failure, load};
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Value, json};
+
+use super::ProcessArguments;
+use super::client::{Process, part};
+use crate::commands::component;
+use crate::commands::runtime::block_on;
+use crate::config::tenants::LONGEST;
+use crate::output::{self, one_line};
+
+/// Arguments of `deploy`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// A .wasm file, a built-in sink or oci://REGISTRY/NAME@sha256:DIGEST. Without it, the configuration
+    /// names a built-in sink or an image, or the sink keeps its component.
+    #[arg(value_name = "COMPONENT", value_parser = component::argument())]
+    component: Option<ComponentPlace>,
+    /// The sink's settings, without those that the operator sets for the tenant.
+    #[arg(long, short, value_name = "FILE", default_value = load::CONFIG_FILE)]
+    config: PathBuf,
+    /// The sink's name; operators write TENANT/NAME. Default: the name of the configuration file, or of
+    /// the component if that is mz-wasm-sink.toml.
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    #[command(flatten)]
+    server: Server,
+}
+
+/// Arguments of `remove`.
+#[derive(clap::Args)]
+pub struct RemoveArguments {
+    /// The sink's name; operators write TENANT/NAME.
+    name: String,
+    #[command(flatten)]
+    server: Server,
+}
+
+#[derive(clap::Args)]
+struct Server {
+    #[command(flatten)]
+    place: ProcessArguments,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Uploads a sink, and waits until it has started or was rolled back.
+///
+/// # Errors
+/// Returns an error if a file cannot be read, or the process refuses or rolls back.
+pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
+    let config = read(&arguments.config, LONGEST, "a sink's configuration")?;
+    let config = String::from_utf8(config).map_err(|_| {
+        let text = format!(
+            "{} is not UTF-8; save it as plain text",
+            arguments.config.display()
+        );
+        Failure::usage("config", text)
+    })?;
+    let mut body = json!({ "config": config.trim_start_matches('\u{feff}') });
+    let name = arguments.name()?;
+    block_on(async {
+        let sink = arguments.server.sink(&name).await?;
+        match &arguments.component {
+            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
+                let max_bytes = sink.max_component_bytes.unwrap_or(u64::MAX - 1);
+                let bytes = read(path, max_bytes, "`limits.component.size` of the tenant")?;
+                body["component"] = STANDARD.encode(bytes).into();
+            }
+            Some(reference) => body["reference"] = reference.to_string().into(),
+            None => {}
+        }
+        let progress = format!("deploying {}, and waiting for its first commit", sink.name);
+        drop(output::tell(&progress));
+        sink.send(sink.request(Method::PUT).json(&body)).await
+    })
+}
+
+/// Removes a sink, and keeps its data.
+///
+/// # Errors
+/// Returns an error if the process cannot be reached, or refuses.
+pub fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
+    block_on(async {
+        let sink = arguments.server.sink(&arguments.name).await?;
+        sink.send(sink.request(Method::DELETE)).await
+    })
+}
+
+impl Arguments {
+    fn name(&self) -> Result<String, Failure> {
+        let file = match &self.component {
+            _ if !self.config.ends_with(load::CONFIG_FILE) => Some(&self.config),
+            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => Some(path),
+            _ => None,
+        };
+        let stem = file.and_then(|file| Some(file.file_stem()?.to_str()?.to_owned()));
+        let missing = || Failure::usage("arguments", "the sink has no name; add --name NAME");
+        self.name.clone().or(stem).ok_or_else(missing)
+    }
+}
+
+/// A sink of one process.
+struct RemoteSink {
+    process: Process,
+    name: String,
+    path: String,
+    max_component_bytes: Option<u64>,
+    json: bool,
+}
+
+impl Server {
+    async fn sink(&self, name: &str) -> Result<RemoteSink, Failure> {
+        let usage = |text: &str| Failure::usage("arguments", text);
+        if self.place.is_plaintext() {
+            let text = "the token would cross the network unencrypted; use an https:// address, \
+                        which needs `tls` in serve.toml";
+            return Err(Failure::usage("tls-required", text));
+        }
+        let Ok([process]) = <[Process; 1]>::try_from(self.place.processes()?) else {
+            return Err(usage("name the process with --server URL or --socket PATH"));
+        };
+        let token: TokenInfo = process.get("/api/v1/token").await?;
+        // A refusal during a long upload could be lost with the connection.
+        if !token.can_write {
+            let text = "this token is read-only; ask the operator for the tenant's `deploy_token`";
+            return Err(Failure::failed("read-only", text));
+        }
+        let (tenant, sink) = match (name.split_once('/'), &token.tenant) {
+            (Some((tenant, _)), Some(own)) if tenant != own => {
+                let text = format!("the token belongs to the tenant {}", one_line(own));
+                return Err(Failure::failed("other-tenant", text));
+            }
+            (Some(full), _) => full,
+            (None, Some(tenant)) => (tenant.as_str(), name),
+            (None, None) => return Err(usage("as an operator, name the sink as TENANT/NAME")),
+        };
+        let is_valid = |it: &str| {
+            !it.is_empty()
+                && it
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
+        };
+        if !is_valid(tenant) || !is_valid(sink) {
+            let text = format!("{name:?} is not a sink's name, which has only A-Z a-z 0-9 _ -");
+            return Err(usage(&text));
+        }
+        Ok(RemoteSink {
+            name: format!("{tenant}/{sink}"),
+            path: format!("/api/v1/sinks/{}/{}", part(tenant), part(sink)),
+            max_component_bytes: token.max_component_bytes,
+            json: self.json,
+            process,
+        })
+    }
+}
+
+impl RemoteSink {
+    fn request(&self, method: Method) -> RequestBuilder {
+        self.process.request(method, &self.path)
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
+        let response = self.process.send(request).await?.json::<Value>().await;
+        let response = response.map_err(|error| Failure::failed("http", error))?;
+        let message = response["message"].as_str().unwrap_or("done");
+        output::print(&if self.json {
+            output::json(&format!(
+                "{}\n",
+                json!({ "sink": self.name, "message": message })
+            ))
+        } else {
+            format!("{}: {}\n", self.name, one_line(message))
+        })
+    }
+}
+
+fn read(path: &Path, max_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
+    let unusable = |why| Failure::usage("arguments", format!("{}: {why}", path.display()));
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| {
+            file.take(max_bytes.saturating_add(1))
+                .read_to_end(&mut bytes)
+        })
+        .map_err(|error| unusable(error.to_string()))?;
+    if bytes.len() as u64 > max_bytes {
+        return Err(unusable(format!(
+            "it exceeds the {max_bytes} bytes of {limit}"
+        )));
+    }
+    Ok(bytes)
+}

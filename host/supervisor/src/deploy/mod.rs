@@ -1,0 +1,259 @@
+//! Deploys uploaded sinks by writing them into the configuration directory.
+//!
+//! ```text
+//!  upload ─> quota ─> stage component ─> prepare a worker ─> rename NAME.toml ─> first commit
+//!                 └────────── refused: nothing changes ──┘                    └─> failure: restore NAME.toml
+//! ```
+//!
+//! The directory stays the only desired state. The component's file is named after its digest, so
+//! the one rename switches settings and component together, even across a crash.
+
+mod files;
+mod outcome;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
+use mz_sink_config::ComponentPlace;
+use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
+use mz_sink_core::check::Level;
+use mz_sink_runtime::capabilities::CAPABILITIES;
+use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::{Builtin, UpstreamSlot};
+use tokio::sync::Notify;
+
+use crate::admin_server::sink_name;
+use crate::directory::read_directory;
+use crate::launcher::Launcher;
+use crate::resources::SharedResources;
+use crate::shard::Shard;
+use crate::source::env;
+use files::SinkFiles;
+
+/// A configuration directory that uploads can be written to.
+#[derive(Clone)]
+pub struct WritableDirectory {
+    pub(crate) path: PathBuf,
+    pub(crate) reload: Arc<Notify>,
+}
+
+/// Implements `deploy` and `remove` of the admin API.
+pub struct Deployer {
+    directory: WritableDirectory,
+    resources: Arc<SharedResources>,
+    fleet: Fleet,
+    shard: Shard,
+    max_component_bytes: Mutex<BTreeMap<String, u64>>,
+}
+
+impl Deployer {
+    pub fn new(
+        directory: WritableDirectory,
+        resources: Arc<SharedResources>,
+        fleet: Fleet,
+        shard: Shard,
+    ) -> Self {
+        Self {
+            directory,
+            resources,
+            fleet,
+            shard,
+            max_component_bytes: Mutex::default(),
+        }
+    }
+
+    /// Takes the tenants' upload limits from a listing.
+    pub fn update(&self, listing: &Listing) {
+        let limits = self.max_component_bytes.lock();
+        *limits.unwrap_or_else(PoisonError::into_inner) = listing.max_component_bytes();
+    }
+
+    pub fn max_component_bytes(&self, tenant: &str) -> Result<u64, Problem> {
+        let limits = self.max_component_bytes.lock();
+        let limit = limits
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(tenant)
+            .copied();
+        limit.ok_or_else(|| {
+            let text = "there is no such tenant, or its file in `tenants` has an error";
+            Problem::bad_request("config", text)
+        })
+    }
+
+    pub async fn deploy(&self, name: &Name, upload: Upload) -> Result<String, Problem> {
+        let own = sink_name(name);
+        let proposal = Proposal::new(&self.directory.path, &own, &upload.config);
+        let proposal = proposal.map_err(|error| self.invalid("config", error))?;
+        let files = self.files(&own)?;
+        let deployed = self.replace(name, &files, proposal, upload).await;
+        // After a success this removes the previous component, and otherwise the uploaded one.
+        files.remove_unused_components().await;
+        if deployed.is_err() {
+            let state = self
+                .resources
+                .serve
+                .state_dir
+                .join(&own.tenant)
+                .join(&own.sink);
+            // This fails, as it should, if the folder holds a checkpoint or dead letters.
+            let _ = (!files.exists()).then(|| std::fs::remove_dir(state));
+        }
+        deployed
+    }
+
+    async fn replace(
+        &self,
+        name: &Name,
+        files: &SinkFiles,
+        mut proposal: Proposal,
+        upload: Upload,
+    ) -> Result<String, Problem> {
+        let own = sink_name(name);
+        let listing = self.listing().await?;
+        let quota = proposal.check_quota(&listing);
+        quota.map_err(|error| self.invalid("quota", error))?;
+        let previous = files.read().await?;
+        let component = match (upload.component, upload.reference) {
+            (Some(bytes), _) => Some(ComponentPlace::File(files.stage_component(bytes).await?)),
+            (None, Some(reference)) => Some(referenced(reference)?),
+            (None, None) if proposal.is_self_contained() => None,
+            (None, None) => Some(current_component(&listing, &own, files)?),
+        };
+        if let Some(component) = &component {
+            proposal.set_component(component);
+        }
+        let sink = proposal.describe(&listing, env);
+        let sink = Arc::new(sink.map_err(|error| self.invalid("config", error))?);
+        self.validate(name, &sink).await?;
+
+        if let Some(record) = self.fleet.get(name) {
+            record.reset_rollout();
+        }
+        files.write(Some(proposal.text().to_owned())).await?;
+        self.directory.reload.notify_one();
+        let Err(cause) = outcome::started(&self.fleet, name, &sink).await else {
+            return Ok(outcome::describe(&self.fleet, name, &sink));
+        };
+        let undone = if previous.is_some() {
+            "the previous version was restored"
+        } else {
+            "it was removed again"
+        };
+        files.write(previous).await?;
+        self.directory.reload.notify_one();
+        if !files.exists() {
+            outcome::stopped(&self.fleet, name, &self.directory.reload).await;
+        }
+        let text = format!(
+            "the sink failed to start, so {undone}: {} ({})",
+            cause.detail, cause.code
+        );
+        Err(Problem::conflict("rolled-back", text))
+    }
+
+    /// Compiles the component within the tenant's share, and checks its settings, imports and secrets.
+    async fn validate(&self, name: &Name, sink: &Arc<TenantSink>) -> Result<(), Problem> {
+        let own = sink_name(name);
+        let shares = self.resources.shares(&own, sink);
+        let launcher = Launcher {
+            upstream: Arc::new(UpstreamSlot::shared(shares.upstreams.clone())),
+            name: own,
+            shares,
+            resources: self.resources.clone(),
+            record: Record::new(name.clone(), sink.config.sink_id.clone(), false),
+        };
+        let worker = launcher.launch(sink.clone(), None, None).await;
+        let worker = worker.map_err(|failure| self.invalid(failure.code(), failure.text()))?;
+        let findings =
+            CAPABILITIES.check_grants(&sink.config, &worker.deployment().inspection.imports);
+        match findings
+            .iter()
+            .find(|finding| finding.level == Level::Error)
+        {
+            Some(finding) => {
+                let text = format!("{}; only the operator can do that", finding.message);
+                Err(self.invalid("grants", text))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub async fn remove(&self, name: &Name) -> Result<String, Problem> {
+        let own = sink_name(name);
+        // The listing has only valid names, so this one cannot lead out of the directory.
+        if !self.listing().await?.sinks.contains_key(&own) {
+            return Err(Problem::unknown_sink());
+        }
+        let files = self.files(&own)?;
+        files.write(None).await?;
+        let has_stopped = outcome::stopped(&self.fleet, name, &self.directory.reload).await;
+        files.remove_unused_components().await;
+        let state = if has_stopped {
+            "removed"
+        } else {
+            "removed, and stops after its write in flight"
+        };
+        Ok(format!(
+            "{state}; its target, checkpoint and dead letters are kept"
+        ))
+    }
+
+    fn files(&self, name: &SinkName) -> Result<SinkFiles, Problem> {
+        if !self.shard.has(name) {
+            let text = format!(
+                "{name} belongs to another shard than {}; ask that process",
+                self.shard
+            );
+            return Err(Problem::conflict("other-shard", text));
+        }
+        SinkFiles::new(&self.directory.path, name)
+    }
+
+    async fn listing(&self) -> Result<Listing, Problem> {
+        let (path, serve) = (self.directory.path.clone(), self.resources.serve.clone());
+        let read = files::blocking(move || Ok(read_directory(&path, Some(&serve)))).await?;
+        read.map_err(|failure| Problem::conflict(failure.code(), one_line(failure.text())))
+    }
+
+    /// A refusal, with paths relative to the directory.
+    fn invalid(&self, code: &str, error: impl ToString) -> Problem {
+        let prefix = self.directory.path.join("");
+        let mut text = error.to_string();
+        if prefix.is_absolute() {
+            text = text.replace(&*prefix.to_string_lossy(), "");
+        }
+        Problem::bad_request(code, one_line(&text))
+    }
+}
+
+/// A tenant may not name a file, because errors would tell it which files the machine has.
+fn referenced(reference: String) -> Result<ComponentPlace, Problem> {
+    if let Some(builtin) = Builtin::named(&reference) {
+        return Ok(ComponentPlace::File(builtin.path()));
+    }
+    match ComponentPlace::read(reference.into()) {
+        Ok(image @ ComponentPlace::Image(_)) => Ok(image),
+        Ok(ComponentPlace::File(_)) => Err(Problem::bad_request(
+            "component",
+            "`reference` is neither a built-in sink nor an image; upload the component instead",
+        )),
+        Err(error) => Err(Problem::bad_request("component", one_line(&error))),
+    }
+}
+
+fn current_component(
+    listing: &Listing,
+    name: &SinkName,
+    files: &SinkFiles,
+) -> Result<ComponentPlace, Problem> {
+    let Some(Ok(sink)) = listing.sinks.get(name) else {
+        let text = "the sink has no component yet; upload one, or name a built-in sink or an image";
+        return Err(Problem::bad_request("component", text));
+    };
+    Ok(match &sink.component {
+        ComponentPlace::File(path) => ComponentPlace::File(files.relative(path).to_owned()),
+        image => image.clone(),
+    })
+}

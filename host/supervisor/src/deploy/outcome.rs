@@ -1,0 +1,78 @@
+//! Waits until the supervisor has acted on a changed file.
+
+use std::time::Duration;
+
+use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
+use mz_sink_config::tenants::TenantSink;
+use mz_sink_health::Activity;
+use tokio::time::{Instant, sleep};
+
+use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Succeeds at the first commit of `sink`, or if it runs without an error for [`PROBATION`], as in a
+/// large snapshot.
+pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Problem> {
+    if !sink.enabled {
+        return Ok(());
+    }
+    let deadline = Instant::now() + PROBATION;
+    loop {
+        let is_late = Instant::now() >= deadline;
+        let record = fleet.get(name);
+        if let Some(outcome) = record.and_then(|record| judge(&record, sink.content, is_late)) {
+            return outcome;
+        }
+        if is_late {
+            let text = format!(
+                "it got no worker within {PROBATION:?}; other sinks may hold all of `sinks` or `sessions`"
+            );
+            return Err(Problem::conflict("no-commit", text));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Problem>> {
+    let (rollout, progress) = (record.rollout(), record.progress.snapshot());
+    let started = rollout.started.filter(|started| started.content == content);
+    if started.is_some_and(|started| progress.batches > started.commits) {
+        return Some(Ok(()));
+    }
+    if let Some((_, problem)) = rollout.failed.filter(|(failed, _)| *failed == content) {
+        return Some(Err(problem));
+    }
+    if record.wish().is_paused {
+        return Some(Ok(()));
+    }
+    let retries = progress.retries.saturating_sub(started?.retries);
+    if retries >= PROBATION_RETRIES || is_late && retries > 0 {
+        let error = record.progress.last_error()?;
+        return Some(Err(Problem::conflict(&error.code, error.text)));
+    }
+    (is_late || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
+}
+
+/// What a sink does after [`started`] has succeeded.
+pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
+    match fleet.get(name).filter(|_| sink.enabled) {
+        None => "deployed, and disabled by `enabled = false`".into(),
+        Some(record) if record.wish().is_paused => "deployed; it is paused until `resume`".into(),
+        Some(record) => format!("deployed; its state is `{}`", Status::of(&record).state),
+    }
+}
+
+/// Whether the sink's worker has stopped within [`PROBATION`].
+pub(super) async fn stopped(fleet: &Fleet, name: &Name, reload: &tokio::sync::Notify) -> bool {
+    let deadline = Instant::now() + PROBATION;
+    while fleet.get(name).is_some() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        // A stopped sink is forgotten at the next read.
+        reload.notify_one();
+        sleep(10 * POLL_INTERVAL).await;
+    }
+    true
+}
