@@ -47,7 +47,7 @@ impl Problem {
     pub fn no_uploads() -> Self {
         let text =
             "only `serve --config-dir` deploys and removes sinks; on Kubernetes, use `kubectl`";
-        Self::conflict("no-uploads", text)
+        Problem::conflict("no-uploads", text)
     }
 
     /// The action has failed.

@@ -85,7 +85,8 @@ impl Deployer {
     pub async fn deploy(&self, name: &Name, upload: Upload) -> Result<String, Problem> {
         let own = sink_name(name);
         let proposal = Proposal::new(&self.directory.path, &own, &upload.config);
-        let proposal = proposal.map_err(|error| self.invalid("config", error))?;
+        let proposal =
+            proposal.map_err(|error| Problem::bad_request("config", self.relative(error)))?;
         let files = self.files(&own)?;
         let deployed = self.replace(name, &files, proposal, upload).await;
         // After a success this removes the previous component, and otherwise the uploaded one.
@@ -113,7 +114,7 @@ impl Deployer {
         let own = sink_name(name);
         let listing = self.listing().await?;
         let quota = proposal.check_quota(&listing);
-        quota.map_err(|error| self.invalid("quota", error))?;
+        quota.map_err(|error| Problem::bad_request("quota", self.relative(error)))?;
         let previous = files.read().await?;
         let component = match (upload.component, upload.reference) {
             (Some(bytes), _) => Some(ComponentPlace::File(files.stage_component(bytes).await?)),
@@ -125,7 +126,8 @@ impl Deployer {
             proposal.set_component(component);
         }
         let sink = proposal.describe(&listing, env);
-        let sink = Arc::new(sink.map_err(|error| self.invalid("config", error))?);
+        let sink =
+            Arc::new(sink.map_err(|error| Problem::bad_request("config", self.relative(error)))?);
         self.validate(name, &sink).await?;
 
         if let Some(record) = self.fleet.get(name) {
@@ -165,7 +167,9 @@ impl Deployer {
             record: Record::new(name.clone(), sink.config.sink_id.clone(), false),
         };
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let worker = worker.map_err(|failure| self.invalid(failure.code(), failure.text()))?;
+        let worker = worker.map_err(|failure| {
+            Problem::bad_request(failure.code(), self.relative(failure.text()))
+        })?;
         let findings =
             CAPABILITIES.check_grants(&sink.config, &worker.deployment().inspection.imports);
         match findings
@@ -174,7 +178,7 @@ impl Deployer {
         {
             Some(finding) => {
                 let text = format!("{}; only the operator can do that", finding.message);
-                Err(self.invalid("grants", text))
+                Err(Problem::bad_request("grants", text))
             }
             None => Ok(()),
         }
@@ -217,14 +221,14 @@ impl Deployer {
         read.map_err(|failure| Problem::conflict(failure.code(), one_line(failure.text())))
     }
 
-    /// A refusal, with paths relative to the directory.
-    fn invalid(&self, code: &str, error: impl ToString) -> Problem {
+    /// A message with paths relative to the directory.
+    fn relative(&self, error: impl ToString) -> String {
         let prefix = self.directory.path.join("");
         let mut text = error.to_string();
         if prefix.is_absolute() {
             text = text.replace(&*prefix.to_string_lossy(), "");
         }
-        Problem::bad_request(code, one_line(&text))
+        one_line(&text)
     }
 }
 

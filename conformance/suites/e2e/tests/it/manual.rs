@@ -277,7 +277,10 @@ fn toml_examples_load() {
         let page = read(&path);
         for (_, block) in blocks(&page).filter(|(language, _)| *language == "toml") {
             // Files of `serve` are named in their first line, and are loaded together below.
-            if block.starts_with("# tenants/") || block.starts_with("# sinks/") {
+            if ["# tenants/", "# sinks/", "# serve.toml"]
+                .iter()
+                .any(|name| block.starts_with(name))
+            {
                 let name = before(before(block, "\n"), ":").trim_start_matches("# ");
                 let file = directory.path().join(name);
                 fs::create_dir_all(file.parent().unwrap()).unwrap();
