@@ -115,9 +115,10 @@ fn route(
     match (method.as_str(), key) {
         ("GET", Some(key)) => value(shared, &store, &key),
         ("GET", None) => page(shared, &store, query),
-        ("PATCH", None) => change(shared, &store, headers, body),
+        ("PATCH", None) => change(shared, &store, &condition(headers)?, body),
+        ("POST", None) => change(shared, &store, &Condition::Any, body),
         (_, Some(_)) => Err(Refusal::method("GET")),
-        (_, None) => Err(Refusal::method("GET and PATCH")),
+        (_, None) => Err(Refusal::method("GET, PATCH and POST")),
     }
 }
 
@@ -163,12 +164,11 @@ fn page(shared: &Shared, store: &str, query: &str) -> Result<Answer, Refusal> {
 fn change(
     shared: &Shared,
     store: &str,
-    headers: &HeaderMap,
+    condition: &Condition,
     body: &[u8],
 ) -> Result<Answer, Refusal> {
-    let condition = condition(headers)?;
     let change: Change = json(body)?;
-    match shared.stores().apply(store, &condition, change) {
+    match shared.stores().apply(store, condition, change) {
         Ok(version) => Ok(respond(StatusCode::NO_CONTENT, Some(version), Vec::new())),
         Err(version) => Err(Refusal {
             version,

@@ -9,13 +9,14 @@
 //! | `GET /stores/STORE/KEY` | 200 and the value, or 404 |
 //! | `GET /stores/STORE?prefix=P&after=KEY&limit=N` | 200 and `{"items": [{"key", "value"}], "next": KEY or null}`, in the order of keys; `next` is the `after` of the next page |
 //! | `PATCH /stores/STORE` | 204; the body is a change, see below |
+//! | `POST /stores/STORE` | the same without a condition, for sinks that use no compare-and-set |
 //! | `POST /faults` | 204; the body is a JSON list of [`FaultRule`] |
 //! | `DELETE /faults` | 204; removes all rules |
 //!
 //! A change is `{"delete_prefix": ["P"], "set": {"KEY": VALUE, "KEY": null}}`; `null` deletes a
 //! key. Both parts are optional. They are applied in this order, all or nothing.
 //!
-//! Every response about an existing store has its version as `ETag`, such as `"7"`. A change needs
+//! Every response about an existing store has its version as `ETag`, such as `"7"`. A `PATCH` needs
 //! `If-Match` with the current version, or `If-None-Match: *` for a store that does not exist yet.
 //!
 //! | status | when |

@@ -17,6 +17,8 @@ pub struct Contents {
 
 /// The condition of a change.
 pub(crate) enum Condition {
+    /// None: the store is created if necessary.
+    Any,
     /// The store does not exist yet.
     Absent,
     /// The store has this `ETag`.
@@ -74,6 +76,7 @@ impl Stores {
         change: Change,
     ) -> Result<u64, Option<u64>> {
         let store = match (self.0.entry(name.to_owned()), condition) {
+            (entry, Condition::Any) => entry.or_default(),
             (Entry::Vacant(vacant), Condition::Absent) => vacant.insert(Contents::default()),
             (Entry::Occupied(store), Condition::Tag(tag)) if *tag == store.get().tag() => {
                 store.into_mut()

@@ -30,6 +30,17 @@ async fn a_store_that_does_not_exist_has_no_version() {
 }
 
 #[tokio::test]
+async fn a_posted_change_needs_no_version() {
+    let world = World::start().await;
+    for version in 1..=2 {
+        let body = format!(r#"{{"set": {{"a": {version}}}}}"#);
+        let posted = answer(world.request("POST", "/stores/s").body(body)).await;
+        assert_eq!(posted.expect("an answer"), done(&format!("\"{version}\"")));
+    }
+    assert_eq!(world.get("/stores/s/a").await.body, "2");
+}
+
+#[tokio::test]
 async fn the_parts_of_a_change_are_applied_in_order() {
     let world = World::start().await;
     let body = r#"{"set": {"v/1": 1, "v/2": 2, "w/1": 3, "checkpoint": "a"}}"#;
