@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 17] = [
+const GUESTS: [Guest; 18] = [
     Guest {
         package: "kv-sink",
         component: "kv-rust",
@@ -53,6 +53,10 @@ const GUESTS: [Guest; 17] = [
     Guest {
         package: "meilisearch-sink",
         component: "meilisearch",
+    },
+    Guest {
+        package: "minimal-sink",
+        component: "minimal-rust",
     },
     Guest {
         package: "probe-sink",

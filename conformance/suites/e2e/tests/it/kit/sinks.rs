@@ -101,3 +101,23 @@ async fn a_worker_that_goes_on_late_can_be_killed() {
     let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
     is_right("webhook", &url, &["--only", "random-1246"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_without_clear_passes_with_a_note() {
+    let config = include_str!("../../../../../../sinks/examples/minimal-rust/mz-wasm-sink.toml");
+    let kit = Kit::new("minimal-rust", config);
+    let ended = kit.run(&["--calls", "3", "--random", "5"]).await;
+    super::says(
+        &ended,
+        0,
+        &["note: the sink has no `clear`", "tests passed"],
+    );
+    let ended = kit
+        .run(&["--only", "changes/throttled", "--only", "inserts"])
+        .await;
+    assert!(
+        ended.code == Some(0) && !ended.output.contains("`clear`"),
+        "{}",
+        ended.output
+    );
+}

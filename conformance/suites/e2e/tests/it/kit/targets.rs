@@ -86,3 +86,37 @@ async fn a_server_that_would_be_the_real_one_is_told() {
     let ended = Kit::new("kv-rust", &more).run(&[]).await;
     ended.assert(2, &["test.emulate", "does not have https://example.com"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_sink_cannot_remove_is_listed() {
+    let server = kv_sim::Server::start(kv_sim::Options::default());
+    let server = server.await.unwrap();
+    let real = edited(KV, "emulate = { \"http://127.0.0.1:7070\" = \"kv\" }", "");
+    let real = real.replace("http://127.0.0.1:7070", &server.url());
+    let real = edited(&real, "store = \"kit\"", "store = \"{{run}}\"");
+    let only = ["--only", "snapshot", "--only", "inserts"];
+    let retired = Kit::new("kv-rust", &real).run(&only).await;
+    assert!(!retired.output.contains("left in"), "{}", retired.output);
+
+    let kit = Kit::new("broken", &format!("{real}mistake = \"none\""));
+    let listed = [
+        "left in the target: the data of 2 views from 2 runs",
+        "_items\n",
+    ];
+    super::says(&kit.run(&only).await, 0, &listed);
+    let output = kit.run(&[&only[..], &["--json"]].concat()).await.output;
+    let json: serde_json::Value = serde_json::from_str(&output).unwrap();
+    let left = json["left"].as_array().unwrap();
+    assert_eq!(left.len(), 2);
+    for run in left {
+        let view = run["views"][0].as_str().unwrap();
+        let stored = server.contents(view.strip_suffix("_items").unwrap());
+        assert!(
+            stored
+                .unwrap()
+                .values
+                .keys()
+                .any(|key| key.starts_with(view))
+        );
+    }
+}
