@@ -5,7 +5,6 @@ metadata:
 spec:
   # The number of shards, which is also in `args`. Delete the StatefulSet before you change it.
   replicas: 2
-  # There is no such service, because nothing connects to the pods.
   serviceName: mz-wasm-sink
   podManagementPolicy: Parallel
   selector:
@@ -32,7 +31,22 @@ spec:
       containers:
         - name: mz-wasm-sink
           image: mz-wasm-sink
-          args: ["serve", "--config-dir", "/etc/mz-wasm-sink", "--shard", "$(SHARD)/2", "--log-format", "json"]
+          args: ["serve", "--config-dir", "/etc/mz-wasm-sink", "--shard", "$(SHARD)/2", "--listen", "0.0.0.0:6880", "--log-format", "json"]
+          ports:
+            - name: metrics
+              containerPort: 6880
+          # Not /readyz, which fails while any sink is stuck and would block every rolling update.
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 2
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 5
+            failureThreshold: 6
           env:
             - name: SHARD
               valueFrom:
@@ -83,3 +97,17 @@ spec:
         resources:
           requests:
             storage: 20Gi
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: mz-wasm-sink
+  labels:
+    app.kubernetes.io/name: mz-wasm-sink
+spec:
+  clusterIP: None
+  selector:
+    app.kubernetes.io/name: mz-wasm-sink
+  ports:
+    - name: metrics
+      port: 6880

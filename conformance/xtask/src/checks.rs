@@ -34,7 +34,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &["host/runtime"],
     &["host/admin", "host/kit", "host/project"],
     &["host/supervisor", "conformance/servers/simulators"],
-    &["host/demo", "host/devtools"],
+    &["host/demo", "host/devtools", "host/kubernetes"],
     &["host/cli", "host/compat"],
 ];
 

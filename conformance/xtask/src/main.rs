@@ -28,6 +28,7 @@ mod fuzz;
 mod guests;
 mod hostile;
 mod install;
+mod kubernetes;
 mod linters;
 mod materialize;
 mod meilisearch;
@@ -118,7 +119,7 @@ enum Task {
     /// Kill real processes and check the target after each kill, or write very many batches.
     Soak {
         /// `sim --cycles N`, `--seed S` to repeat a plan, `--json`; `postgres`; `redis`; `serve --sinks N`;
-        /// `memory --batches N`.
+        /// `kubernetes --sinks N`; `memory --batches N`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<String>,
     },

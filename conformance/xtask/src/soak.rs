@@ -5,12 +5,31 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
-use crate::{guests, process, setup, share};
+use crate::{guests, kubernetes, process, setup, share};
+
+const SINKS: [&str; 8] = [
+    "turbopuffer",
+    "postgres",
+    "webhook",
+    "kv-rust",
+    "kv-javascript",
+    "kv-python",
+    "kv-c",
+    "kv-go",
+];
 
 /// Runs the soak program with the caller's arguments.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
     setup::servers()?;
-    let status = program()?.args(arguments).status();
+    let mut soak = if arguments.first().is_some_and(|name| name == "kubernetes") {
+        let programs = kubernetes::install()?.context(kubernetes::MISSING)?;
+        let mut soak = program(&[])?;
+        soak.env(kubernetes::VARIABLE, programs);
+        soak
+    } else {
+        program(&SINKS)?
+    };
+    let status = soak.args(arguments).status();
     let status = status.context("the soak could not be started")?;
     Ok(match status.code() {
         Some(0) => ExitCode::SUCCESS,
@@ -20,7 +39,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
 
 /// Runs the part of every test run.
 pub fn test(share: &share::Share) -> Result<()> {
-    let program = program()?;
+    let program = program(&SINKS)?;
     let soak =
         |arguments: &[&str]| process::run(Command::new(program.get_program()).args(arguments));
     for target in ["sim", "postgres", "webhook"] {
@@ -32,18 +51,16 @@ pub fn test(share: &share::Share) -> Result<()> {
 }
 
 /// Builds the soak program and everything that it starts, and returns its command.
-fn program() -> Result<Command> {
-    let sinks = [
-        "turbopuffer",
-        "postgres",
-        "webhook",
-        "kv-rust",
-        "kv-javascript",
-        "kv-python",
-        "kv-c",
-        "kv-go",
-    ];
-    guests::run(&sinks.map(str::to_owned))?;
+fn program(sinks: &[&str]) -> Result<Command> {
+    // No names would mean all of them.
+    if !sinks.is_empty() {
+        guests::run(
+            &sinks
+                .iter()
+                .map(|name| name.to_string())
+                .collect::<Vec<_>>(),
+        )?;
+    }
     let folder = process::programs(&["mz-wasm-sink", "soak"], &[])?;
     Ok(Command::new(folder.join("soak")))
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    cargo_test, checks, crates, guests, install, linters, materialize, meilisearch, opensearch,
-    pgvector, process, sdks, setup, share, sim, soak, valkey,
+    cargo_test, checks, crates, guests, install, kubernetes, linters, materialize, meilisearch,
+    opensearch, pgvector, process, sdks, setup, share, sim, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -49,7 +49,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 19] = [
+const STEPS: [Step; 20] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -132,6 +132,12 @@ const STEPS: [Step; 19] = [
         name: "valkey",
         about: "the tests of the Redis sinks again, with Valkey",
         run: |_| with_server(valkey::test()?),
+        is_quick: false,
+    },
+    Step {
+        name: "kubernetes",
+        about: "the Helm chart and its pods with a real control plane",
+        run: |options| with_server(kubernetes::test(options.share())?),
         is_quick: false,
     },
     Step {

@@ -7,7 +7,10 @@
 //!
 //! A store compares the whole text and replaces it, all or nothing. What a text means, and which
 //! worker may go on, is decided by `mz-sink-core`.
+//!
+//! [`DeadLetterTable`] keeps dead letters in PostgreSQL, for processes without a durable disk.
 
+mod dead_letters;
 mod disk;
 mod file;
 mod format;
@@ -17,6 +20,7 @@ mod table;
 use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_driver::CheckpointStore;
 
+pub use dead_letters::{DeadLetterTable, DeadLetterTableError, TableDeadLetters};
 pub use disk::{Disk, SystemDisk};
 pub use file::FileCheckpoint;
 pub use postgres::PostgresCheckpoint;

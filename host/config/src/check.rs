@@ -56,6 +56,17 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
         let message = format!("names a connection that does not exist; add [postgres.{name}]");
         return wrong("checkpoint.store", message);
     }
+    if let Some(store) = &file.dead_letter.store {
+        let name = &store.connection;
+        if file.dead_letter.path.is_some() {
+            let message = "is given as well as dead_letter.path; keep one of them";
+            return wrong("dead_letter.store", message.to_owned());
+        }
+        if !file.postgres.contains_key(name) {
+            let message = format!("names a connection that does not exist; add [postgres.{name}]");
+            return wrong("dead_letter.store", message);
+        }
+    }
     registry::check(&file.registries, &file.secrets)?;
     check_secrets(file)
 }

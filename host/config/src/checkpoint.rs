@@ -3,13 +3,16 @@
 use std::path::PathBuf;
 
 use mz_sink_core::catalog::split_name;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// What the operator says about checkpoints.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Checkpoint {
-    /// The place. Without one, the sink keeps its checkpoint.
+    /// `file:PATH`, `postgres:NAME` or `materialize:SCHEMA.TABLE`. Without it, the sink keeps its
+    /// checkpoint.
+    #[schemars(with = "Option<String>")]
     pub store: Option<CheckpointStore>,
     /// Whether a sink that keeps its own checkpoint may leave the place unused.
     #[serde(skip)]

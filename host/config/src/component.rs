@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mz_sink_builtins::Builtin;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::registry::{ComponentPlace, Image};
@@ -107,14 +108,16 @@ impl From<ComponentSection> for Component {
 
 /// What a component may be made of, and what compiling it may take. All of it is known before the
 /// component runs. `limits.md` beside this file has a row for each setting.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct ComponentLimits {
     /// Bytes of the file.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub size: u64,
     /// How long it may take to fetch the component from a registry.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub fetch_timeout: Duration,
     /// Levels of components and modules nested in each other.
     pub nesting: u64,
@@ -134,6 +137,7 @@ pub struct ComponentLimits {
     pub instances: u64,
     /// Bytes that the host keeps for all instances, beside memories and tables.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub instance_size: u64,
     /// Linear memories of all instances.
     pub memories: u64,
@@ -143,12 +147,15 @@ pub struct ComponentLimits {
     pub table_elements: u64,
     /// Memory of the compiler process, in bytes.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub compile_memory: u64,
     /// CPU time of the compiler process, in whole seconds.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub compile_timeout: Duration,
     /// Size of the compiled component, in bytes.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub compiled_size: u64,
 }
 

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mz_sink_core::retry::RetryPolicy;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::admin::Admin;
 use super::capabilities::CapabilitySections;
 use super::checkpoint::Checkpoint;
 use super::component::ComponentSection;
+use super::dead_letter::DeadLetterSection;
 use super::grants::Grants;
 use super::limits::Limits;
 use super::postgres::PostgresConnection;
@@ -41,7 +43,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) retry: Retry,
     #[serde(default)]
-    pub(super) dead_letter: DeadLetter,
+    pub(super) dead_letter: DeadLetterSection,
     #[serde(default)]
     pub(super) grants: Grants,
     #[serde(default)]
@@ -69,7 +71,7 @@ pub(super) struct File {
 }
 
 /// How Materialize is reached.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Materialize {
     /// A PostgreSQL URL. Default: the environment variable `MATERIALIZE_URL`.
@@ -94,7 +96,7 @@ impl std::fmt::Debug for Materialize {
 }
 
 /// What to do when all retries of a write have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WriteFailure {
     /// Stop.
@@ -105,21 +107,25 @@ pub enum WriteFailure {
 }
 
 /// When the sink commits.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Commit {
     /// Shortest time between two commits; zero commits whenever a timestamp is complete.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub interval: Duration,
     /// Time between two commits while nothing changes: each of them only stores the new frontier.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub idle_interval: Duration,
     /// Largest size of a commit, in bytes. A timestamp is never split, so a single one may be
     /// larger.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub max_bytes: u64,
     /// Shortest time between two maintenance calls, if the sink has maintenance.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub maintenance_interval: Duration,
 }
 
@@ -159,20 +165,23 @@ impl Default for Buffer {
 }
 
 /// How failures are retried.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Retry {
     /// Largest number of retries in a row.
     pub attempts: u32,
     /// Longest wait before the first retry.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub min_backoff: Duration,
     /// Longest wait before any retry.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub max_backoff: Duration,
     /// A commit without rows resets the count of retries only if the last failure was at least this
     /// long ago.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub reset_after: Duration,
     /// What to do when all retries of a write have failed.
     pub on_failure: WriteFailure,

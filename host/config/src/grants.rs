@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
@@ -28,12 +29,13 @@ pub struct Grants {
 }
 
 /// `[grants]` as it is written.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
-struct GrantsSection {
+pub(crate) struct GrantsSection {
     http: Vec<GrantEntry>,
     nat64: Vec<String>,
     proxy: Option<Proxy>,
+    #[schemars(skip)]
     http_private: Vec<String>,
 }
 
@@ -85,7 +87,7 @@ impl Grants {
 }
 
 /// An egress proxy.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table with a url")]
 pub struct Proxy {
     /// `http://host:port`.
@@ -139,8 +141,9 @@ pub struct GrantTls {
 }
 
 /// An entry of `grants.http` as it is written.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
+#[schemars(description = "A URL, or a table with a url.", extend("type" = ["string", "object"]))]
 struct GrantEntry {
     url: String,
     methods: Option<Vec<String>>,

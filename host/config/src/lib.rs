@@ -11,12 +11,14 @@ mod capabilities;
 mod check;
 mod checkpoint;
 mod component;
+mod dead_letter;
 mod deprecated;
 mod error;
 mod expand;
 mod file;
 mod grants;
 mod host_secrets;
+mod json_schema;
 mod limits;
 mod parse;
 mod postgres;
@@ -41,6 +43,7 @@ use serde_json::Value;
 pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
+pub use dead_letter::DeadLetterStore;
 pub use error::ConfigError;
 pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
@@ -69,7 +72,7 @@ pub fn check_schema(schema_json: &str) -> Result<(), ConfigError> {
 }
 
 /// The sections of what only an operator may decide.
-const GRANTED: [&str; 9] = [
+const GRANTED: [&str; 10] = [
     "capabilities",
     "materialize",
     "grants",
@@ -78,6 +81,7 @@ const GRANTED: [&str; 9] = [
     "postgres",
     "registries",
     "checkpoint",
+    "dead_letter.store",
     "limits",
 ];
 
@@ -98,6 +102,8 @@ pub struct Config {
     pub retry: Retry,
     /// Where rejected rows go.
     pub dead_letter: DeadLetter,
+    /// The table that keeps them, instead of a file.
+    pub dead_letter_store: Option<DeadLetterStore>,
     /// What the sink may reach.
     pub grants: Grants,
     /// Where secrets come from, by name.
@@ -235,7 +241,8 @@ impl Config {
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,
-            dead_letter: file.dead_letter,
+            dead_letter_store: file.dead_letter.store.clone(),
+            dead_letter: file.dead_letter.into(),
             grants: file.grants,
             capabilities: file.capabilities,
             secret_sources: file.secrets,
@@ -397,11 +404,12 @@ impl Config {
         file.is_some_and(|file| file.exists() && FileVersion::of(file).is_none())
     }
 
-    /// The PostgreSQL connections that the sink can use. That of the checkpoint is not one of them.
+    /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
     pub fn postgres_for_sink(&self) -> impl Iterator<Item = (&String, &PostgresConnection)> {
-        let of_checkpoint = self.checkpoint.connection();
+        let of_letters = self.dead_letter_store.as_ref().map(|it| &it.connection);
+        let of_host = [self.checkpoint.connection(), of_letters];
         let connections = self.postgres.iter();
-        connections.filter(move |(name, _)| Some(*name) != of_checkpoint)
+        connections.filter(move |(name, _)| !of_host.contains(&Some(*name)))
     }
 
     /// Reads the URL of a PostgreSQL connection, and the password if it is apart. To be called for

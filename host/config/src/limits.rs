@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::component::ComponentLimits;
@@ -22,32 +23,40 @@ const MOST_HANDLES: usize = 10_000_000;
 
 /// What a sink may use while it runs, and how long. `limits.md` beside this file has a row for
 /// each setting.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Limits {
     /// Bytes of memory of the sink: its linear memories and tables.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub memory: u64,
     /// Bytes of the sink's memory above which it gets a new instance before its next write.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub renew_above: u64,
     /// Bytes of the host's memory for the sink: requests, responses, and rows in transit.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub host_memory: u64,
     /// CPU time of one call, in the sink's code and in the host's code for it.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub cpu_timeout: Duration,
     /// How long a call may take without new rows.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub idle_timeout: Duration,
     /// How long one call may take.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub call_timeout: Duration,
     /// How long the host waits for the sink to finish after a request to stop.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub stop_within: Duration,
     /// How long an HTTP exchange may take.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub http_timeout: Duration,
     /// How fast the sink may use HTTP.
     pub http_rate: HttpRate,
@@ -57,37 +66,45 @@ pub struct Limits {
     pub http_exchanges: usize,
     /// Bytes of one request body.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub http_request: u64,
     /// Bytes of one response body.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub http_response: u64,
     /// Bytes of the URL and the headers of one request, and of the headers of one response.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub http_headers: u64,
     /// PostgreSQL transactions at the same time.
     pub postgres_transactions: usize,
     /// Bytes of the result of one statement.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub postgres_result: u64,
     /// Handles that the sink has not dropped.
     pub handles: usize,
     /// Random bytes that one call may take.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub random: u64,
     /// Log lines of the sink per second.
     pub log_lines_per_second: u32,
     /// Bytes of log text of the sink per day.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub log_per_day: u64,
     /// Rows that the sink may reject in one write.
     pub reject_rows: u64,
     /// Bytes of dead letters that one write may produce.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub reject_bytes: u64,
     /// Rows that the sink may reject until the program ends.
     pub reject_rows_in_all: u64,
-    /// Bytes of the file of dead letters.
+    /// Bytes of the file of dead letters, or of the sink's rows in their table.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub dead_letter_file: u64,
     /// What the component may be made of.
     pub component: ComponentLimits,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -12,7 +13,7 @@ use super::secrets::{SecretSource, check_of_host};
 use super::values::duration;
 
 /// A connection, under the name that the sink uses for it.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct PostgresConnection {
     /// A PostgreSQL URL.
@@ -23,12 +24,15 @@ pub struct PostgresConnection {
     pub password_secret: Option<String>,
     /// How long the server may take for one statement, or for one piece of a COPY.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub statement_timeout: Duration,
     /// How long a statement may wait for a lock.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub lock_timeout: Duration,
     /// How long a transaction may wait for its next statement.
     #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
     pub idle_timeout: Duration,
 }
 

@@ -2,22 +2,25 @@
 
 use std::num::NonZeroU32;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
 use super::values::bytes;
 
 /// What is allowed per second. Without a number, there is no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct HttpRate {
     /// Requests.
     pub requests_per_second: Option<NonZeroU32>,
     /// Bytes in the bodies of requests.
     #[serde(deserialize_with = "some_bytes")]
+    #[schemars(with = "Option<String>")]
     pub sent_per_second: Option<NonZeroU32>,
     /// Bytes in the bodies of answers, as the server sends them.
     #[serde(deserialize_with = "some_bytes")]
+    #[schemars(with = "Option<String>")]
     pub received_per_second: Option<NonZeroU32>,
 }
 

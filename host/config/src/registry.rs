@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use url::Url;
 
@@ -135,7 +136,7 @@ pub(super) fn is_digest(text: &str) -> bool {
 }
 
 /// A registry, or a part of one, from which components may come.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Registry {
     /// How the names of its components begin, such as `oci://ghcr.io/acme`.

@@ -10,6 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// A command must write its secret within this time.
@@ -30,7 +31,7 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// Where a secret comes from, and how the sink can send it over HTTP. Exactly one of `env`, `file`
 /// and `command` is set.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SecretSource {
     /// An environment variable.

@@ -1,5 +1,6 @@
 //! Rules by which the host signs requests, so that a sink never needs the key.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// A rule, under the name that the sink uses for it.
@@ -43,7 +44,7 @@ pub enum SigningScheme {
     },
 }
 
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum Type {
     StandardWebhooks,
@@ -53,9 +54,9 @@ enum Type {
 }
 
 /// A rule as it is written, with the settings of all types.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
-struct Written {
+pub(crate) struct Written {
     #[serde(rename = "type")]
     of: Type,
     secret: String,

@@ -6,10 +6,12 @@ use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{KeyCheck, OnViewError, SourcePolicy};
 use mz_sink_core::types::{Envelope, Guarantee};
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use crate::Config;
+use crate::json_schema::{Columns, variants};
 use crate::values::{columns, duration};
 
 const DEFAULT_HOLD_LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -57,7 +59,7 @@ impl Source {
 }
 
 /// One of several objects.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SourceView {
     /// As [`Source::object`].
@@ -67,11 +69,12 @@ pub struct SourceView {
     pub name: Option<String>,
     /// As [`Source::key`].
     #[serde(default, deserialize_with = "columns")]
+    #[schemars(with = "Columns")]
     pub key: Vec<String>,
 }
 
 /// What to do when the history since the last commit is gone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HistoryLoss {
     /// Stop.
@@ -84,7 +87,7 @@ pub enum HistoryLoss {
 }
 
 /// What to do when several rows have the same key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyViolation {
     /// Leave the key out, and put it into the dead-letter log.
@@ -95,7 +98,7 @@ pub enum KeyViolation {
 }
 
 /// What to do when columns were added to an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum NewColumns {
     /// Stop.
@@ -106,23 +109,38 @@ pub enum NewColumns {
 }
 
 /// Unlike [`Source`], this distinguishes an omitted setting from one that has its default value.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct SourceSection {
+    /// A table, source or materialized view.
     object: Option<String>,
+    /// The name that the sink sees. Default: the object's own name.
     name: Option<String>,
     #[serde(deserialize_with = "columns")]
+    #[schemars(with = "Columns")]
     key: Vec<String>,
+    /// Several objects that are read together, instead of `object`.
     views: Vec<SourceView>,
+    /// How changes are expressed. Default: as the sink asks for them.
+    #[schemars(schema_with = "variants::<Envelope>")]
     envelope: Option<Envelope>,
+    /// The sink stops before this time, in milliseconds since the epoch.
     up_to: Option<u64>,
     #[serde(deserialize_with = "hold_limit")]
+    #[schemars(with = "Option<String>")]
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
+    /// What to do when the history since the last commit is gone.
     on_history_loss: Option<HistoryLoss>,
+    /// How to treat a key that Materialize has not proved.
+    #[schemars(schema_with = "variants::<KeyCheck>")]
     key_check: KeyCheck,
     on_key_violation: KeyViolation,
+    /// What to do when a view computes an error.
+    #[schemars(schema_with = "variants::<OnViewError>")]
     on_view_error: OnViewError,
+    /// What to do when the columns of an object change.
+    #[schemars(schema_with = "variants::<OnSchemaChange>")]
     on_schema_change: OnSchemaChange,
     on_new_columns: NewColumns,
     refollow: bool,

@@ -1,5 +1,7 @@
 //! Lists, replays and discards dead letters.
 
+mod store;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -15,6 +17,9 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::random::random_seed;
 
+pub(crate) use store::table;
+pub use store::{LetterStore, lock, read};
+
 /// The file that a configuration names.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     config.dead_letter.path.clone().ok_or_else(|| {
@@ -27,8 +32,12 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
 /// The dead letters of a sink; `None` if its configuration keeps none.
 ///
 /// # Errors
-/// Returns an error if the file cannot be read.
+/// Returns an error if their store cannot be read.
 pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
+    if let Some(mut table) = table(config)? {
+        let letters = table.read().map_err(store::table_failure)?;
+        return Ok(Some(letters.entries));
+    }
     let Some(path) = &config.dead_letter.path else {
         return Ok(None);
     };
@@ -42,8 +51,8 @@ pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
 }
 
 /// Returns the selected entries, or an error if an id is unknown or ambiguous.
-pub fn entries(letters: &LetterFile, selection: &Selection) -> Result<Vec<Entry>, Failure> {
-    let chosen = selection.of(&letters.letters.entries);
+pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<Entry>, Failure> {
+    let chosen = selection.of(&letters.letters().entries);
     let chosen = chosen.map_err(|e| Failure::usage("arguments", e))?;
     Ok(chosen.into_iter().cloned().collect())
 }
@@ -62,7 +71,11 @@ pub fn counted(count: usize) -> String {
 }
 
 /// Some dead letters of a sink, or all of them if no id is given. Other sinks may use the same file.
-fn of_sink(letters: &LetterFile, config: &Config, ids: &[String]) -> Result<Vec<Entry>, Failure> {
+fn of_sink(
+    letters: &dyn LetterStore,
+    config: &Config,
+    ids: &[String],
+) -> Result<Vec<Entry>, Failure> {
     let selection = Selection {
         ids: ids.to_vec(),
         sink_id: Some(config.sink_id.clone()),
@@ -77,16 +90,15 @@ fn of_sink(letters: &LetterFile, config: &Config, ids: &[String]) -> Result<Vec<
 /// # Errors
 /// Returns an error if the file cannot be rewritten; nothing is removed then.
 pub fn discard_ids(config: &Config, ids: &[String]) -> Result<String, Failure> {
-    let mut file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
-    let chosen = of_sink(&file, config, ids)?;
-    remove(&mut file, &chosen)
+    let mut store = lock(config)?;
+    let chosen = of_sink(&*store, config, ids)?;
+    remove(&mut *store, &chosen)
 }
 
-/// Removes entries from a locked file and returns a summary.
-pub fn remove(file: &mut LetterFile, chosen: &[Entry]) -> Result<String, Failure> {
+/// Removes entries from a locked store and returns a summary.
+pub fn remove(store: &mut dyn LetterStore, chosen: &[Entry]) -> Result<String, Failure> {
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
-    file.keep_only(|entry| !ids.contains(&entry.id))
-        .map_err(file_failure)?;
+    store.retain(&|entry| !ids.contains(&entry.id))?;
     Ok(format!("{} discarded", counted(chosen.len())))
 }
 
@@ -100,12 +112,12 @@ pub async fn replay_ids(
     config: &Config,
     ids: &[String],
 ) -> Result<String, Failure> {
-    let mut file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
-    let chosen = of_sink(&file, config, ids)?;
+    let mut store = lock(config)?;
+    let chosen = of_sink(&*store, config, ids)?;
     if chosen.is_empty() {
         return Ok("no dead letters".into());
     }
-    let replaying = replay_from(&mut file, component, config.clone(), chosen, false);
+    let replaying = replay_from(&mut *store, component, config.clone(), chosen, false);
     let (text, _) = replaying.await?;
     Ok(text.trim_end().replace('\n', "; "))
 }
@@ -113,7 +125,7 @@ pub async fn replay_ids(
 /// Replays entries and removes those that were written. Returns a summary, and whether all were
 /// written.
 pub async fn replay_from(
-    file: &mut LetterFile,
+    store: &mut dyn LetterStore,
     component: &ComponentPlace,
     config: Config,
     chosen: Vec<Entry>,
@@ -125,8 +137,7 @@ pub async fn replay_from(
         .map(|(_, entry)| entry.id.clone())
         .collect();
     if !is_dry_run {
-        file.keep_only(|entry| !done.contains(&entry.id))
-            .map_err(file_failure)?;
+        store.retain(&|entry| !done.contains(&entry.id))?;
     }
     Ok(report(&replayed, done.len(), is_dry_run))
 }

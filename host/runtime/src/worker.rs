@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::session::{Outcome, SessionConfig};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
@@ -218,6 +219,10 @@ fn dead_letters(config: &Config) -> Result<Arc<dyn DeadLetters>, Failure> {
         sink_id: config.sink_id.clone(),
         log_key: config.dead_letter.log_key,
     };
+    if let Some(table) = crate::dead_letters::table(config)? {
+        let max_bytes = config.limits.dead_letter_file;
+        return Ok(Arc::new(TableDeadLetters::new(table, max_bytes, log)));
+    }
     Ok(match &config.dead_letter.path {
         Some(path) => Arc::new(
             FileDeadLetters::open(path, config.limits.dead_letter_file, log)

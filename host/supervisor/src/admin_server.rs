@@ -51,7 +51,7 @@ fn admin_name(name: &SinkName) -> Name {
 
 fn pause_file(sink: &TenantSink) -> Option<PathBuf> {
     let folder = sink.config.buffer.dir.as_ref()?;
-    Some(folder.join(PAUSED))
+    sink.paused.is_none().then(|| folder.join(PAUSED))
 }
 
 fn deployed(sink: &TenantSink) -> SinkSpec {
@@ -59,6 +59,7 @@ fn deployed(sink: &TenantSink) -> SinkSpec {
         component: sink.component.clone(),
         config: sink.config.clone(),
         pause_file: pause_file(sink),
+        is_pause_declared: sink.paused.is_some(),
     }
 }
 
@@ -171,7 +172,8 @@ pub fn record(fleet: &Fleet, name: &SinkName, sink: Option<&TenantSink>) -> Arc<
     let own = admin_name(name);
     fleet.get(&own).unwrap_or_else(|| {
         let pause_file = sink.and_then(pause_file);
-        let is_paused = pause_file.is_some_and(|file| file.exists());
+        let declared = sink.and_then(|sink| sink.paused);
+        let is_paused = declared.unwrap_or_else(|| pause_file.is_some_and(|file| file.exists()));
         let record = Record::new(own, format!("{}.{}", name.tenant, name.sink), is_paused);
         fleet.add(record.clone());
         record

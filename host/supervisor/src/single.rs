@@ -113,6 +113,7 @@ async fn listen(
         component: component.clone(),
         config: config.clone(),
         pause_file: None,
+        is_pause_declared: false,
     };
     deployments.set([(record.name.clone(), Some(deployed))].into_iter());
     fleet.add(record);

@@ -11,6 +11,7 @@
 mod config;
 mod directory;
 mod host;
+pub mod kubernetes;
 mod kv;
 mod late;
 mod look;

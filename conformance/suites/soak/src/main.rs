@@ -13,6 +13,7 @@
 
 mod cycle;
 mod deployment;
+mod kubernetes;
 mod memory;
 mod plan;
 mod postgres;
@@ -45,6 +46,8 @@ enum What {
     Redis(redis::Options),
     /// Kill a process with many sinks, and check all their targets each time.
     Serve(serve::Options),
+    /// Kill, freeze and scale the pods of the Helm chart, and restart their API server.
+    Kubernetes(kubernetes::Options),
     /// Kill workers of the webhook sink, and lose answers of the endpoint.
     Webhook(webhook::Options),
     /// Write very many batches with one instance of each language, and see whether it goes on
@@ -76,6 +79,7 @@ async fn main() -> ExitCode {
         What::Postgres(options) => finish(postgres::run(&options).await),
         What::Redis(options) => finish(redis::run(&options).await),
         What::Serve(options) => finish(serve::run(&options).await),
+        What::Kubernetes(options) => finish(kubernetes::run(&options).await),
         What::Webhook(options) => finish(webhook::run(&options).await),
         What::Memory(options) => finish(memory::run(&options).await),
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mz_sink_admin::RecentLog;
+use mz_sink_kubernetes::{DRAIN_WITHIN, LEASE_DURATION, PodOptions};
 use mz_sink_runtime::{Failure, machine};
 use mz_sink_supervisor::{
     DirectorySource, Launch, STOP_WITHIN, Shard, SupervisorOptions, supervise,
@@ -19,9 +20,20 @@ use crate::telemetry::{self, LogFormat};
 /// Arguments of `serve`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The directory with `tenants`, `sinks` and perhaps `serve.toml`.
-    #[arg(long)]
-    config_dir: PathBuf,
+    /// The directory with `tenants`, `sinks` and perhaps `serve.toml`. With --kubernetes, only
+    /// `serve.toml` is read.
+    #[arg(long, required_unless_present = "kubernetes")]
+    config_dir: Option<PathBuf>,
+    /// Run the `Sink` resources of a Kubernetes cluster, sharing them with the other pods. Connects
+    /// with KUBECONFIG, or else with the pod's service account.
+    #[arg(long, conflicts_with = "shard", requires = "pod_name")]
+    kubernetes: bool,
+    /// With --kubernetes: the name of this pod and of its Lease.
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    pod_name: Option<String>,
+    /// With --kubernetes: how long a pod may be silent before others take over its sinks. Default: 15s.
+    #[arg(long, value_name = "DURATION", requires = "kubernetes", value_parser = lease_duration)]
+    lease_duration: Option<Duration>,
     /// Run only a part of the sinks: `0/3`, `1/3` and `2/3` together run all of them.
     #[arg(long, value_name = "I/N", default_value_t)]
     shard: Shard,
@@ -32,6 +44,14 @@ pub struct Arguments {
     /// The format of log lines. RUST_LOG sets what is logged.
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
+}
+
+fn lease_duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = mz_sink_config::parse_duration(text)?;
+    if duration.subsec_nanos() != 0 || !(4..=600).contains(&duration.as_secs()) {
+        return Err("must be whole seconds, from 4s to 10min");
+    }
+    Ok(duration)
 }
 
 /// Runs until a signal stops it.
@@ -56,19 +76,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result<(), Failure> {
     machine::allow_open_files();
-    let shutdown = signals::watch(STOP_WITHIN)?;
-    let hangup = signal(SignalKind::hangup());
-    let mut hangup = hangup.map_err(|error| Failure::failed("signals", error))?;
-    let directory = std::path::absolute(&arguments.config_dir).ok();
-    let _published = directory.and_then(|directory| Launch::Serve(directory).publish());
-    let source = DirectorySource::new(&arguments.config_dir);
-    let reload = source.reload_trigger();
-    tokio::spawn(async move {
-        while hangup.recv().await.is_some() {
-            tracing::info!("reading the directory again");
-            reload.notify_one();
-        }
-    });
     let options = SupervisorOptions {
         shard: arguments.shard,
         listen: arguments.listen,
@@ -76,5 +83,30 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
         component_threads: Some(threads),
         ..SupervisorOptions::default()
     };
+    let hangup = signal(SignalKind::hangup());
+    let mut hangup = hangup.map_err(|error| Failure::failed("signals", error))?;
+    let config_dir = match &arguments.config_dir {
+        Some(config_dir) if !arguments.kubernetes => config_dir,
+        config_dir => {
+            let pod = PodOptions {
+                name: arguments.pod_name.clone().unwrap_or_default(),
+                config_dir: config_dir.clone(),
+                lease_duration: arguments.lease_duration.unwrap_or(LEASE_DURATION),
+            };
+            let shutdown = signals::watch(DRAIN_WITHIN + STOP_WITHIN)?;
+            return mz_sink_kubernetes::serve(pod, options, shutdown).await;
+        }
+    };
+    let shutdown = signals::watch(STOP_WITHIN)?;
+    let directory = std::path::absolute(config_dir).ok();
+    let _published = directory.and_then(|directory| Launch::Serve(directory).publish());
+    let source = DirectorySource::new(config_dir);
+    let reload = source.reload_trigger();
+    tokio::spawn(async move {
+        while hangup.recv().await.is_some() {
+            tracing::info!("reading the directory again");
+            reload.notify_one();
+        }
+    });
     supervise(source, options, shutdown).await
 }

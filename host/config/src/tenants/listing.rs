@@ -46,6 +46,13 @@ impl Listing {
             .collect()
     }
 
+    /// Records a tenant whose definition could not be turned into a document. As with an invalid
+    /// file, its running sinks keep their grants.
+    pub fn add_invalid_tenant(&mut self, name: &str, error: ConfigError) {
+        self.tenants.insert(name.to_owned(), None);
+        self.problems.push(error);
+    }
+
     /// The tokens with which tenants can look at their sinks, or why one cannot be read.
     pub fn status_tokens(
         &self,

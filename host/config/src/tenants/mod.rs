@@ -29,13 +29,14 @@ use crate::{ComponentPlace, parse};
 use files::{File, Folder, refused};
 use listing::Tenants;
 use mz_sink_core::plural::counted;
+use schemars::{Schema, SchemaGenerator};
 use sink::SinkFile;
 
 pub use documents::Documents;
 pub use files::LONGEST;
 pub use listing::Listing;
 pub use name::SinkName;
-pub use operator::{Serve, Tenant};
+pub use operator::{DEFAULT_SINKS, Serve, Tenant};
 pub use proposal::Proposal;
 pub(crate) use settings::collect;
 pub use settings::{Origin, Setting};
@@ -118,6 +119,28 @@ pub fn read(
     }
     listing.tenants = tenants;
     Ok(listing)
+}
+
+/// Reads only the `serve.toml` of a directory. Without that file, the defaults apply.
+///
+/// # Errors
+/// Returns an error if the directory cannot be read, or the file is invalid.
+pub fn read_serve(
+    directory: &Path,
+    env: impl Fn(&str) -> Option<String>,
+) -> Result<Serve, ConfigError> {
+    let root = Folder::open(directory)?;
+    process(&root, directory, &mut Listing::default(), &env)
+}
+
+/// The JSON Schema of a tenant's file.
+pub fn tenant_schema(generator: SchemaGenerator) -> Schema {
+    generator.into_root_schema_for::<Tenant>()
+}
+
+/// The JSON Schema of a sink's file.
+pub fn sink_schema(generator: SchemaGenerator) -> Schema {
+    generator.into_root_schema_for::<SinkFile>()
 }
 
 /// What `serve.toml` says about the process.

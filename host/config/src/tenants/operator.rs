@@ -6,6 +6,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::files::File;
@@ -13,10 +14,12 @@ use crate::admin::{Admin, TokenSource};
 use crate::capabilities::CapabilitySections;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
 use crate::component::ComponentLimits;
+use crate::dead_letter::TenantDeadLetter;
 use crate::error::ConfigError;
 use crate::expand::Notes;
 use crate::file::Materialize;
 use crate::grants::Grants;
+use crate::json_schema::AnyTable;
 use crate::limits::Limits;
 use crate::parse;
 use crate::postgres::PostgresConnection;
@@ -103,10 +106,11 @@ impl Serve {
 
 /// `tenants/TENANT.toml`: what the sinks of a tenant may reach and use. The limits are those of each
 /// sink.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Tenant {
     #[serde(rename = "version")]
+    #[schemars(skip)]
     _version: Option<i64>,
     /// The number of sinks.
     #[serde(default = "sinks")]
@@ -127,14 +131,18 @@ pub struct Tenant {
     pub materialize: Materialize,
     /// What can be reached over HTTP.
     #[serde(default)]
+    #[schemars(with = "crate::grants::GrantsSection")]
     pub grants: Grants,
+    /// The settings of further capabilities, such as `redis`.
     #[serde(default)]
+    #[schemars(with = "AnyTable")]
     pub(super) capabilities: CapabilitySections,
     /// Where secrets come from, by name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSource>,
     /// How the host signs requests, by name.
     #[serde(default)]
+    #[schemars(with = "BTreeMap<String, crate::signing::Written>")]
     pub signing: BTreeMap<String, SigningRule>,
     /// The PostgreSQL connections, by name.
     #[serde(default)]
@@ -145,6 +153,9 @@ pub struct Tenant {
     /// Where the checkpoints are of sinks that keep none. Default: a file in the folder of each.
     #[serde(default)]
     pub checkpoint: Checkpoint,
+    /// Where dead letters are kept.
+    #[serde(default)]
+    pub(super) dead_letter: TenantDeadLetter,
     /// Where changes wait until their timestamp is complete.
     #[serde(default)]
     pub buffer: TenantBuffer,
@@ -164,8 +175,11 @@ pub struct Tenant {
     pub(super) notes: Notes,
 }
 
+/// The number of sinks that a tenant may have unless it sets `sinks`.
+pub const DEFAULT_SINKS: usize = 10;
+
 fn sinks() -> usize {
-    10
+    DEFAULT_SINKS
 }
 
 fn share() -> NonZeroU32 {
@@ -173,14 +187,16 @@ fn share() -> NonZeroU32 {
 }
 
 /// Where the changes of each sink wait.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct TenantBuffer {
     /// Bytes in memory; the rest goes to disk.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub memory: u64,
     /// Bytes on disk at most.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
     pub spill: u64,
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
+use schemars::JsonSchema;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny};
 
 use super::files::{File, written};
@@ -18,8 +19,10 @@ use super::settings::{self, Setting};
 use crate::admin::Admin;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
 use crate::component::ComponentSection;
+use crate::dead_letter::DeadLetterSection;
 use crate::error::ConfigError;
-use crate::file::{self, Buffer, Commit, DeadLetter, Retry};
+use crate::file::{self, Buffer, Commit, Retry};
+use crate::json_schema::AnyTable;
 use crate::source::{Source, SourceSection};
 use crate::{ComponentPlace, Config, HttpRate, Image, Test, parse, registry};
 
@@ -37,52 +40,71 @@ impl<'de> Deserialize<'de> for OfOperator {
 }
 
 /// The file of a sink.
-#[derive(Debug, serde::Deserialize)]
+#[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct SinkFile {
     #[serde(rename = "version")]
+    #[schemars(skip)]
     _version: Option<i64>,
     /// Whether it runs.
     #[serde(default = "yes")]
     enabled: bool,
     #[serde(default)]
     component: ComponentFile,
+    /// What is read.
     source: SourceSection,
     #[serde(default)]
     commit: Commit,
     #[serde(default)]
     retry: Retry,
+    /// The settings of the component. `mz-wasm-sink inspect` lists them.
     #[serde(default)]
+    #[schemars(with = "AnyTable")]
     sink: toml::Table,
     #[serde(default, rename = "sink_id")]
+    #[schemars(skip)]
     _sink_id: OfOperator,
     #[serde(default, rename = "materialize")]
+    #[schemars(skip)]
     _materialize: OfOperator,
     #[serde(default, rename = "grants")]
+    #[schemars(skip)]
     _grants: OfOperator,
     #[serde(default, rename = "capabilities")]
+    #[schemars(skip)]
     _capabilities: OfOperator,
     #[serde(default, rename = "secrets")]
+    #[schemars(skip)]
     _secrets: OfOperator,
     #[serde(default, rename = "signing")]
+    #[schemars(skip)]
     _signing: OfOperator,
     #[serde(default, rename = "postgres")]
+    #[schemars(skip)]
     _postgres: OfOperator,
     #[serde(default, rename = "registries")]
+    #[schemars(skip)]
     _registries: OfOperator,
     #[serde(default, rename = "checkpoint")]
+    #[schemars(skip)]
     _checkpoint: OfOperator,
     #[serde(default, rename = "buffer")]
+    #[schemars(skip)]
     _buffer: OfOperator,
     #[serde(default, rename = "dead_letter")]
+    #[schemars(skip)]
     _dead_letter: OfOperator,
     #[serde(default, rename = "limits")]
+    #[schemars(skip)]
     _limits: OfOperator,
     #[serde(default, rename = "admin")]
+    #[schemars(skip)]
     _admin: OfOperator,
     #[serde(default, rename = "status_token")]
+    #[schemars(skip)]
     _status_token: OfOperator,
     #[serde(default, rename = "deploy_token")]
+    #[schemars(skip)]
     _deploy_token: OfOperator,
 }
 
@@ -98,14 +120,14 @@ fn yes() -> bool {
 }
 
 /// Which component runs.
-#[derive(Debug, Default, serde::Deserialize)]
+#[derive(Debug, Default, serde::Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 struct ComponentFile {
     /// The file, in the folder of the tenant, or a built-in sink. Default: the name of the sink with `.wasm`.
     file: Option<PathBuf>,
-    /// The name in a registry instead.
+    /// The name in a registry: `oci://REGISTRY/NAME@sha256:DIGEST`.
     image: Option<String>,
-    /// See [`crate::Component::digest`].
+    /// The digest that the component must have: `sha256:` and 64 hex digits.
     digest: Option<String>,
 }
 
@@ -169,6 +191,7 @@ impl SinkFile {
             config,
             component,
             enabled,
+            paused: None,
             content,
             written: again.finish(),
             tenant_written: of_tenant.written,
@@ -193,7 +216,7 @@ impl SinkFile {
     ) -> Result<Config, ConfigError> {
         let folder = serve.state_dir.join(&name.tenant).join(&name.sink);
         let tenant = tenant.clone();
-        let checkpoint = tenant.checkpoint.store;
+        let (checkpoint, letters) = (tenant.checkpoint.store, tenant.dead_letter.store);
         let file = file::File {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
@@ -206,8 +229,9 @@ impl SinkFile {
                 dir: Some(folder.clone()),
             },
             retry: self.retry,
-            dead_letter: DeadLetter {
-                path: Some(folder.join("dead-letters.jsonl")),
+            dead_letter: DeadLetterSection {
+                path: letters.is_none().then(|| folder.join("dead-letters.jsonl")),
+                store: letters,
                 log_key: false,
             },
             grants: tenant.grants,
@@ -338,6 +362,9 @@ pub struct TenantSink {
     pub component: ComponentPlace,
     /// Whether it runs.
     pub enabled: bool,
+    /// Whether it is paused, if its source declares that. Otherwise operators pause it through the
+    /// admin API.
+    pub paused: Option<bool>,
     /// Changes with every file that concerns the sink, and with the component.
     pub content: u64,
     /// Changes also when one of these files was only written again.

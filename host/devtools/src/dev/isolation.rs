@@ -22,6 +22,10 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
         // Otherwise the sink would gain access to it.
         config.postgres.remove(connection);
     }
+    if let Some(store) = config.dead_letter_store.take() {
+        config.postgres.remove(&store.connection);
+        config.dead_letter.path.get_or_insert_default();
+    }
     if let Some(store) = &mut config.checkpoint.store {
         *store = CheckpointStore::File(folder.join("checkpoint"));
     }

@@ -31,6 +31,10 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     }
     let letters = &deployment.config.dead_letter.path;
     report.add(match letters {
+        None if config.dead_letter_store.is_some() => match crate::dead_letters::list(config) {
+            Ok(_) => Finding::ok("dead-letters", "", "their table can be reached"),
+            Err(failure) => Finding::bad("dead-letters", "", Level::Error, failure.text()),
+        },
         None => Finding::bad(
             "dead-letters",
             "",

@@ -30,6 +30,8 @@ pub struct SinkSpec {
     pub config: Config,
     /// The marker file that persists a pause; `None` for a single sink.
     pub pause_file: Option<PathBuf>,
+    /// Whether the source of the desired state alone decides about pausing.
+    pub is_pause_declared: bool,
 }
 
 /// The sinks of the process, as they are deployed now.
@@ -174,6 +176,11 @@ impl Operations for SinkOperations {
         // Until the end, so that `set` sees both the file and the sink as before, or as after this.
         let sinks = self.sinks();
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
+        if deployed.is_pause_declared {
+            let text =
+                "this sink is a Kubernetes resource; set its spec.state to paused or running";
+            return Err(Problem::conflict("kubernetes", text));
+        }
         if let Some(path) = &deployed.pause_file {
             let folder = path.parent().unwrap_or(path);
             let written = if is_paused {

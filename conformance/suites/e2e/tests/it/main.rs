@@ -15,6 +15,7 @@ mod faults;
 mod first_run;
 mod kit;
 mod known_faults;
+mod kubernetes;
 mod languages;
 mod limits;
 mod manual;

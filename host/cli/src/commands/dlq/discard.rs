@@ -1,8 +1,7 @@
 //! `dlq discard`.
 
-use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{counted, file_failure, remove};
+use mz_sink_runtime::dead_letters::{counted, remove};
 
 use super::{Chosen, FileArguments, warn_of_cut};
 use crate::commands::confirm::confirm;
@@ -29,9 +28,9 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let sink = arguments
         .chosen
         .take_sink(place.file.is_some() || place.scope.names_sink())?;
-    let mut file = LetterFile::lock(&place.path(sink.as_ref())?).map_err(file_failure)?;
-    warn_of_cut(&file);
-    let chosen = arguments.chosen.of(&file)?;
+    let mut store = place.lock(sink.as_ref())?;
+    warn_of_cut(&*store);
+    let chosen = arguments.chosen.of(&*store)?;
     if chosen.is_empty() {
         return output::print("no dead letters\n");
     }
@@ -39,6 +38,6 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     if !confirm(&question, arguments.yes)? {
         return output::print("nothing was taken out\n");
     }
-    let text = remove(&mut file, &chosen)?;
+    let text = remove(&mut *store, &chosen)?;
     output::print(&format!("{text}\n"))
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{counted, entries, file_failure};
+use mz_sink_runtime::dead_letters::{self, counted, entries};
 use serde_json::json;
 
 use super::{FileArguments, Filters, warn_of_cut};
@@ -51,14 +50,20 @@ pub struct ShowArguments {
 /// # Errors
 /// When the file cannot be read.
 pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let path = arguments.place.path(arguments.component.as_ref())?;
-    // A sink makes its file when it starts. One that somebody names should be there.
-    if arguments.place.file.is_none() && !path.exists() {
-        return output::print(if arguments.json { "" } else { NONE });
-    }
-    let file = LetterFile::read(&path).map_err(file_failure)?;
-    warn_of_cut(&file);
-    let chosen = entries(&file, &arguments.filters.selection(&[]))?;
+    let (place, sink) = (&arguments.place, arguments.component.as_ref());
+    let store = if place.file.is_some() {
+        place.read(sink)?
+    } else {
+        let config = place.config(sink)?;
+        // A sink makes its file when it starts. One that somebody names should be there.
+        let path = config.dead_letter.path.as_ref();
+        if path.is_some_and(|path| !path.exists()) {
+            return output::print(if arguments.json { "" } else { NONE });
+        }
+        dead_letters::read(&config)?
+    };
+    warn_of_cut(&*store);
+    let chosen = entries(&*store, &arguments.filters.selection(&[]))?;
     let mut text = String::new();
     if arguments.json {
         for entry in &chosen {
@@ -98,13 +103,12 @@ pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
 /// # Errors
 /// When the file cannot be read, or has no such entry.
 pub fn show(arguments: &ShowArguments) -> Result<(), Failure> {
-    let file = LetterFile::read(&arguments.place.path(arguments.component.as_ref())?)
-        .map_err(file_failure)?;
+    let store = arguments.place.read(arguments.component.as_ref())?;
     let selection = Selection {
         ids: vec![arguments.id.clone()],
         ..Selection::default()
     };
-    for entry in entries(&file, &selection)? {
+    for entry in entries(&*store, &selection)? {
         let value: serde_json::Value = serde_json::from_str(&entry.line).unwrap_or_default();
         output::print(&output::json(&format!("{value:#}\n")))?;
     }

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
-use mz_sink_runtime::dead_letters::{configured_path, entries};
+use mz_sink_runtime::dead_letters::{self, LetterStore, entries, file_failure};
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
 
 use crate::commands::chosen::Scope;
 use crate::commands::component;
-use crate::config::ComponentPlace;
+use crate::config::{ComponentPlace, Config};
 use crate::output;
 
 /// Arguments of `dlq`.
@@ -35,10 +35,10 @@ enum Command {
     ///
     /// With the upsert envelope, this writes the row that the object has for the key at the
     /// committed frontier, and never an older row. With the diff envelope, it writes the change
-    /// itself. A running worker waits meanwhile. A dead letter stays in the file if the sink rejects it
+    /// itself. A running worker waits meanwhile. A dead letter is kept if the sink rejects it
     /// again, or if several rows still have its key.
     Replay(replay::Arguments),
-    /// Remove dead letters from the file, and give up their rows.
+    /// Remove dead letters, and give up their rows.
     Discard(discard::Arguments),
 }
 
@@ -55,10 +55,10 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Where the file is.
+/// Where the dead letters are.
 #[derive(Args)]
 struct FileArguments {
-    /// The file of dead letters; otherwise `dead_letter.path` of the configuration.
+    /// The file of dead letters; otherwise `dead_letter.path` or `dead_letter.store` of the configuration.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -66,22 +66,31 @@ struct FileArguments {
 }
 
 impl FileArguments {
-    fn path(&self, sink: Option<&ComponentPlace>) -> Result<PathBuf, Failure> {
+    fn read(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
         match &self.file {
-            Some(file) => Ok(file.clone()),
-            None => {
-                let found = self.scope.find(sink)?;
-                // The component is not loaded here, so a mistyped name or id would go unnoticed.
-                if let Some(name) = sink.and_then(locate::as_name)
-                    && Builtin::named(name).is_none()
-                    && found.component().ok().as_ref() == sink
-                {
-                    let text = format!("{name} is neither this sink nor the id of a dead letter");
-                    return Err(Failure::usage("arguments", text));
-                }
-                configured_path(&found.config)
-            }
+            Some(file) => Ok(Box::new(LetterFile::read(file).map_err(file_failure)?)),
+            None => dead_letters::read(&self.config(sink)?),
         }
+    }
+
+    fn lock(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
+        match &self.file {
+            Some(file) => Ok(Box::new(LetterFile::lock(file).map_err(file_failure)?)),
+            None => dead_letters::lock(&self.config(sink)?),
+        }
+    }
+
+    fn config(&self, sink: Option<&ComponentPlace>) -> Result<Config, Failure> {
+        let found = self.scope.find(sink)?;
+        // The component is not loaded here, so a mistyped name or id would go unnoticed.
+        if let Some(name) = sink.and_then(locate::as_name)
+            && Builtin::named(name).is_none()
+            && found.component().ok().as_ref() == sink
+        {
+            let text = format!("{name} is neither this sink nor the id of a dead letter");
+            return Err(Failure::usage("arguments", text));
+        }
+        Ok(found.config)
     }
 }
 
@@ -147,7 +156,7 @@ impl Chosen {
         Ok(None)
     }
 
-    fn of(&self, letters: &LetterFile) -> Result<Vec<Entry>, Failure> {
+    fn of(&self, letters: &dyn LetterStore) -> Result<Vec<Entry>, Failure> {
         let filters = &self.filters;
         let given = [&filters.view, &filters.category, &filters.sink_id];
         if !self.all && self.ids.is_empty() && given.iter().all(|filter| filter.is_none()) {
@@ -161,8 +170,8 @@ impl Chosen {
 }
 
 /// What a worker that was killed has left of a line.
-fn warn_of_cut(letters: &LetterFile) {
-    if letters.letters.fragment.is_some() {
+fn warn_of_cut(letters: &dyn LetterStore) {
+    if letters.letters().fragment.is_some() {
         // Without a reader nothing is lost.
         drop(output::tell(
             "the last line was cut off while it was written, and is left out: its row will be delivered again",

@@ -1,8 +1,7 @@
 //! `dlq replay`.
 
-use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{configured_path, counted, file_failure, replay_from};
+use mz_sink_runtime::dead_letters::{counted, lock, replay_from};
 
 use super::{Chosen, warn_of_cut};
 use crate::commands::chosen::Scope;
@@ -35,9 +34,9 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let named = arguments.chosen.take_sink(arguments.scope.names_sink())?;
     let sink = arguments.scope.find(named.as_ref())?;
     let (component, config) = (sink.component()?, sink.config);
-    let mut file = LetterFile::lock(&configured_path(&config)?).map_err(file_failure)?;
-    warn_of_cut(&file);
-    let chosen = arguments.chosen.of(&file)?;
+    let mut store = lock(&config)?;
+    warn_of_cut(&*store);
+    let chosen = arguments.chosen.of(&*store)?;
     if chosen.is_empty() {
         return output::print("no dead letters\n");
     }
@@ -50,7 +49,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         return output::print("nothing was written\n");
     }
     let is_dry_run = arguments.dry_run;
-    let replaying = replay_from(&mut file, &component, config, chosen, is_dry_run);
+    let replaying = replay_from(&mut *store, &component, config, chosen, is_dry_run);
     let (text, is_complete) = block_on(replaying)?;
     output::print(&text)?;
     match is_complete {

@@ -1,7 +1,7 @@
 //! `mz-wasm-sink retire`.
 
 use mz_sink_driver::{Belongings, SteerFailure};
-use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
+use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
@@ -52,6 +52,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let letters = deployment.config.dead_letter.path.as_ref();
         let letters = letters.filter(|path| path.exists());
         found.extend(letters.map(|path| format!("the dead letters in {}", path.display())));
+        let config = &deployment.config;
+        let in_table = config.dead_letter_store.is_some()
+            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
+        found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
         if found.is_empty() {
             let id = &deployment.config.sink_id;
             return output::print(&format!("there is nothing of the sink `{id}`\n"));
@@ -66,6 +70,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         if is_in_target {
             remove(&deployment, arguments.keep_data).await?;
+        }
+        if in_table {
+            dead_letters::discard_ids(config, &[])?;
         }
         if let Some(path) = letters {
             std::fs::remove_file(path).map_err(|error| {

@@ -3,6 +3,7 @@
 
 mod file;
 mod replay;
+mod table;
 
 use e2e::{Ended, Host, PATIENCE, Table, World, component, edited};
 use std::ffi::OsStr;

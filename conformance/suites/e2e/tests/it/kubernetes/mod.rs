@@ -1,0 +1,57 @@
+//! The chart and `serve --kubernetes` on a real control plane. `soak kubernetes` covers failures and
+//! scaling.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+mod chart;
+mod resources;
+
+use e2e::kubernetes::Cluster;
+use e2e::{Host, PATIENCE, folder};
+
+/// One test, because a control plane takes most of its time to start.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real control plane: cargo xtask test --only kubernetes"]
+async fn the_chart_runs_sinks_and_reports_bad_resources() {
+    let cluster = Cluster::start(15).await.unwrap();
+    tokio::join!(chart::check(&cluster), resources::check(&cluster));
+}
+
+#[tokio::test]
+async fn bad_arguments_and_an_absent_api_server_are_reported() {
+    let folder = folder().unwrap();
+    let kubeconfig = folder.path().join("kubeconfig");
+    // Bound but never accepting, so that no other server can have the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let config = format!(
+        "current-context: a\ncontexts: [{{name: a, context: {{cluster: a}}}}]\n\
+         clusters: [{{name: a, cluster: {{server: 'http://{}'}}}}]\n",
+        socket.local_addr().unwrap()
+    );
+    std::fs::write(&kubeconfig, config).unwrap();
+    let variables = [
+        ("KUBECONFIG", kubeconfig.to_str().unwrap()),
+        ("HTTPS_PROXY", ""),
+        ("https_proxy", ""),
+    ];
+    for (arguments, code, expected) in [
+        ("", 2, "--pod-name"),
+        ("--pod-name a --shard 0/2", 2, "cannot be used with"),
+        ("--pod-name A/b", 2, "must be the name of a pod"),
+        ("--pod-name a --lease-duration 1s", 2, "from 4s to 10min"),
+        (
+            "--pod-name a --lease-duration 4s",
+            1,
+            "check that the API server is reachable",
+        ),
+    ] {
+        let words = ["serve", "--kubernetes"]
+            .into_iter()
+            .chain(arguments.split_whitespace());
+        let words: Vec<_> = words.map(AsRef::as_ref).collect();
+        let host = Host::start_in(&words, folder.path(), &variables).unwrap();
+        let ended = host.end(PATIENCE).await.unwrap();
+        assert_eq!(ended.code, Some(code), "{}", ended.output);
+        assert!(ended.output.contains(expected), "{}", ended.output);
+    }
+}

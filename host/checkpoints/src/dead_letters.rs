@@ -1,0 +1,278 @@
+//! Dead letters in a PostgreSQL table that any number of sinks and processes share.
+//!
+//! A row holds one line of the dead-letter file, so both stores have the same format. Workers only
+//! insert, and commands only delete rows that they have read, so neither locks out the other.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use mz_sink_connect::{ConnectSource, Connected, connect};
+use mz_sink_core::dead_letter::{Letters, ReadError, Refused};
+use mz_sink_core::keys;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_driver::{DeadLetters, LogDeadLetters};
+use tokio::runtime::{Builder, Runtime};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
+    position bigint GENERATED ALWAYS AS IDENTITY, letter text NOT NULL, PRIMARY KEY (sink_id, id))";
+
+/// The row must be durable before the sink commits past it, whatever the server's default is.
+const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
+    SELECT $1, $2, $3 FROM set_config('synchronous_commit', 'on', true) \
+    ON CONFLICT DO NOTHING RETURNING 1";
+
+const READ: &str =
+    "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
+
+const SIZE: &str = "SELECT coalesce(sum(octet_length(letter)), 0)::bigint \
+    FROM mz_wasm_sink_dead_letters WHERE sink_id = $1";
+
+const DELETE: &str = "DELETE FROM mz_wasm_sink_dead_letters \
+    WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' '))";
+
+const LOCK: &str =
+    "SELECT 1 WHERE pg_try_advisory_lock(hashtextextended('mz_wasm_sink_dead_letters ' || $1, 0))";
+
+const UNDEFINED_TABLE: &str = "42P01";
+
+/// The time limit for connecting, and for each statement.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Callers block, possibly on the only thread of their runtime, so connections need another one.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("dead-letters")
+        .enable_all()
+        .build()
+});
+
+/// Why the table cannot be used. Never contains row values.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DeadLetterTableError {
+    /// The server cannot be reached. A statement may have been carried out.
+    #[error("the database of dead_letter.store is unavailable: {0}")]
+    Unavailable(String),
+    /// The server refused a statement.
+    #[error(
+        "the table mz_wasm_sink_dead_letters cannot be used: {}; the role of dead_letter.store \
+         needs to create it, or to select, insert and delete its rows",
+        .0.message
+    )]
+    Refused(ServerError),
+    /// Another command holds the lock.
+    #[error("another dlq command is working on the dead letters of this sink; wait for it")]
+    Locked,
+    /// A row is not a dead letter.
+    #[error("mz_wasm_sink_dead_letters, ordered by position: {0}")]
+    Content(ReadError),
+    /// The sink has reached its limit.
+    #[error(
+        "the dead letters would have {size} bytes, and `limits.dead_letter_file` allows {max}: \
+         remove some with `mz-wasm-sink dlq`, or raise it"
+    )]
+    Full {
+        /// Bytes with the new dead letter.
+        size: u64,
+        /// The limit.
+        max: u64,
+    },
+}
+
+use DeadLetterTableError as Error;
+
+impl Error {
+    fn is_missing_table(&self) -> bool {
+        matches!(self, Self::Refused(error) if error.code.as_deref() == Some(UNDEFINED_TABLE))
+    }
+}
+
+/// The dead letters of one sink. All methods block, and the first one connects.
+pub struct DeadLetterTable {
+    sink_id: String,
+    connect: ConnectSource,
+    connected: Option<Arc<Connected>>,
+    /// The ids of the last [`Self::read`], including superseded ones.
+    read_ids: Vec<String>,
+}
+
+impl DeadLetterTable {
+    /// Creates the store without connecting. The table is created with the first dead letter.
+    pub fn new(sink_id: String, connect: ConnectSource) -> Self {
+        Self {
+            sink_id,
+            connect,
+            connected: None,
+            read_ids: Vec::new(),
+        }
+    }
+
+    /// Keeps other commands from locking the sink's dead letters until this is dropped.
+    ///
+    /// # Errors
+    /// Returns [`DeadLetterTableError::Locked`] if one has the lock.
+    pub fn lock(&mut self) -> Result<(), Error> {
+        if self.query(LOCK, &[])?.is_empty() {
+            return Err(Error::Locked);
+        }
+        Ok(())
+    }
+
+    /// Reads all dead letters, oldest first.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be read, or a row is damaged.
+    pub fn read(&mut self) -> Result<Letters, Error> {
+        let rows = self.query_if_exists(READ, &[])?;
+        let column = |row: &Row, at| row.try_get::<_, String>(at).unwrap_or_else(|_| "?".into());
+        self.read_ids = rows.iter().map(|row| column(row, 0)).collect();
+        let lines: String = rows.iter().map(|row| column(row, 1) + "\n").collect();
+        Letters::parse(&lines).map_err(Error::Content)
+    }
+
+    /// Atomically deletes what [`Self::read`] has seen, except for `ids`. Later rows stay.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be written.
+    pub fn retain(&mut self, ids: &BTreeSet<&str>) -> Result<(), Error> {
+        let read = self.read_ids.iter().map(String::as_str);
+        let removed: Vec<_> = read.filter(|id| !ids.contains(id)).collect();
+        let removed = removed.join(" ");
+        self.query_if_exists(DELETE, &[&removed]).map(drop)
+    }
+
+    /// Returns whether the id is new.
+    fn insert(&mut self, id: &str, letter: &str) -> Result<bool, Error> {
+        let rows = match self.query(INSERT, &[id, letter]) {
+            Err(error) if error.is_missing_table() => {
+                let created = self.execute(CREATE, Vec::new());
+                // If several sinks create it at the same time, PostgreSQL refuses all but one.
+                self.query(INSERT, &[id, letter])
+                    .map_err(|error| created.err().unwrap_or(error))?
+            }
+            rows => rows?,
+        };
+        Ok(!rows.is_empty())
+    }
+
+    fn size(&mut self) -> Result<u64, Error> {
+        let rows = self.query_if_exists(SIZE, &[])?;
+        let size = rows.first().and_then(|row| row.try_get::<_, i64>(0).ok());
+        Ok(size.map_or(0, i64::unsigned_abs))
+    }
+
+    fn query_if_exists(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
+        match self.query(sql, values) {
+            Err(error) if error.is_missing_table() => Ok(Vec::new()),
+            rows => rows,
+        }
+    }
+
+    /// Runs a statement whose first parameter is the sink id. All of them are idempotent, so one that
+    /// meets a stale connection is repeated on a new one.
+    fn query(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
+        let mut parameters = vec![self.sink_id.clone()];
+        parameters.extend(values.iter().map(|value| (*value).to_owned()));
+        if self.connected.is_some() {
+            match self.execute(sql, parameters.clone()) {
+                Err(Error::Unavailable(_)) => {}
+                rows => return rows,
+            }
+        }
+        self.execute(sql, parameters)
+    }
+
+    fn execute(&mut self, sql: &'static str, parameters: Vec<String>) -> Result<Vec<Row>, Error> {
+        let connected = match self.connected.take() {
+            Some(connected) => connected,
+            None => {
+                let options = (self.connect)().map_err(Error::Unavailable)?;
+                let connected = block_on(async move { connect(&options).await })?;
+                Arc::new(connected.map_err(|error| Error::Unavailable(error.to_string()))?)
+            }
+        };
+        let connection = connected.clone();
+        let rows = block_on(async move {
+            let typed: Vec<_> = parameters.iter().map(|it| (it as _, Type::TEXT)).collect();
+            let rows = connection.client.query_typed(sql, &typed).await;
+            rows.map_err(|error| {
+                let explained = connection.lost.explain(&error);
+                match error.as_db_error() {
+                    Some(refusal) if refusal.severity() == "ERROR" => Error::Refused(explained),
+                    _ => Error::Unavailable(explained.message),
+                }
+            })
+        })?;
+        if !matches!(rows, Err(Error::Unavailable(_))) {
+            self.connected = Some(connected);
+        }
+        rows
+    }
+}
+
+fn block_on<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
+    let runtime = RUNTIME.as_ref();
+    let runtime = runtime.map_err(|error| Error::Unavailable(error.to_string()))?;
+    let (sender, result) = mpsc::sync_channel(1);
+    let task = runtime.spawn(async move { sender.send(work.await).is_ok() });
+    result.recv_timeout(TIMEOUT).map_err(|_| {
+        task.abort();
+        Error::Unavailable(format!("no response within {TIMEOUT:?}"))
+    })
+}
+
+/// Inserts the rows that a worker rejects.
+pub struct TableDeadLetters {
+    /// With an upper bound of its size in bytes, once that is known.
+    table: Mutex<(DeadLetterTable, Option<u64>)>,
+    max_bytes: u64,
+    log: LogDeadLetters,
+}
+
+impl TableDeadLetters {
+    /// Keeps up to `max_bytes` of dead letters in `table`, and logs each one.
+    pub fn new(table: DeadLetterTable, max_bytes: u64, log: LogDeadLetters) -> Self {
+        Self {
+            table: Mutex::new((table, None)),
+            max_bytes,
+            log,
+        }
+    }
+
+    fn insert(&self, id: &str, letter: &str) -> Result<(), Error> {
+        let (table, size) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let (length, max) = (letter.len() as u64, self.max_bytes);
+        // Commands delete rows meanwhile, so measure again before refusing.
+        let before = match size.filter(|size| size + length <= max) {
+            Some(size) => size,
+            None => table.size()?,
+        };
+        let after = before + length;
+        if after > max {
+            return Err(Error::Full { size: after, max });
+        }
+        let is_new = table.insert(id, letter)?;
+        *size = Some(if is_new { after } else { before });
+        Ok(())
+    }
+}
+
+impl DeadLetters for TableDeadLetters {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        let Refused {
+            view, chunk, row, ..
+        } = *refused;
+        let sink_id = &self.log.sink_id;
+        let id = keys::idempotency_key(sink_id, view, chunk, row, refused.is_snapshot);
+        let line = refused.line(sink_id);
+        self.insert(&id, String::from_utf8_lossy(&line).trim_end())
+            .map_err(io::Error::other)?;
+        self.log.keep(refused)?;
+        Ok(line.len() as u64)
+    }
+}

@@ -1,0 +1,57 @@
+//! Where dead letters are kept.
+
+use std::path::PathBuf;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::file::DeadLetter;
+
+/// The table of dead letters in a PostgreSQL database, written as `postgres:NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct DeadLetterStore {
+    /// The connection in `[postgres]`. The sink itself cannot use it.
+    pub connection: String,
+}
+
+impl TryFrom<String> for DeadLetterStore {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        match text.strip_prefix("postgres:") {
+            Some(name) if !name.is_empty() => Ok(Self {
+                connection: name.into(),
+            }),
+            _ => Err("not a store for dead letters; write \"postgres:NAME\""),
+        }
+    }
+}
+
+/// `[dead_letter]` as it is written. [`DeadLetter`] cannot gain fields, because callers construct
+/// it with struct literals.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub(crate) struct DeadLetterSection {
+    pub path: Option<PathBuf>,
+    pub store: Option<DeadLetterStore>,
+    pub log_key: bool,
+}
+
+impl From<DeadLetterSection> for DeadLetter {
+    fn from(section: DeadLetterSection) -> Self {
+        Self {
+            path: section.path,
+            log_key: section.log_key,
+        }
+    }
+}
+
+/// Where the dead letters of a tenant's sinks are kept.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub(crate) struct TenantDeadLetter {
+    /// `postgres:NAME`: a table, over that connection.
+    #[schemars(with = "Option<String>")]
+    pub store: Option<DeadLetterStore>,
+}

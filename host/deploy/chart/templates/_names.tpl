@@ -1,0 +1,23 @@
+{{- define "sink.selector" -}}
+app.kubernetes.io/name: mz-wasm-sink
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "sink.labels" -}}
+{{ include "sink.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "sink.tokenSecret" -}}
+{{ .Values.admin.existingSecret | default "mz-wasm-sink-admin" }}
+{{- end }}
+
+{{- define "sink.serveToml" -}}
+state_dir = "/var/lib/mz-wasm-sink"
+sinks = {{ int .Values.serve.sinks }}
+sessions = {{ int .Values.serve.sessions }}
+compiling = {{ int .Values.serve.compiling }}
+cache_size = {{ quote .Values.serve.cacheSize }}
+admin.tokens.operator.file = "/run/secrets/mz-wasm-sink/token"
+{{- end }}

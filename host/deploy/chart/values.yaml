@@ -1,0 +1,67 @@
+image:
+  # Required: where you have pushed the image of host/deploy/Containerfile.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  # sha256:..., instead of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# null leaves the number to `kubectl scale` or an autoscaler.
+replicas: 2
+
+# How long a pod may be silent before others take over its sinks.
+leaseDurationSeconds: 15
+
+# The settings of serve.toml, for each pod.
+serve:
+  sinks: 2000
+  sessions: 4000
+  compiling: 2
+  cacheSize: 4GiB
+
+logLevel: info
+
+# The emptyDir for spilled rows and compiled components.
+scratchSize: 20Gi
+
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 6Gi
+
+admin:
+  port: 6880
+  # A Secret whose key `token` guards /metrics and the admin API. Default: a generated one. Set this
+  # if the chart is rendered without access to the cluster, as by Argo CD.
+  existingSecret: ""
+
+rbac:
+  # Lets the namespace roles admin and edit manage Sinks, and view read them.
+  aggregate: true
+
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# Both need the CRDs of the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -1,0 +1,191 @@
+//! The tenants and sinks of this pod, as the supervisor's source of desired state.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_config::ConfigError;
+use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName};
+use mz_sink_runtime::Failure;
+use mz_sink_supervisor::DesiredStateSource;
+use tokio::sync::watch;
+
+use crate::status::{Reason, Rejection};
+
+/// How often the supervisor reads an unchanged assignment.
+const RESYNC: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AssignedTenant {
+    pub document: Result<String, Rejection>,
+    pub generation: i64,
+    /// The versions of its Secrets. A change restarts failed sinks.
+    pub secret_versions: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AssignedSink {
+    pub document: Result<String, Rejection>,
+    pub is_paused: bool,
+    /// Raising it ends standby, as touching a sink's file does.
+    pub takeovers: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Assignment {
+    /// The mirror directory, to which the documents' paths lead.
+    pub root: PathBuf,
+    pub serve: Serve,
+    pub tenants: BTreeMap<String, AssignedTenant>,
+    pub sinks: BTreeMap<SinkName, AssignedSink>,
+}
+
+/// The result of validating an [`Assignment`].
+#[derive(Debug, Default)]
+pub struct Validation {
+    /// Only the invalid ones.
+    pub tenants: BTreeMap<String, Rejection>,
+    /// For a valid sink, its [`content`](mz_sink_config::tenants::TenantSink::content).
+    pub sinks: BTreeMap<SinkName, Result<u64, Rejection>>,
+}
+
+pub fn tenant_path(root: &Path, name: &str) -> PathBuf {
+    root.join(format!("tenants/{name}.toml"))
+}
+
+pub fn sink_path(root: &Path, name: &SinkName) -> PathBuf {
+    root.join(format!("sinks/{name}.toml"))
+}
+
+impl Assignment {
+    fn listing(&self) -> Listing {
+        let mut documents = Documents::default();
+        for (name, tenant) in &self.tenants {
+            let document = tenant.document.iter().map(|it| (name.clone(), it.clone()));
+            documents.tenants.extend(document);
+        }
+        for (name, sink) in &self.sinks {
+            let document = sink.document.iter().map(|it| (name.clone(), it.clone()));
+            documents.sinks.extend(document);
+        }
+        let mut listing = documents.listing(&self.root, self.serve.clone(), |_| None);
+        let refused = |file, message: &str| ConfigError::Refused {
+            file,
+            message: message.into(),
+        };
+        for (name, tenant) in &self.tenants {
+            if let Err(rejection) = &tenant.document {
+                let error = refused(tenant_path(&self.root, name), &rejection.message);
+                listing.add_invalid_tenant(name, error);
+            }
+        }
+        for (name, sink) in &self.sinks {
+            let tenant = self.tenants.get(&name.tenant);
+            let tenant = tenant.filter(|tenant| tenant.document.is_ok());
+            let message = match (&sink.document, tenant, listing.sinks.get_mut(name)) {
+                (Err(rejection), ..) => &rejection.message,
+                (_, None, _) => "its SinkTenant is not ready",
+                (_, Some(tenant), Some(Ok(described))) => {
+                    let mut written = DefaultHasher::new();
+                    (described.content, sink.takeovers).hash(&mut written);
+                    (tenant.generation, &tenant.secret_versions).hash(&mut written);
+                    described.written = written.finish();
+                    described.tenant_written = tenant.generation.into();
+                    described.paused = Some(sink.is_paused);
+                    continue;
+                }
+                _ => continue,
+            };
+            let error = refused(sink_path(&self.root, name), message);
+            listing.sinks.insert(name.clone(), Err(error));
+        }
+        listing
+    }
+
+    pub fn validate(&self) -> Validation {
+        let listing = self.listing();
+        let mut validation = Validation::default();
+        let problems = listing.problems.iter();
+        let problems: BTreeMap<_, _> = problems.filter_map(|it| Some((it.file()?, it))).collect();
+        for (name, tenant) in &self.tenants {
+            let problem = problems.get(&*tenant_path(&self.root, name));
+            let rejection = tenant.document.as_ref().err().cloned();
+            if let Some(rejection) = rejection.or_else(|| problem.map(|it| invalid_spec(it))) {
+                validation.tenants.insert(name.clone(), rejection);
+            }
+        }
+        for (name, sink) in &self.sinks {
+            let of_tenant = validation.tenants.get(&name.tenant);
+            let outcome = match (&sink.document, of_tenant, listing.sinks.get(name)) {
+                (Err(rejection), ..) => Err(rejection.clone()),
+                // The details are the operator's.
+                (_, Some(Rejection { reason, .. }), _) => {
+                    let tenant = &name.tenant;
+                    let message = format!(
+                        "the SinkTenant {tenant} is not ready ({reason:?}); ask the operator"
+                    );
+                    Err(Rejection::new(Reason::TenantNotReady, message))
+                }
+                (.., Some(sink)) => sink.as_ref().map(|it| it.content).map_err(invalid_spec),
+                (.., None) => continue,
+            };
+            validation.sinks.insert(name.clone(), outcome);
+        }
+        validation
+    }
+
+    /// Rewrites a worker's error, which names mirror files, in terms of resources.
+    pub fn without_paths(&self, name: &SinkName, message: &str) -> String {
+        let prefix = |path: PathBuf| format!("{}: ", path.display());
+        let tenant = format!("SinkTenant {}: ", name.tenant);
+        message
+            .replace(&prefix(sink_path(&self.root, name)), "")
+            .replace(&prefix(tenant_path(&self.root, &name.tenant)), &tenant)
+            .replace(&format!("{}/secrets/", self.root.display()), "the Secret ")
+    }
+}
+
+/// Leaves out the file and the line, which the author of a resource has never seen.
+fn invalid_spec(error: &ConfigError) -> Rejection {
+    let message = match error {
+        ConfigError::Field { field, message, .. } => {
+            let message = message.replace("the file of the tenant", "the SinkTenant");
+            format!("spec.{field}: {message}")
+        }
+        ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
+            message.clone()
+        }
+        other => other.to_string(),
+    };
+    Rejection::new(Reason::InvalidSpec, message)
+}
+
+/// Follows the controller's assignments. There is none until the pod has joined.
+pub struct AssignmentSource(pub watch::Receiver<Option<Arc<Assignment>>>);
+
+impl fmt::Display for AssignmentSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sink resources")
+    }
+}
+
+impl DesiredStateSource for AssignmentSource {
+    async fn read(&mut self, _: Option<&Serve>) -> Result<Listing, Failure> {
+        let assignment = self.0.wait_for(Option::is_some).await.ok();
+        let Some(assignment) = assignment.and_then(|assignment| assignment.clone()) else {
+            // The controller has ended without joining, which also stops the supervisor.
+            return std::future::pending().await;
+        };
+        let listing = tokio::task::spawn_blocking(move || assignment.listing()).await;
+        listing.map_err(|error| Failure::failed("runtime", error))
+    }
+
+    async fn changed(&mut self) {
+        if let Ok(Err(_closed)) = tokio::time::timeout(RESYNC, self.0.changed()).await {
+            tokio::time::sleep(RESYNC).await;
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Turns the cluster's resources into this pod's assignment, and the supervisor's state into statuses.
+
+mod observe;
+mod plan;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mz_sink_admin::{Fleet, Name, Record};
+use mz_sink_config::tenants::{Serve, SinkName};
+use mz_sink_runtime::Failure;
+use tokio::sync::{mpsc, watch};
+
+use crate::api::{Change, WatchEvent};
+use crate::assignment::{AssignedSink, Assignment, Validation};
+use crate::cluster::{Cluster, Key};
+use crate::lease::Presence;
+use crate::mirror::Mirror;
+use crate::placement::Role;
+use crate::reporter::Reporter;
+use crate::status::{FailedVersion, Rejection};
+
+/// How long a pod that was asked to stop waits for others to take over its sinks.
+pub const DRAIN_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long a pod keeps trying to mark its sinks as stopped before it exits.
+const REPORT_STOP_WITHIN: Duration = Duration::from_secs(3);
+
+/// The shortest time between two passes.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A sink for which this pod has a role.
+struct LocalSink {
+    role: Role,
+    /// When it got that role.
+    since: Instant,
+    admission: Result<SinkName, Rejection>,
+    /// The spec that `assigned` was made from.
+    spec: Arc<str>,
+    assigned: AssignedSink,
+    /// The value of the restart annotation that has been acted on.
+    restart: Option<String>,
+    /// This pod's last epoch when it last ended a standby. The inner `None` is before any claim.
+    reclaimed_after: Option<Option<u64>>,
+    /// The last failure of a desired version. The supervisor forgets it if the version that it has
+    /// rolled back to fails, too.
+    failed: Option<FailedVersion>,
+}
+
+/// What the status of a tenant says about the whole cluster.
+#[derive(Default)]
+struct TenantSummary {
+    namespaces: Vec<String>,
+    conflict: Option<Rejection>,
+    sinks: usize,
+}
+
+/// The controller's side of its channels.
+pub struct Channels {
+    pub events: mpsc::Receiver<WatchEvent>,
+    /// Becomes true when the process is asked to stop.
+    pub shutdown: watch::Receiver<bool>,
+    pub presence: watch::Sender<Presence>,
+    /// Stops the supervisor, which drops its receiver when it has ended.
+    pub stop: watch::Sender<bool>,
+}
+
+pub struct Controller {
+    pod: String,
+    serve: Serve,
+    cluster: Cluster,
+    mirror: Mirror,
+    reporter: Reporter,
+    fleet: Fleet,
+    published: watch::Sender<Option<Arc<Assignment>>>,
+    assignment: Arc<Assignment>,
+    validation: Validation,
+    sinks: BTreeMap<Key, LocalSink>,
+    /// The tenants whose status this pod writes.
+    tenants: BTreeMap<String, TenantSummary>,
+    needs_plan: bool,
+    /// The last failure of a watch.
+    watch_error: Option<String>,
+}
+
+impl Controller {
+    pub fn new(
+        pod: String,
+        serve: Serve,
+        mirror: Mirror,
+        reporter: Reporter,
+        fleet: Fleet,
+    ) -> Self {
+        Self {
+            cluster: Cluster::new(pod.clone()),
+            pod,
+            serve,
+            mirror,
+            reporter,
+            fleet,
+            published: watch::Sender::new(None),
+            assignment: Arc::default(),
+            validation: Validation::default(),
+            sinks: BTreeMap::new(),
+            tenants: BTreeMap::new(),
+            needs_plan: true,
+            watch_error: None,
+        }
+    }
+
+    pub fn assignments(&self) -> watch::Receiver<Option<Arc<Assignment>>> {
+        self.published.subscribe()
+    }
+
+    /// Joins the other pods, runs until shutdown, hands over, and stops the supervisor.
+    ///
+    /// # Errors
+    /// Returns an error if joining keeps failing for `join_within`.
+    pub async fn run(mut self, mut io: Channels, join_within: Duration) -> Result<(), Failure> {
+        let is_ending = |io: &Channels| {
+            *io.shutdown.borrow() || io.shutdown.has_changed().is_err() || io.stop.is_closed()
+        };
+        let mut deadline = Instant::now() + join_within;
+        while !self.cluster.members.is_current(Instant::now()) || !self.cluster.is_complete() {
+            if is_ending(&io) {
+                return Ok(());
+            }
+            if self.cluster.is_complete() && *io.presence.borrow() == Presence::Starting {
+                io.presence.send_replace(Presence::Active);
+                deadline = Instant::now() + join_within;
+            }
+            // Listing a large cluster may take longer, so only errors end the wait for it.
+            if Instant::now() > deadline
+                && (self.cluster.is_complete() || self.watch_error.is_some())
+            {
+                return Err(self.join_failure());
+            }
+            self.receive(&mut io.events, TICK).await;
+        }
+        // A Lease that an earlier container of this pod has left can end the loop before it is set.
+        io.presence.send_replace(Presence::Active);
+        while !is_ending(&io) {
+            self = self.pass(&mut io.events).await?;
+        }
+
+        io.presence.send_replace(Presence::Draining);
+        let deadline = Instant::now() + DRAIN_WITHIN;
+        while self.can_hand_over() && !io.stop.is_closed() && Instant::now() < deadline {
+            self = self.pass(&mut io.events).await?;
+        }
+        io.stop.send_replace(true);
+        while !io.stop.is_closed() {
+            self.receive(&mut io.events, TICK).await;
+        }
+        let deadline = Instant::now() + REPORT_STOP_WITHIN;
+        while self.report_stopped() && Instant::now() < deadline {
+            self.receive(&mut io.events, TICK).await;
+        }
+        Ok(())
+    }
+
+    fn join_failure(&self) -> Failure {
+        let cause = match &self.watch_error {
+            Some(error) if !self.cluster.is_complete() => error,
+            _ => "cannot renew its Lease",
+        };
+        let message = format!(
+            "this pod {cause}; check that the API server is reachable, and that the chart's CRDs and \
+             roles are installed"
+        );
+        Failure::failed("kubernetes", message)
+    }
+
+    fn has_successor(&self) -> bool {
+        self.cluster.members.active().any(|pod| pod != self.pod)
+    }
+
+    fn can_hand_over(&self) -> bool {
+        !self.assignment.sinks.is_empty()
+            && self.has_successor()
+            && self.cluster.members.is_current(Instant::now())
+    }
+
+    /// Plans and reports, and then collects events.
+    async fn pass(mut self, events: &mut mpsc::Receiver<WatchEvent>) -> Result<Self, Failure> {
+        let started = Instant::now();
+        let pass = tokio::task::spawn_blocking(move || {
+            if self.cluster.take_change() | std::mem::take(&mut self.needs_plan) {
+                self.plan();
+            }
+            self.observe();
+            self
+        });
+        let mut controller = pass.await.map_err(|e| Failure::failed("panicked", e))?;
+        // In a large cluster, this keeps planning below a fifth of a core.
+        let pause = TICK.max(4 * started.elapsed());
+        controller.receive(events, pause).await;
+        Ok(controller)
+    }
+
+    /// Applies the events that arrive within `duration`.
+    async fn receive(&mut self, events: &mut mpsc::Receiver<WatchEvent>, duration: Duration) {
+        let timer = tokio::time::sleep(duration);
+        tokio::pin!(timer);
+        loop {
+            let (kind, change, at) = tokio::select! {
+                () = &mut timer => return,
+                Some(event) = events.recv() => event,
+            };
+            if let Change::Failed(error) = &change {
+                let error = format!("cannot watch {}: {error}", kind.resource().plural);
+                self.reporter
+                    .warn(&format!("{error}; running sinks continue"));
+                self.watch_error = Some(error);
+                continue;
+            }
+            self.cluster.update(kind, change, at);
+            for (pod, version) in std::mem::take(&mut self.cluster.expired) {
+                self.reporter.expire(pod, version);
+            }
+        }
+    }
+}
+
+fn record(fleet: &Fleet, name: &SinkName) -> Option<Arc<Record>> {
+    let SinkName { tenant, sink } = name.clone();
+    fleet.get(&Name { tenant, sink })
+}

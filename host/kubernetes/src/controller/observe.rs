@@ -1,0 +1,180 @@
+//! Compares the supervisor's sinks with their resources: passes on requests, and writes statuses.
+
+use std::time::{Duration, Instant};
+
+use k8s_openapi::jiff::Timestamp;
+use mz_sink_admin::{Record, Rollout, Status};
+
+use super::{Controller, LocalSink, record};
+use crate::admission;
+use crate::api::Kind;
+use crate::cluster::SinkResource;
+use crate::placement::Role;
+use crate::reporter::StatusWrite;
+use crate::status::{FailedVersion, SinkReport, WorkerState};
+use crate::throttle::Urgency;
+
+/// How long a new owner that cannot start a sink leaves it running on the previous one.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
+
+/// How long a fenced owner waits before it takes the sink back, for its watches to catch up.
+const RECLAIM_AFTER: Duration = Duration::from_secs(1);
+
+fn now_rfc3339() -> String {
+    format!("{:.0}", Timestamp::now())
+}
+
+impl Controller {
+    pub(super) fn observe(&mut self) {
+        let is_current = self.cluster.members.is_current(Instant::now());
+        let now = now_rfc3339();
+        let mut writes = Vec::new();
+        for (key, local) in &mut self.sinks {
+            let Some(sink) = self.cluster.sinks.get(key) else {
+                continue;
+            };
+            let name = local.admission.as_ref().ok().cloned();
+            let record = name.as_ref().and_then(|name| record(&self.fleet, name));
+            if let Some(record) = &record {
+                record.pause(local.assigned.is_paused);
+            }
+            if local.role != Role::Owner || !is_current {
+                continue;
+            }
+            let desired = match &local.admission {
+                Ok(name) => self.validation.sinks.get(name).cloned(),
+                Err(rejection) => Some(Err(rejection.clone())),
+            };
+            let Some(desired) = desired else { continue };
+            let mut worker = None;
+            let mut has_taken_over = name.is_none();
+            if let Some((name, record)) = name.as_ref().zip(record) {
+                let status = Status::of(&record);
+                self.needs_plan |= local.steer(sink, &record, &status);
+                has_taken_over = needs_no_predecessor(&record, &status);
+                let clean = |message: &str| self.assignment.without_paths(name, message);
+                let content = desired.as_ref().ok().copied();
+                worker = Some(local.worker_state(status, record.rollout(), content, &clean));
+            }
+            // Writing the status makes the previous pod release the sink and its history.
+            let previous = sink.status.pod.as_deref().filter(|pod| *pod != self.pod);
+            if previous.is_some_and(|pod| self.cluster.members.contains(pod))
+                && !has_taken_over
+                && desired.is_ok()
+                && local.since.elapsed() < HANDOVER_WITHIN
+            {
+                continue;
+            }
+            let report = SinkReport {
+                generation: sink.metadata.generation,
+                pod: &self.pod,
+                sink_id: name.as_ref().map(admission::sink_id),
+                desired,
+                worker,
+            };
+            let status = sink.status.next(report, &now);
+            if let Some(urgency) = sink.status.difference(&status) {
+                let write = StatusWrite::new(Kind::Sink, &sink.metadata, &status);
+                writes.push((key.clone(), urgency, write));
+            }
+        }
+        for (name, summary) in self.tenants.iter().filter(|_| is_current) {
+            let Some(tenant) = self.cluster.tenants.get(name) else {
+                continue;
+            };
+            let rejection = self.validation.tenants.get(name);
+            let status = tenant.status.next(
+                tenant.metadata.generation,
+                rejection.or(summary.conflict.as_ref()).cloned(),
+                (summary.namespaces.clone(), summary.sinks),
+                &now,
+            );
+            if status != tenant.status {
+                let write = StatusWrite::new(Kind::Tenant, &tenant.metadata, &status);
+                writes.push(((String::new(), name.clone()), Urgency::Transition, write));
+            }
+        }
+        self.reporter.write(writes);
+    }
+
+    /// After the last pod has stopped its sinks, keeps their statuses from saying that they run.
+    /// Returns whether any still does.
+    pub(super) fn report_stopped(&mut self) -> bool {
+        if self.has_successor() || !self.cluster.members.is_current(Instant::now()) {
+            return false;
+        }
+        let now = now_rfc3339();
+        let sinks = self.cluster.sinks.iter();
+        let writes: Vec<_> = sinks
+            .filter(|(_, sink)| sink.status.pod.as_ref() == Some(&self.pod))
+            .map(|(key, sink)| {
+                let write =
+                    StatusWrite::new(Kind::Sink, &sink.metadata, &sink.status.stopped(&now));
+                (key.clone(), Urgency::Transition, write)
+            })
+            .collect();
+        let has_any = !writes.is_empty();
+        self.reporter.write(writes);
+        has_any
+    }
+}
+
+impl LocalSink {
+    /// Restarts the sink if its annotation has changed, and takes it back if another pod has fenced
+    /// it. Returns whether the assignment has changed.
+    fn steer(&mut self, sink: &SinkResource, record: &Record, status: &Status) -> bool {
+        if self.restart != sink.restart {
+            self.restart.clone_from(&sink.restart);
+            if self.restart.is_some() {
+                record.restart();
+            }
+        }
+        // Once for each epoch: a worker also stands by for a command, and must keep waiting for that.
+        let reclaims = status.state == "standing-by"
+            && Duration::from_millis(status.state_for_ms) >= RECLAIM_AFTER
+            && self.reclaimed_after != Some(status.epoch);
+        if reclaims {
+            self.reclaimed_after = Some(status.epoch);
+            self.assigned.takeovers += 1;
+        }
+        reclaims
+    }
+
+    fn worker_state(
+        &mut self,
+        status: Status,
+        rollout: Rollout,
+        desired: Option<u64>,
+        clean: &dyn Fn(&str) -> String,
+    ) -> WorkerState {
+        if let Some((content, problem)) = rollout.failed.filter(|it| Some(it.0) == desired) {
+            self.failed = Some(FailedVersion {
+                content,
+                message: clean(&problem.detail),
+                code: problem.code,
+            });
+        }
+        WorkerState {
+            state: status.state,
+            is_ready: status.is_ready,
+            stuck: status.stuck.map(|it| (it.code, clean(&it.text))),
+            last_error: status.last_error.map(|it| (it.code, clean(&it.text))),
+            component: status.component,
+            started: rollout.started.map(|started| started.content),
+            failed: self.failed.clone(),
+        }
+    }
+}
+
+/// Whether the sink no longer depends on the history that its previous pod holds.
+fn needs_no_predecessor(record: &Record, status: &Status) -> bool {
+    match &*status.state {
+        // The state changes when the subscription is sent, which is too early.
+        "running" => {
+            let progress = record.progress.snapshot();
+            progress.batches > 0 || progress.read > progress.committed
+        }
+        "snapshot" | "paused" | "finished" => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,220 @@
+//! Turns specs into the TOML documents of a configuration directory, which `mz-sink-config` validates.
+//!
+//! | resource | differs from its file in |
+//! | --- | --- |
+//! | `Sink` | `state` instead of `enabled`, and `component.builtin` instead of `component.file` |
+//! | `SinkTenant` | `namespaces`; a `secretKeyRef` instead of each path; no `deploy_token`, `env`, `command` or `${VAR}`; shared stores are required |
+//!
+//! Neither can therefore name a file or a variable of the pod, and only a `SinkTenant` a Secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use mz_sink_runtime::Builtin;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::cluster::Secret;
+use crate::status::{Reason, Rejection};
+
+/// Whether a setting of a tenant is a path in its file.
+pub fn is_path_setting(name: &str) -> bool {
+    // `limits.dead_letter_file` is a size.
+    matches!(name, "file" | "public_key" | "certificates")
+        || (name.ends_with("_file") && name != "dead_letter_file")
+}
+
+/// Whether a setting of a tenant reads the environment or runs a program.
+pub fn is_process_setting(name: &str) -> bool {
+    matches!(name, "env" | "command" | "password_env")
+}
+
+/// A key of a Secret in the namespace of the pods.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SecretKey {
+    pub name: String,
+    pub key: String,
+}
+
+impl SecretKey {
+    /// Where its value is mirrored. The API server allows no separators in either part.
+    pub fn path(&self, root: &Path) -> PathBuf {
+        root.join("secrets").join(&self.name).join(&self.key)
+    }
+
+    pub fn value<'a>(&self, secrets: &'a BTreeMap<String, Secret>) -> Option<&'a [u8]> {
+        Some(&secrets.get(&self.name)?.data.get(&self.key)?.0)
+    }
+}
+
+fn invalid(field: &str, message: impl std::fmt::Display) -> Rejection {
+    Rejection::new(Reason::InvalidSpec, format!("{field}: {message}"))
+}
+
+fn parse(spec: &str) -> Result<Map<String, Value>, Rejection> {
+    serde_json::from_str(spec).map_err(|error| invalid("spec", error))
+}
+
+/// Returns the document of a `Sink`.
+pub fn sink(spec: &str) -> Result<String, Rejection> {
+    let mut spec = parse(spec)?;
+    spec.remove("state");
+    if spec.contains_key("enabled") {
+        return Err(invalid("spec.enabled", "use spec.state instead"));
+    }
+    let component = spec.get_mut("component").and_then(Value::as_object_mut);
+    let Some(component) = component.filter(|it| {
+        it.contains_key("builtin") != it.contains_key("image") && !it.contains_key("file")
+    }) else {
+        let message = "set either builtin or image; a Sink cannot name a file";
+        return Err(invalid("spec.component", message));
+    };
+    if let Some(name) = component.remove("builtin") {
+        let Some(builtin) = name.as_str().and_then(Builtin::named) else {
+            let message = format!("is not one of {}", Builtin::names());
+            return Err(invalid("spec.component.builtin", message));
+        };
+        component.insert("file".into(), json!(builtin.path()));
+    }
+    document(spec)
+}
+
+/// Returns the document of a `SinkTenant`, whose paths lead below `root`. Adds the keys that it refers
+/// to, as far as they exist, to `used`.
+pub fn tenant(
+    spec: &str,
+    root: &Path,
+    secrets: &BTreeMap<String, Secret>,
+    used: &mut BTreeSet<SecretKey>,
+) -> Result<String, Rejection> {
+    let mut spec = parse(spec)?;
+    spec.remove("namespaces");
+    if spec.contains_key("deploy_token") {
+        let message = "is not available on Kubernetes; let the tenant write Sink resources";
+        return Err(invalid("spec.deploy_token", message));
+    }
+    let mut resolver = Resolver {
+        root,
+        secrets,
+        used,
+    };
+    for (name, value) in &mut spec {
+        let field = format!("spec.{name}");
+        // In these sections the operator chooses the keys, which may look like settings.
+        let is_named = ["secrets", "postgres", "signing", "registries"].contains(&name.as_str());
+        match value.as_object_mut().filter(|_| is_named) {
+            Some(entries) => {
+                for (name, entry) in entries {
+                    resolver.resolve(&format!("{field}.{name}"), entry)?;
+                }
+            }
+            None => resolver.resolve(&field, value)?,
+        }
+    }
+    require_shared_stores(&mut spec)?;
+    spec.insert("expand_env".into(), false.into());
+    document(spec)
+}
+
+struct Resolver<'a> {
+    root: &'a Path,
+    secrets: &'a BTreeMap<String, Secret>,
+    used: &'a mut BTreeSet<SecretKey>,
+}
+
+impl Resolver<'_> {
+    /// Replaces each `secretKeyRef` below `value` by a path.
+    fn resolve(&mut self, field: &str, value: &mut Value) -> Result<(), Rejection> {
+        for (at, item) in value.as_array_mut().into_iter().flatten().enumerate() {
+            self.resolve(&format!("{field}[{at}]"), item)?;
+        }
+        for (name, item) in value.as_object_mut().into_iter().flatten() {
+            let field = format!("{field}.{name}");
+            if is_process_setting(name) {
+                let message = "is not available on Kubernetes; use a file with a secretKeyRef";
+                return Err(invalid(&field, message));
+            } else if is_path_setting(name) {
+                *item = json!(self.path(&field, item)?);
+            } else {
+                self.resolve(&field, item)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn path(&mut self, field: &str, value: &Value) -> Result<String, Rejection> {
+        let key = SecretKey::deserialize(&value["secretKeyRef"])
+            .map_err(|_| invalid(field, "must be {secretKeyRef: {name: NAME, key: KEY}}"))?;
+        if key.value(self.secrets).is_none() {
+            let message = format!(
+                "{field}: the namespace of the pods has no Secret {} with the key {}; create it",
+                key.name, key.key
+            );
+            return Err(Rejection::new(Reason::SecretNotFound, message));
+        }
+        let path = key.path(self.root).to_string_lossy().into_owned();
+        self.used.insert(key);
+        Ok(path)
+    }
+}
+
+/// Refuses the default stores, which are files of one pod. Dead letters go to a PostgreSQL
+/// checkpoint store by default.
+fn require_shared_stores(spec: &mut Map<String, Value>) -> Result<(), Rejection> {
+    let store = |section: &str| spec.get(section)?.get("store")?.as_str();
+    let refused = |message: &str| Err(Rejection::new(Reason::StateNotShared, message));
+    let Some(checkpoints) = store("checkpoint").filter(|it| !it.starts_with("file:")) else {
+        return refused(
+            "spec.checkpoint.store: checkpoints and dead letters in files would be lost with the \
+             pod; set it to postgres:NAME, with a connection in spec.postgres",
+        );
+    };
+    if store("dead_letter").is_some() {
+        return Ok(());
+    }
+    if !checkpoints.starts_with("postgres:") {
+        return refused(
+            "spec.dead_letter.store: dead letters in files would be lost with the pod; set it to \
+             postgres:NAME, with a connection in spec.postgres",
+        );
+    }
+    let checkpoints = json!(checkpoints);
+    if let Value::Object(section) = spec.entry("dead_letter").or_insert(json!({})) {
+        section.insert("store".into(), checkpoints);
+    }
+    Ok(())
+}
+
+fn document(spec: Map<String, Value>) -> Result<String, Rejection> {
+    Ok(table("spec", spec)?.to_string())
+}
+
+fn table(field: &str, object: Map<String, Value>) -> Result<toml::Table, Rejection> {
+    let convert = |(name, item)| {
+        let item = value(&format!("{field}.{name}"), item)?;
+        Ok((name, item))
+    };
+    object.into_iter().map(convert).collect()
+}
+
+fn value(field: &str, json: Value) -> Result<toml::Value, Rejection> {
+    Ok(match json {
+        Value::Null => return Err(invalid(field, "cannot be null; remove it")),
+        Value::Bool(flag) => flag.into(),
+        Value::String(string) => string.into(),
+        Value::Number(number) => match (number.as_i64(), number.as_f64()) {
+            (Some(integer), _) => integer.into(),
+            (None, Some(float)) if number.is_f64() => float.into(),
+            _ => return Err(invalid(field, "is too large")),
+        },
+        Value::Array(items) => {
+            let items = items.into_iter().map(|item| value(field, item));
+            toml::Value::Array(items.collect::<Result<_, _>>()?)
+        }
+        Value::Object(object) => table(field, object)?.into(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

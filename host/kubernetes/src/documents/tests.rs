@@ -1,0 +1,245 @@
+#![allow(clippy::unwrap_used)]
+
+use k8s_openapi::ByteString;
+use mz_sink_config::tenants::{SinkName, read_serve};
+
+use super::*;
+use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
+use crate::mirror::Mirror;
+
+fn secrets(password: &str) -> BTreeMap<String, Secret> {
+    let secret = Secret {
+        resource_version: password.into(),
+        data: [("password".into(), ByteString(password.into()))].into(),
+    };
+    [("acme".into(), secret)].into()
+}
+
+fn reference(name: &str) -> Value {
+    json!({ "secretKeyRef": { "name": name, "key": "password" } })
+}
+
+fn with(mut spec: Value, changes: Value) -> String {
+    let changes = changes.as_object().unwrap().clone();
+    spec.as_object_mut().unwrap().extend(changes);
+    spec.to_string()
+}
+
+fn name() -> SinkName {
+    SinkName {
+        tenant: "acme".into(),
+        sink: "orders".into(),
+    }
+}
+
+/// Assigns a valid tenant and sink, with some top-level settings replaced.
+fn assign(mirror: &mut Mirror, of_tenant: Value, of_sink: Value) -> Assignment {
+    let tenant_spec = json!({
+        "objects": ["materialize.acme.*"],
+        "materialize": { "url": "postgres://acme@mz/db", "password_file": reference("acme") },
+        "postgres": { "main": { "url": "postgres://db/a" }, "state": { "url": "postgres://db/b" } },
+        "checkpoint": { "store": "postgres:state" },
+        "limits": { "dead_letter_file": "1MiB" },
+    });
+    let sink_spec = json!({
+        "component": { "builtin": "postgres" },
+        "source": { "object": "materialize.acme.orders", "key": "id" },
+        "state": "paused",
+    });
+    let (root, secrets, mut used) = (mirror.root(), secrets("first"), BTreeSet::new());
+    let assigned_tenant = AssignedTenant {
+        document: tenant(&with(tenant_spec, of_tenant), root, &secrets, &mut used),
+        generation: 1,
+        secret_versions: Vec::new(),
+    };
+    let assigned_sink = AssignedSink {
+        document: sink(&with(sink_spec, of_sink)),
+        is_paused: true,
+        takeovers: 0,
+    };
+    let assignment = Assignment {
+        root: root.into(),
+        serve: read_serve(root, |_| None).unwrap(),
+        tenants: [("acme".into(), assigned_tenant)].into(),
+        sinks: [(name(), assigned_sink)].into(),
+    };
+    mirror.update(&assignment, used, &secrets).unwrap();
+    assignment
+}
+
+#[test]
+fn the_mirror_is_a_configuration_directory_that_follows_its_secrets() {
+    let mut mirror = Mirror::create().unwrap();
+    let settings = json!({ "sink": { "schema": "${HOME}" } });
+    let assignment = assign(&mut mirror, json!({}), settings);
+    assert!(assignment.validate().sinks[&name()].is_ok());
+    let env = |_: &str| Some("of the pod".into());
+    let mut listing = mz_sink_config::tenants::read(mirror.root(), None, env).unwrap();
+    let config = listing.sinks.remove(&name()).unwrap().unwrap().config;
+    assert_eq!(config.sink["schema"], "${HOME}");
+    assert_eq!(config.dead_letter.path, None);
+    assert_eq!(
+        config.dead_letter_store.as_ref().unwrap().connection,
+        "state"
+    );
+    let usable: Vec<_> = config.postgres_for_sink().map(|(name, _)| name).collect();
+    assert_eq!(usable, ["main"]);
+
+    assert_eq!(config.materialize_password().unwrap().unwrap(), "first");
+    let mut update = |secrets| {
+        mirror
+            .update(&assignment, BTreeSet::new(), &secrets)
+            .unwrap()
+    };
+    update(secrets("second"));
+    assert_eq!(config.materialize_password().unwrap().unwrap(), "second");
+    update(BTreeMap::new());
+    config.materialize_password().unwrap_err();
+}
+
+#[test]
+fn a_sink_cannot_leave_its_grants() {
+    let image = format!("oci://example.com/a@sha256:{}", "0".repeat(64));
+    let deep = (0..100).fold(json!(1), |inner, _| json!([inner]));
+    for (changes, expected) in [
+        (
+            json!({ "grants": { "http": ["https://example.com"] } }),
+            "spec.grants: only the operator",
+        ),
+        (
+            json!({ "secrets": { "a": { "file": reference("acme") } } }),
+            "spec.secrets: only the operator",
+        ),
+        (
+            json!({ "dead_letter": { "path": "/tmp/a" } }),
+            "spec.dead_letter: only the operator",
+        ),
+        (
+            json!({ "sink_id": "other.orders" }),
+            "spec.sink_id: only the operator",
+        ),
+        (json!({ "expand_env": true }), "unknown field `expand_env`"),
+        (
+            json!({ "component": { "file": "../../secrets/acme/password" } }),
+            "cannot name a file",
+        ),
+        (
+            json!({ "component": { "builtin": "postgres", "file": "a" } }),
+            "cannot name a file",
+        ),
+        (
+            json!({ "component": { "builtin": "../a.wasm" } }),
+            "spec.component.builtin: is not one of",
+        ),
+        (json!({ "component": {} }), "set either builtin or image"),
+        (
+            json!({ "component": { "image": image } }),
+            "is not in a registry of the tenant",
+        ),
+        (
+            json!({ "source": { "object": "materialize.other.a" } }),
+            "is not among the objects",
+        ),
+        (
+            json!({ "commit": { "interval": "soon" } }),
+            "spec.commit.interval: not a duration",
+        ),
+        (json!({ "enabled": false }), "use spec.state"),
+        (
+            json!({ "sink": { "a": [null] } }),
+            "spec.sink.a: cannot be null",
+        ),
+        (
+            json!({ "sink": { "a": u64::MAX } }),
+            "spec.sink.a: is too large",
+        ),
+        (
+            json!({ "sink": { "a": "a".repeat(200_000) } }),
+            "has more than",
+        ),
+        (json!({ "sink": { "a": deep } }), "nested too deep"),
+    ] {
+        let mut mirror = Mirror::create().unwrap();
+        let validation = assign(&mut mirror, json!({}), changes).validate();
+        let rejection = validation.sinks[&name()].clone().unwrap_err();
+        assert_eq!(rejection.reason, Reason::InvalidSpec);
+        assert!(rejection.message.contains(expected), "{rejection:?}");
+        assert!(!rejection.message.contains(".toml"), "{rejection:?}");
+        assert_eq!(validation.tenants, BTreeMap::new());
+    }
+}
+
+#[test]
+fn a_tenant_needs_its_secrets_and_shared_stores() {
+    use Reason::{InvalidSpec, SecretNotFound, StateNotShared};
+    let foreign =
+        json!({ "secretKeyRef": { "name": "acme", "key": "password", "namespace": "a" } });
+    let secret = |source: Value| json!({ "secrets": { "env": source } });
+    let store = |store: &str| json!({ "checkpoint": { "store": store } });
+    for (changes, reason, expected) in [
+        (
+            secret(json!({ "file": reference("b") })),
+            SecretNotFound,
+            "spec.secrets.env.file: ",
+        ),
+        (
+            secret(json!({ "file": foreign })),
+            InvalidSpec,
+            "must be {secretKeyRef",
+        ),
+        (
+            secret(json!({ "file": "/etc/passwd" })),
+            InvalidSpec,
+            "must be {secretKeyRef",
+        ),
+        (
+            secret(json!({ "env": "HOME" })),
+            InvalidSpec,
+            "spec.secrets.env.env: is not available",
+        ),
+        (
+            secret(json!({ "command": ["id"] })),
+            InvalidSpec,
+            "is not available",
+        ),
+        (
+            json!({ "grants": { "http": [{ "ca_file": "/a" }] } }),
+            InvalidSpec,
+            "http[0].ca_file",
+        ),
+        (
+            json!({ "checkpoint": {} }),
+            StateNotShared,
+            "spec.checkpoint.store",
+        ),
+        (
+            json!({ "deploy_token": {} }),
+            InvalidSpec,
+            "spec.deploy_token: is not available",
+        ),
+        (store("file:a"), StateNotShared, "spec.checkpoint.store"),
+        (
+            store("materialize:a"),
+            StateNotShared,
+            "spec.dead_letter.store",
+        ),
+        (
+            store("postgres:none"),
+            InvalidSpec,
+            "names a connection that does not exist",
+        ),
+        (
+            json!({ "dead_letter": { "path": "a" } }),
+            InvalidSpec,
+            "unknown field `path`",
+        ),
+    ] {
+        let mut mirror = Mirror::create().unwrap();
+        let validation = assign(&mut mirror, changes, json!({})).validate();
+        let rejection = &validation.tenants["acme"];
+        assert_eq!(rejection.reason, reason, "{rejection:?}");
+        assert!(rejection.message.contains(expected), "{rejection:?}");
+        let of_sink = validation.sinks[&name()].clone().unwrap_err();
+        assert_eq!(of_sink.reason, Reason::TenantNotReady);
+    }
+}
