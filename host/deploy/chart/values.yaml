@@ -38,6 +38,8 @@ admin:
   # A Secret whose key `token` guards /metrics and the admin API. Default: a generated one. Set this
   # if the chart is rendered without access to the cluster, as by Argo CD.
   existingSecret: ""
+  # A kubernetes.io/tls Secret. With it the port serves HTTPS; without, the token travels in clear text.
+  tlsSecret: ""
 
 rbac:
   # Lets the namespace roles admin and edit manage Sinks, and view read them.
@@ -51,6 +53,8 @@ podDisruptionBudget:
 serviceMonitor:
   enabled: false
   interval: 30s
+  # With admin.tlsSecret: the CA and the serverName of its certificate.
+  tlsConfig: {}
   labels: {}
 prometheusRule:
   enabled: false

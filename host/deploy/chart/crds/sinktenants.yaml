@@ -287,7 +287,7 @@ spec:
                     description: CPU time of one call, in the sink's code and in the host's code for it.
                     type: string
                   dead_letter_file:
-                    description: Bytes of the file of dead letters.
+                    description: Bytes of the file of dead letters, or of the sink's rows in their table.
                     type: string
                   handles:
                     description: Handles that the sink has not dropped.

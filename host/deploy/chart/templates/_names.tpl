@@ -20,4 +20,7 @@ sessions = {{ int .Values.serve.sessions }}
 compiling = {{ int .Values.serve.compiling }}
 cache_size = {{ quote .Values.serve.cacheSize }}
 admin.tokens.operator.file = "/run/secrets/mz-wasm-sink/token"
+{{- if .Values.admin.tlsSecret }}
+tls = { cert_file = "/run/secrets/tls/tls.crt", key_file = "/run/secrets/tls/tls.key" }
+{{- end }}
 {{- end }}

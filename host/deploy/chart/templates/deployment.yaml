@@ -1,3 +1,4 @@
+{{- $scheme := empty .Values.admin.tlsSecret | ternary "HTTP" "HTTPS" -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -63,14 +64,14 @@ spec:
           # The port opens when the pod has joined. /readyz is not used, because it fails while any
           # sink is stuck, and one tenant could then block every rolling update.
           startupProbe:
-            httpGet: { path: /livez, port: metrics }
+            httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 150
           readinessProbe:
-            httpGet: { path: /livez, port: metrics }
+            httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             timeoutSeconds: 5
           livenessProbe:
-            httpGet: { path: /livez, port: metrics }
+            httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -86,6 +87,11 @@ spec:
             - name: token
               mountPath: /run/secrets/mz-wasm-sink
               readOnly: true
+            {{- if .Values.admin.tlsSecret }}
+            - name: tls
+              mountPath: /run/secrets/tls
+              readOnly: true
+            {{- end }}
             - name: scratch
               mountPath: /var/lib/mz-wasm-sink
             - name: temporary
@@ -99,6 +105,12 @@ spec:
           secret:
             secretName: {{ include "sink.tokenSecret" . }}
             defaultMode: 0440
+        {{- with .Values.admin.tlsSecret }}
+        - name: tls
+          secret:
+            secretName: {{ . }}
+            defaultMode: 0440
+        {{- end }}
         - name: scratch
           emptyDir:
             sizeLimit: {{ .Values.scratchSize }}

@@ -27,6 +27,10 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval }}
+      {{- if .Values.admin.tlsSecret }}
+      scheme: https
+      tlsConfig: {{- toYaml .Values.serviceMonitor.tlsConfig | nindent 8 }}
+      {{- end }}
       authorization:
         credentials:
           name: {{ include "sink.tokenSecret" . }}
