@@ -139,6 +139,10 @@ mz_result mz_fail(mz_kind kind, const char *code, const char *message) {
   return fail(kind, mz_str(code), mz_str(message));
 }
 
+mz_result mz_fail_with(mz_kind kind, const char *code, mz_text message) {
+  return fail(kind, mz_str(code), message);
+}
+
 mz_result mz_conflict(mz_text found) {
   mz_buffer text = {0};
   mz_add_text(&text, found);
@@ -526,11 +530,13 @@ typedef struct {
   uint8_t is_error;
   union {
     struct { uint8_t is_some; mz_text value; } checkpoint;
+    struct { mz_text rows; optional_text next; } page;
+    mz_texts belongings;
     contract_error error;
   } of;
 } outcome;
 
-static const outcome *end(mz_result error, mz_text checkpoint) {
+static outcome *end(mz_result error, mz_text checkpoint) {
   static outcome ended;
   ended = (outcome){.is_error = error != NULL};
   if (error != NULL) {
@@ -589,3 +595,22 @@ const outcome *mz_call_write(int32_t handle, int32_t has_expected, const char *e
 
 EXPORT("materialize:sink/sink@0.1.0#close")
 void mz_call_close(void) { sink_close(); }
+
+// The macros `MZ_EXPORT_*` export these, so a sink without them does not grow.
+
+const void *mz_end_call(mz_result error) { return end(error, (mz_text){0}); }
+
+const void *mz_end_rows(mz_result error, const mz_page *page) {
+  outcome *ended = end(error, (mz_text){0});
+  if (error == NULL) {
+    ended->of.page.rows = page->rows.data == NULL ? mz_str("[]") : page->rows;
+    ended->of.page.next = (optional_text){page->next.size > 0, page->next};
+  }
+  return ended;
+}
+
+const void *mz_end_belongings(mz_result error, const mz_texts *names) {
+  outcome *ended = end(error, (mz_text){0});
+  if (error == NULL) ended->of.belongings = *names;
+  return ended;
+}

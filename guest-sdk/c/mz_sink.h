@@ -5,7 +5,8 @@
 // Memory: everything that the host hands over belongs to the SDK, and nothing has to be freed.
 // - the context of `sink_open` stays until the next `sink_open`;
 // - rows stay until the next pull, and a response until the next request;
-// - Redis replies stay until the next commands have been sent, so they can be their arguments;
+// - Redis replies stay until the next commands or SQL statements have been sent, so they can be
+//   their arguments;
 // - other arguments, and errors, stay until the call returns.
 // Copy what has to live longer into a `mz_buffer`.
 #ifndef MZ_SINK_H
@@ -119,6 +120,66 @@ mz_result sink_checkpoint(mz_text *checkpoint);
 mz_result sink_write(const mz_batch *batch, mz_text expected, mz_text next);
 void sink_close(void);
 
+// ---- What the sink may define ------------------------------------------------------------------
+
+// For each part, define its functions, put its macro into one source file, and export its interface
+// in `wit/world.wit`. What they return must stay until the next call: use a static `mz_buffer`.
+
+// Read-back, for `verify` and `test`: `MZ_EXPORT_READ_BACK`, `materialize:sink/read-back@0.1.0`.
+typedef struct {
+  mz_text rows;  // a JSON array of objects such as `mz_row.json`; absent if there are none
+  mz_text next;  // where the next page begins, as any bytes; absent after the last page
+} mz_page;
+// Return at most `limit` stored rows, in any order. `after` is absent for the first page.
+mz_result sink_rows(uint32_t view, mz_text after, uint32_t limit, mz_page *page);
+
+// Housekeeping: `MZ_EXPORT_MAINTENANCE`, `materialize:sink/maintenance@0.1.0`.
+// Do a bounded amount of work. Calls are minutes apart. `committed` is the committed frontier.
+mz_result sink_maintain(uint64_t committed);
+
+// Removal by `retire`: `MZ_EXPORT_RETIREMENT`, `materialize:sink/retirement@0.1.0`.
+typedef struct { const mz_text *items; size_t count; } mz_texts;
+// Name what the sink has in the target, such as `table orders`, without the checkpoint.
+mz_result sink_belongings(mz_texts *names);
+// Remove these things unless `keep_data`, and then the checkpoint `expected`.
+mz_result sink_retire(mz_text expected, bool keep_data);
+
+// Convert results to the layout of the contract, for the macros and for languages without them.
+const void *mz_end_call(mz_result error);
+const void *mz_end_rows(mz_result error, const mz_page *page);
+const void *mz_end_belongings(mz_result error, const mz_texts *names);
+
+#ifdef __wasm__
+#define MZ_EXPORT(interface, function) \
+  __attribute__((export_name("materialize:sink/" interface "@0.1.0#" function)))
+#else
+#define MZ_EXPORT(interface, function)
+#endif
+
+#define MZ_EXPORT_READ_BACK                                                                  \
+  MZ_EXPORT("read-back", "rows")                                                             \
+  const void *mz_call_rows(uint32_t view, int32_t has_after, const char *after, size_t size, \
+                           uint32_t limit) {                                                 \
+    mz_text cursor = {has_after ? after : NULL, has_after ? size : 0};                       \
+    mz_page page = {{NULL, 0}, {NULL, 0}};                                                   \
+    return mz_end_rows(sink_rows(view, cursor, limit, &page), &page);                        \
+  }
+
+#define MZ_EXPORT_MAINTENANCE     \
+  MZ_EXPORT("maintenance", "run") \
+  const void *mz_call_maintain(uint64_t committed) { return mz_end_call(sink_maintain(committed)); }
+
+#define MZ_EXPORT_RETIREMENT                                                         \
+  MZ_EXPORT("retirement", "belongings") const void *mz_call_belongings(void) {       \
+    mz_texts names = {NULL, 0};                                                      \
+    return mz_end_belongings(sink_belongings(&names), &names);                       \
+  }                                                                                  \
+  MZ_EXPORT("retirement", "retire")                                                  \
+  const void *mz_call_retire(const char *expected, size_t size, int32_t keep_data) { \
+    mz_text checkpoint = {expected, size};                                           \
+    return mz_end_call(sink_retire(checkpoint, keep_data != 0));                     \
+  }
+
 // ---- Errors ------------------------------------------------------------------------------------
 
 typedef enum {
@@ -154,6 +215,8 @@ void mz_add_url(mz_buffer *buffer, mz_text text);
 
 // The text of a field's value in a JSON object, such as `"a\n"` or `[1]`; absent if there is none.
 mz_text mz_field(mz_text object, const char *name);
+// Takes the next item of a JSON array; false when there is none left. `*at` is 0 before the first.
+bool mz_next_item(mz_text array, size_t *at, mz_text *item);
 // Adds the content of a JSON string. False, with nothing added, when `value` is not a string.
 bool mz_add_unquoted(mz_buffer *buffer, mz_text value);
 

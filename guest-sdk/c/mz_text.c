@@ -175,6 +175,18 @@ bool mz_next_field(mz_text object, size_t *at, mz_text *name, mz_text *value) {
   return true;
 }
 
+bool mz_next_item(mz_text array, size_t *at, mz_text *item) {
+  if (*at == 0) {
+    size_t bracket = after_blanks(array, 0);
+    if (bracket >= array.size || array.data[bracket] != '[') return false;
+    *at = bracket + 1;
+  }
+  size_t start = after_blanks(array, *at);
+  *at = after_value(array, start);
+  *item = (mz_text){array.data + start, *at - start};
+  return item->size > 0;
+}
+
 mz_text mz_field(mz_text object, const char *name) {
   mz_text found, value;
   for (size_t at = 0; mz_next_field(object, &at, &found, &value);) {

@@ -312,6 +312,8 @@ static void test_origin(void) {
   CHECK(mz_origin(&batch, 1).data == NULL);
 }
 
+#include "optional_test.c"
+#include "postgres_test.c"
 #include "redis_test.c"
 
 int main(void) {
@@ -321,6 +323,10 @@ int main(void) {
   test_the_host();
   test_broken_json();
   test_origin();
+  test_array_items();
+  test_optional_results();
+  test_postgres_transactions();
+  test_postgres_errors();
   test_redis_replies();
   test_redis_errors();
   printf("%u passed, 0 failed\n", checks);

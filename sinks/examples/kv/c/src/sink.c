@@ -103,3 +103,64 @@ mz_result sink_write(const mz_batch *batch, mz_text expected, mz_text next) {
 }
 
 void sink_close(void) {}
+
+// What follows is optional: read-back for `mz-wasm-sink verify`, and removal for `mz-wasm-sink
+// retire`. wit/world.wit exports both.
+MZ_EXPORT_READ_BACK
+MZ_EXPORT_RETIREMENT
+
+mz_result sink_rows(uint32_t view, mz_text after, uint32_t limit, mz_page *page) {
+  mz_clear(&text);
+  mz_add(&text, "?prefix=");
+  mz_add_url(&text, context->views[view].name);
+  mz_add(&text, "%2F%5B&limit=");
+  mz_add_uint(&text, limit);
+  if (after.data != NULL) mz_add(&text, "&after=");
+  mz_add_url(&text, after);
+  mz_add_text(&text, (mz_text){"", 1});
+  mz_response response;
+  MZ_TRY(mz_read(&store, text.data, &response));
+  if (response.status == 404) return NULL;
+  mz_clear(&body);
+  mz_add(&body, "[");
+  mz_text items = mz_field(response.body, "items"), item;
+  for (size_t at = 0; mz_next_item(items, &at, &item);) {
+    if (body.size > 1) mz_add(&body, ",");
+    mz_add_text(&body, mz_field(item, "value"));
+  }
+  mz_add(&body, "]");
+  page->rows = mz_text_of(&body);
+  mz_clear(&text);
+  if (mz_add_unquoted(&text, mz_field(response.body, "next"))) page->next = mz_text_of(&text);
+  return NULL;
+}
+
+mz_result sink_belongings(mz_texts *names) {
+  static mz_text keys;
+  mz_clear(&text);
+  for (size_t i = 0; i < context->view_count; i++) {
+    mz_add(&text, i == 0 ? "keys " : ", ");
+    mz_add_text(&text, context->views[i].name);
+    mz_add(&text, "/*");
+  }
+  keys = mz_text_of(&text);
+  *names = (mz_texts){&keys, 1};
+  return NULL;
+}
+
+mz_result sink_retire(mz_text expected, bool keep_data) {
+  mz_text found = {0};
+  MZ_TRY(sink_checkpoint(&found));
+  if (!mz_same(found, expected)) return mz_conflict(found);
+  mz_clear(&body);
+  mz_add(&body, "{\"delete_prefix\":[");
+  for (size_t i = 0; !keep_data && i < context->view_count; i++) {
+    mz_clear(&text);
+    mz_add_text(&text, context->views[i].name);
+    mz_add(&text, "/[");
+    if (i > 0) mz_add(&body, ",");
+    mz_add_json(&body, mz_text_of(&text));
+  }
+  mz_add(&body, "],\"set\":{\"checkpoint\":null}}");
+  return patch();
+}
