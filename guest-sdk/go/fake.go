@@ -16,6 +16,9 @@ type Fake struct {
 	// Redis answers the commands of all connections, none of which is to a cluster. An error
 	// stands for a call without replies.
 	Redis func(RedisCommand) (RedisReply, error)
+	// Postgres answers the statements of all connections, including BEGIN, COMMIT and ROLLBACK. The
+	// data of a COPY is its only parameter. Return a *Refusal to refuse one.
+	Postgres func(Statement) (Outcome, error)
 	// Rejected has the positions of refused rows.
 	Rejected []uint64
 	rows     []string

@@ -99,11 +99,18 @@ func read[T any](place area) T { return *(*T)(unsafe.Pointer(uintptr(place))) }
 
 // Reads a text without a copy.
 func text(place area) string {
+	// An empty one has no valid address, which must not reach a goroutine's stack.
+	if read[uint32](place+4) == 0 {
+		return ""
+	}
 	return unsafe.String((*byte)(unsafe.Pointer(uintptr(read[uint32](place)))), read[uint32](place+4))
 }
 
 // Reads a list of numbers without a copy.
 func list[T any](place area) []T {
+	if read[uint32](place+4) == 0 {
+		return []T{}
+	}
 	return unsafe.Slice((*T)(unsafe.Pointer(uintptr(read[uint32](place)))), read[uint32](place+4))
 }
 

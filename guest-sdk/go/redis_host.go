@@ -57,10 +57,7 @@ func readRedisValue(place area) RedisReply {
 	case RedisInt:
 		reply.Int = read[int64](value)
 	case RedisString, RedisError:
-		// An empty string has no valid address, which the garbage collector must not see.
-		if read[uint32](value+4) > 0 {
-			reply.Text = text(value)
-		}
+		reply.Text = text(value)
 	case RedisArray:
 		reply.Items = make([]RedisReply, read[uint32](value))
 	}

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::{env, fs, io};
 
 /// Files that are left out: what tools create, and the tests of the SDKs.
-const LEFT_OUT: [&str; 12] = [
+const LEFT_OUT: [&str; 14] = [
     "node_modules",
     "__pycache__",
     ".venv",
@@ -16,6 +16,8 @@ const LEFT_OUT: [&str; 12] = [
     "target",
     "guest-sdk/c/requirements.lock",
     "guest-sdk/c/test",
+    "guest-sdk/go/nethttp/transport_test.go",
+    "guest-sdk/go/postgres_test.go",
     "guest-sdk/go/redis_test.go",
     "guest-sdk/go/requirements.lock",
     "guest-sdk/go/sdk_test.go",

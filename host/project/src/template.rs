@@ -73,6 +73,7 @@ const GO: Places = &[
     ("guest-sdk/go/template/", Some("")),
     ("guest-sdk/go/", Some("sdk/")),
     ("sinks/examples/kv/go/main", Some("main")),
+    ("sinks/examples/kv/go/optional", Some("optional")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
 ];

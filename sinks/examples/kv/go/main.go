@@ -16,6 +16,7 @@ const most = 256 << 10
 
 type kv struct {
 	store mzsink.Store
+	views []mzsink.View
 	// The body of the last request and its last key, whose memory is used again.
 	body, key []byte
 }
@@ -46,6 +47,7 @@ func (kv *kv) Open(context *mzsink.Context) (mzsink.Checkpoint, error) {
 		return mzsink.Checkpoint{}, err
 	}
 	kv.store = mzsink.Store{URL: settings.URL + "/stores/" + url.PathEscape(settings.Store)}
+	kv.views = context.Views
 	return kv.Checkpoint()
 }
 
