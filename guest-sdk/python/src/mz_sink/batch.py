@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import json
+import hashlib
 from collections.abc import Iterator
-from functools import cached_property
+from itertools import chain, repeat
 from typing import Any, Protocol
 
-from mz_sink.errors import Permanent
-from mz_sink.keys import digest, key_text
+from mz_sink.chunk import Chunk, Layout
+from mz_sink.keys import digest
 from mz_sink.sink import Context, View
-from mz_sink.values import READERS, Value, text_of
+from mz_sink.values import Value
 
 CHUNK = 1 << 20
 """How much is pulled at once by default, in bytes."""
-
-# The separator between two rows. It cannot occur inside a text, because quotes are escaped there.
-BETWEEN_ROWS = '}},{"i":'
-BEFORE_VALUES = '"row":'
 
 
 class HostBatch(Protocol):
@@ -37,19 +33,6 @@ class HostBatch(Protocol):
     def reject(self, row: int, category: str, message: str) -> None: ...
 
 
-class _Layout:
-    """Precomputed values that are needed for each row of a view."""
-
-    def __init__(self, view: View, is_snapshot: bool) -> None:
-        self.view = view
-        self.is_snapshot = is_snapshot
-        types = {column.name: column.type for column in view.columns}
-        self.key = [(name, types[name]) for name in view.key]
-        self.readers = [
-            (column.name, READERS[column.type]) for column in view.columns if column.type in READERS
-        ]
-
-
 class Batch:
     """The rows of one `write`: all changes in `[lower, upper)`. It cannot be used after `write`
     returns."""
@@ -58,7 +41,7 @@ class Batch:
         self._host = host
         self._sink_id = context.sink_id
         self._layouts = [
-            _Layout(view, index in host.snapshot_of) for index, view in enumerate(context.views)
+            Layout(view, index in host.snapshot_of) for index, view in enumerate(context.views)
         ]
         self.lower = host.lower
         self.upper = host.upper
@@ -79,16 +62,13 @@ class Batch:
         """Returns the changes in pieces, for example one for each request. The rows of a piece are
         of one view. Their JSON has at most `max_bytes`, unless a single row is larger."""
         while (text := self._host.next_json(int(max_bytes))) is not None:
-            chunk = _Chunk(text, self._sink_id, self._layouts)
-            changes = [Change(row, index, chunk) for index, row in enumerate(chunk.rows)]
-            if len(text.encode()) <= max_bytes:
-                yield changes
-            else:
-                yield from _pieces(changes, max_bytes)
+            chunk = Chunk(text, self._sink_id, self._layouts)
+            changes = _changes(chunk)
+            for piece in chunk.pieces(max_bytes):
+                yield changes[piece]
 
     def __iter__(self) -> Iterator[Change]:
-        for chunk in self.chunks():
-            yield from chunk
+        return chain.from_iterable(self.chunks())
 
     def origin(self, view: View) -> str | None:
         """An opaque name for the history that a view's rows come from; None if there is no such
@@ -107,74 +87,48 @@ class Batch:
         self._host.reject(change.position, str(category), str(message))
 
 
-def _pieces(changes: list[Change], max_bytes: int) -> Iterator[list[Change]]:
-    """The host estimates the size from the average row, so a few long rows can exceed the requested
-    size."""
-    piece: list[Change] = []
-    size = 0
-    for change in changes:
-        size += change.size
-        if piece and size > max_bytes:
-            yield piece
-            piece, size = [], change.size
-        piece.append(change)
-    yield piece
-
-
-class _Chunk:
-    def __init__(self, text: str, sink_id: str, layouts: list[_Layout]) -> None:
-        self.text = text
-        self.rows: list[dict[str, Any]] = json.loads(text)
-        self.sink_id = sink_id
-        self.layouts = layouts
-
-    @cached_property
-    def parts(self) -> list[str]:
-        """Returns the text of each row, up to the end of its values."""
-        parts = self.text[: -len("}]")].split(BETWEEN_ROWS)
-        if len(parts) != len(self.rows):
-            raise Permanent(
-                "malformed-rows", "the host sent rows in a form that this SDK does not know"
-            )
-        return [f"{part}}}" for part in parts[:-1]] + parts[-1:]
+def _changes(chunk: Chunk) -> list[Change]:
+    """Fills the slots in one loop, because calling a constructor per row takes twice as long."""
+    changes = list(map(object.__new__, repeat(Change, len(chunk.texts))))
+    view = chunk.layout.view
+    for index, change, op, text in zip(range(len(changes)), changes, chunk.ops, chunk.texts):
+        change.op = op
+        change.view = view
+        change.json = text
+        change._index = index
+        change._chunk = chunk
+    return changes
 
 
 class Change:
     """One change of one row."""
 
-    __slots__ = ("_raw", "_index", "_chunk", "_layout")
+    __slots__ = ("op", "view", "json", "_index", "_chunk")
 
-    def __init__(self, raw: dict[str, Any], index: int, chunk: _Chunk) -> None:
-        self._raw = raw
-        self._index = index
-        self._chunk = chunk
-        self._layout = chunk.layouts[raw["view"]]
-
-    @property
-    def op(self) -> str:
-        """`put`, or `delete`: the row was deleted, and only its key has values (upsert
-        envelope)."""
-        return self._raw["op"]
-
-    @property
-    def view(self) -> View:
-        return self._layout.view
+    op: str
+    """`put`, or `delete`: the row was deleted, and only its key has values (upsert envelope)."""
+    view: View
+    json: str
+    """The row as JSON, exactly as the host wrote it."""
+    _index: int
+    _chunk: Chunk
 
     @property
     def row(self) -> dict[str, Value]:
         """The exact values by column name: `int`, `float`, `Decimal`, `bytes`, and `date`, `time`
         or `datetime` for years that Python supports. Everything else is text."""
-        row = dict(self._raw["row"])
-        for name, read in self._layout.readers:
+        chunk = self._chunk
+        row = chunk.values[self._index].copy()
+        for name, read in chunk.layout.readers:
             if row[name] is not None:
                 row[name] = read(row[name])
         return row
 
     @property
-    def json(self) -> str:
-        """The row as JSON, exactly as the host wrote it."""
-        part = self._chunk.parts[self._index]
-        return part[part.index(BEFORE_VALUES) + len(BEFORE_VALUES) :]
+    def json_row(self) -> dict[str, Any]:
+        """`json`, parsed. Unlike `row`, any JSON encoder accepts it. It is exact too: `numeric`,
+        integers beyond 2^53, dates and bytes are strings."""
+        return self._chunk.values[self._index].copy()
 
     @property
     def size(self) -> int:
@@ -184,39 +138,43 @@ class Change:
     @property
     def key_text(self) -> str:
         """`key` as JSON. The text is the same in every language's SDK."""
-        return key_text(self.key)
+        return self._chunk.key_texts[self._index]
+
+    @property
+    def id(self) -> str:
+        """The SHA-256 of `key_text` in hexadecimal: a stable id that is valid in any target."""
+        return hashlib.sha256(self.key_text.encode()).hexdigest()
 
     @property
     def key(self) -> list[str | None]:
         """Values of the key columns as Materialize writes them."""
-        row = self._raw["row"]
-        return [text_of(row[name], column_type) for name, column_type in self._layout.key]
+        return self._chunk.key(self._index)
 
     @property
     def time(self) -> int:
         """Materialize timestamp in milliseconds."""
-        return int(self._raw["ts"])
+        return int(self._chunk.heads[self._index][2])
 
     @property
     def ordinal(self) -> int:
         """Position among the rows of the same view and timestamp."""
-        return self._raw["ord"]
+        return int(self._chunk.heads[self._index][3])
 
     @property
     def count(self) -> int:
         """Multiplicity (diff envelope), otherwise 1."""
-        return int(self._raw["n"])
+        return int(self._chunk.heads[self._index][4])
 
     @property
     def position(self) -> int:
         """Position in the batch."""
-        return self._raw["i"]
+        return int(self._chunk.heads[self._index][0])
 
     @property
     def idempotency_key(self) -> str:
         """Identifies this change, and is the same when the change is sent again. A target can use
         it to recognise duplicates."""
-        kind = "snapshot" if self._layout.is_snapshot else "change"
+        kind = "snapshot" if self._chunk.layout.is_snapshot else "change"
         names = [self._chunk.sink_id, self.view.name, str(self.time), self.key, self.ordinal]
         return digest([kind, *names])
 

@@ -15,7 +15,9 @@ import traceback
 from dataclasses import dataclass
 from pathlib import Path
 
-from mz_sink import host
+from mz_sink import host, transports
+from mz_sink.calls import OPTIONAL_EXPORTS, Calls
+from mz_sink.dependencies import Dependencies
 
 CONTRACT = "0.1.0"
 """The oldest version of the contract that this SDK is for."""
@@ -25,15 +27,20 @@ ADDED_IN = {"redis": "0.1.1"}
 """The first version of each interface that the oldest one does not have."""
 
 APP = """\
-from mz_sink import imports, runtime
+import os
+from mz_sink import imports, runtime, transports
 imports.connect({capabilities!r})
-runtime.prepare({capabilities!r})
+runtime.prepare()
+transports.install({libraries!r})
+{sdk_imports}
 
 from mz_sink.component import component
 from {module} import {name} as author
 
-Sink = component(author)
+globals().update(component(author))
+runtime.seal(os.path.join(os.path.dirname(__file__), {archive!r}))
 """
+ARCHIVE = "mz_sink_bundle.zip"
 
 
 TOOL = "import sys, componentize_py; sys.exit(componentize_py.script())"
@@ -53,6 +60,10 @@ class Project:
     sink: str
     world: str
     capabilities: tuple[str, ...]
+    exports: tuple[str, ...] = ()
+    """The optional interfaces that the world exports."""
+    include: tuple[str, ...] = ()
+    """Modules to bundle although no import statement names them."""
 
 
 def main() -> None:
@@ -75,17 +86,20 @@ def read_project(folder: Path) -> Project:
         )
     except tomllib.TOMLDecodeError as error:
         raise Refusal(f"pyproject.toml: {error}") from None
-    sink = manifest.get("tool", {}).get("mz-sink", {}).get("sink", "")
-    found = re.fullmatch(r"([\w.]+):(\w+)", sink)
+    settings = manifest.get("tool", {}).get("mz-sink", {})
+    found = re.fullmatch(r"([\w.]+):(\w+)", settings.get("sink", ""))
     if not found:
         raise Refusal('pyproject.toml must name the sink: [tool.mz-sink] sink = "module:Class"')
     name = manifest.get("project", {}).get("name", found[2])
     world = _read(folder, "wit/world.wit", "it names what the sink may ask for")
-    return Project(folder, name, found[1], found[2], *_read_world(world))
+    include = settings.get("include", [])
+    if not isinstance(include, list) or not all(isinstance(module, str) for module in include):
+        raise Refusal("pyproject.toml: [tool.mz-sink] include must be a list of module names")
+    return Project(folder, name, found[1], found[2], *_read_world(world), tuple(include))
 
 
-def _read_world(text: str) -> tuple[str, tuple[str, ...]]:
-    """Returns the name and the capabilities of the world."""
+def _read_world(text: str) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
+    """Returns the name, the capabilities and the optional exports of the world."""
     code = re.sub(r"//.*", "", text)
     world = re.search(r"\bworld\s+([\w-]+)", code)
     if not world:
@@ -102,7 +116,11 @@ def _read_world(text: str) -> tuple[str, tuple[str, ...]]:
                 f"{' and '.join(CONTRACTS)}: change the version, or use the SDK for {version}"
             )
     imports = re.findall(r"\bimport\s+materialize:sink/([\w-]+)", code)
-    return world[1], tuple(name for name in host.CAPABILITIES if name in imports)
+    exports = dict(re.findall(r"\bexport\s+materialize:sink/([\w-]+)@([\w.+-]+)", code))
+    if len(set(exports.values())) > 1:
+        raise Refusal("wit/world.wit exports several versions of the contract: use one for all")
+    capabilities = tuple(name for name in host.CAPABILITIES if name in imports)
+    return world[1], capabilities, tuple(name for name in OPTIONAL_EXPORTS if name in exports)
 
 
 def _read(folder: Path, name: str, purpose: str) -> str:
@@ -114,8 +132,6 @@ def _read(folder: Path, name: str, purpose: str) -> str:
 
 def check(project: Project) -> None:
     """Loads the sink in this process first, because mistakes have clear error texts here."""
-    from mz_sink.calls import Calls
-
     sys.path.insert(0, str(project.folder))
     try:
         module = importlib.import_module(project.module)
@@ -123,7 +139,7 @@ def check(project: Project) -> None:
             raise Refusal(
                 f"{project.module} has no {project.sink}, which pyproject.toml names as the sink"
             )
-        Calls(getattr(module, project.sink))
+        calls = Calls(getattr(module, project.sink))
     except (Refusal, KeyboardInterrupt):
         raise
     # A module that calls `sys.exit` would end the build without a word.
@@ -134,6 +150,36 @@ def check(project: Project) -> None:
             f"the sink uses {name}, which its world does not have: add "
             f"`import materialize:sink/{name}@{ADDED_IN.get(name, CONTRACT)};` to wit/world.wit"
         )
+    for name in OPTIONAL_EXPORTS:
+        missing = calls.missing(name)
+        if missing and name in project.exports:
+            raise Refusal(
+                f"wit/world.wit exports {name}, but the sink has no method {missing[0]}: add the "
+                "method, or remove the export"
+            )
+        if not missing and name not in project.exports:
+            _warn(
+                f"the host will not use the sink's {name}: add "
+                f"`export materialize:sink/{name}@{CONTRACT};` to wit/world.wit"
+            )
+
+
+def _warn(message: str) -> None:
+    print(f"warning: {message}", file=sys.stderr)
+
+
+def _libraries(project: Project, dependencies: Dependencies) -> tuple[str, ...]:
+    """The HTTP libraries whose transports the sink needs."""
+    libraries = tuple(filter(dependencies.has, transports.LIBRARIES))
+    if {"http.client", "urllib.request"} & {*dependencies.imports, *project.include}:
+        libraries = ("http.client", *libraries)
+    if libraries and "http" not in project.capabilities:
+        _warn(
+            f"{libraries[-1]} cannot send requests: add "
+            f"`import materialize:sink/http@{CONTRACT};` to wit/world.wit"
+        )
+        return ()
+    return libraries
 
 
 def _place(error: BaseException, folder: Path) -> str:
@@ -162,15 +208,27 @@ def componentize(project: Project, out: Path) -> None:
     if sys.prefix != sys.base_prefix:
         # Packages come from the environment that runs this program, whether it is activated or not.
         environment["VIRTUAL_ENV"] = sys.prefix
+    dependencies = Dependencies(project.folder, [project.module, *project.include])
     partial = out.with_suffix(".partial")
     with tempfile.TemporaryDirectory(prefix="mz-sink-build-") as work:
+        dependencies.write(Path(work) / ARCHIVE)
         app = APP.format(
-            module=project.module, name=project.sink, capabilities=project.capabilities
+            module=project.module,
+            name=project.sink,
+            capabilities=project.capabilities,
+            libraries=_libraries(project, dependencies),
+            archive=ARCHIVE,
+            # The archive does not have the SDK, and a function may import these later.
+            sdk_imports="\n".join(
+                f"import mz_sink.{name}"
+                for name in project.capabilities
+                if f"mz_sink.{name}" in dependencies.imports
+            ),
         )
         (Path(work) / "mz_sink_app.py").write_text(app)
         command = [sys.executable, "-P", "-c", TOOL, "--quiet"]
         command += ["--wit-path", str(project.folder / "wit")]
-        command += ["--world", project.world, "componentize", "--stub-wasi"]
+        command += ["--world", project.world, "componentize"]
         # The SDK may be outside the environment's packages, for example in an editable install.
         for path in (work, project.folder, Path(host.__file__).parents[1]):
             command += ["--python-path", str(path)]
@@ -181,7 +239,11 @@ def componentize(project: Project, out: Path) -> None:
             # The tool tells everything as a failed assertion, with a traceback of its own before it.
             reason = done.stderr.rpartition("AssertionError: ")[2]
             reason = reason.partition("\n\nCaused by:")[0].strip()
-            raise Refusal(f"the component cannot be built:\n{reason}")
+            raise Refusal(
+                dependencies.explain(reason) or f"the component cannot be built:\n{reason}"
+            )
+    for warning in dependencies.warnings():
+        _warn(warning)
     # An interrupted build must not leave an incomplete component.
     partial.replace(out)
 

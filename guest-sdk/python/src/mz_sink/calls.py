@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
-from typing import TypeVar, get_args
+from typing import Any, TypeVar, get_args
 
 from mz_sink import host
 from mz_sink.batch import Batch, HostBatch
 from mz_sink.errors import SinkError, sink_error
-from mz_sink.sink import Context, Description, Envelope, Guarantee, Sink
+from mz_sink.http_errors import library_error
+from mz_sink.sink import Context, Description, Envelope, Guarantee, Page, Sink
 
 T = TypeVar("T")
+
+OPTIONAL_EXPORTS = {
+    "maintenance": ("maintain",),
+    "read-back": ("rows",),
+    "retirement": ("belongings", "retire"),
+}
+"""The methods that a sink needs for each optional interface."""
 
 
 class Calls:
     """One instance of a sink. Its calls raise only `SinkError`."""
 
     def __init__(self, sink: type[Sink]) -> None:
-        self._sink = sink()
+        self._sink: Any = sink()
         for method in ("describe", "open", "checkpoint", "write"):
             if not callable(getattr(self._sink, method, None)):
                 raise TypeError(f"the sink {sink.__name__} has no method {method}")
@@ -38,6 +47,27 @@ class Calls:
 
         self._call("write", run)
 
+    def missing(self, interface: str) -> list[str]:
+        """The methods of an optional interface that the sink does not have."""
+        methods = (OPTIONAL_EXPORTS | getattr(self._sink, "optional_exports", {}))[interface]
+        return [name for name in methods if not callable(getattr(self._sink, name, None))]
+
+    def maintain(self, committed: int) -> None:
+        self._call("maintain", lambda: self._sink.maintain(committed))
+
+    def rows(self, view: int, after: bytes | None, limit: int) -> tuple[str, bytes | None]:
+        def run() -> tuple[str, bytes | None]:
+            assert self._context, "the sink was called before it was opened"
+            return _page(self._sink.rows(self._context.views[view], after, limit))
+
+        return self._call("rows", run)
+
+    def belongings(self) -> list[str]:
+        return self._call("belongings", lambda: _texts(self._sink.belongings()))
+
+    def retire(self, expected: str, keep_data: bool) -> None:
+        self._call("retire", lambda: self._sink.retire(expected, keep_data))
+
     def close(self) -> None:
         close = getattr(self._sink, "close", None)
         if close is None:
@@ -54,7 +84,7 @@ class Calls:
             return run()
         # A SystemExit or a KeyboardInterrupt would end the component without a message.
         except BaseException as raised:
-            raise sink_error(raised, name) from raised
+            raise sink_error(library_error(raised) or raised, name) from raised
 
 
 def _checked(description: object) -> Description:
@@ -71,6 +101,22 @@ def _checked(description: object) -> Description:
                 f"describe() returned the {what} {found}: choose one of {', '.join(allowed)}"
             )
     return description
+
+
+def _page(page: object) -> tuple[str, bytes | None]:
+    if not isinstance(page, Page):
+        raise TypeError(f"read-back must return a Page, not a {type(page).__name__}")
+    if not isinstance(page.next, bytes | str | None):
+        raise TypeError(f"Page.next must be bytes, a str or None, not a {type(page.next).__name__}")
+    rows = page.rows if isinstance(page.rows, str) else json.dumps(list(page.rows))
+    return rows, page.next.encode() if isinstance(page.next, str) else page.next
+
+
+def _texts(texts: Any) -> list[str]:
+    listed = list(texts)
+    if isinstance(texts, str) or not all(isinstance(text, str) for text in listed):
+        raise TypeError("belongings() must return a list of str")
+    return listed
 
 
 def _text_or_none(checkpoint: object) -> str | None:

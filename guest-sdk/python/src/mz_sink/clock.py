@@ -1,4 +1,4 @@
-"""Time, from the host. A component has no clock for Python's own functions."""
+"""Time, from the host. Python's own `time` and `datetime` work too."""
 
 from __future__ import annotations
 

@@ -21,8 +21,9 @@ from mz_sink.sink import Column, Context, Sink, View
 T = TypeVar("T")
 
 
-def component(author: type[Sink]) -> type:
-    """Makes the exports of `materialize:sink/sink` from an author's class."""
+def component(author: type[Sink]) -> dict[str, type]:
+    """Makes the exports from an author's class, by the names that componentize-py looks for. It
+    uses only those that the world exports."""
     calls = Calls(author)
 
     class Component(exports.Sink):  # type: ignore[misc]
@@ -51,7 +52,27 @@ def component(author: type[Sink]) -> type:
         def close(self) -> None:
             calls.close()
 
-    return Component
+    class Maintenance:
+        def run(self, committed: int) -> None:
+            _told(lambda: calls.maintain(committed))
+
+    class ReadBack:
+        def rows(self, view: int, after: bytes | None, max: int) -> Any:
+            return exports.read_back.Page(*_told(lambda: calls.rows(view, after, max)))
+
+    class Retirement:
+        def belongings(self) -> list[str]:
+            return _told(calls.belongings)
+
+        def retire(self, expected: str, keep_data: bool) -> None:
+            _told(lambda: calls.retire(expected, keep_data))
+
+    return {
+        "Sink": Component,
+        "Maintenance": Maintenance,
+        "ReadBack": ReadBack,
+        "Retirement": Retirement,
+    }
 
 
 def _told(call: Callable[[], T]) -> T:

@@ -67,7 +67,7 @@ def sink_error(raised: BaseException, call: str) -> SinkError:
         message, pause = cut(str(raised.message), MESSAGE), raised.retry_after_ms
         return type_of(raised.kind)(cut(str(raised.code), 64), message, retry_after_ms=whole(pause))
     # Before `write`, nothing can have been committed. During `write`, nobody knows.
-    if call == "write":
+    if call in ("write", "retire"):
         kind: type[SinkError] = Unknown
     else:
         kind = Permanent if isinstance(raised, MISTAKES) else Retryable

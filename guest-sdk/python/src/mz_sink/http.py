@@ -14,6 +14,8 @@ from urllib.parse import urlencode
 
 from mz_sink import host
 from mz_sink.errors import Permanent, Retryable, SinkError, Unknown
+from mz_sink.http_errors import HINTS as HINTS
+from mz_sink.http_errors import retry_after_ms, status_error
 
 host.need("http")
 
@@ -23,12 +25,6 @@ REFUSALS: dict[str, Callable[[str], SinkError]] = {
     "maybe-sent": lambda text: Unknown("maybe-sent", text),
     "limit": lambda text: Retryable("http-limit", text),
     "invalid": lambda text: Permanent("invalid-request", text),
-}
-
-HINTS = {
-    401: ": check the secret",
-    403: ": the credentials do not allow this",
-    413: ": send less at once",
 }
 
 
@@ -74,10 +70,7 @@ class Response:
     @property
     def retry_after_ms(self) -> int | None:
         """How long the server asked the client to wait."""
-        for name, factor in (("retry-after-ms", 1), ("retry-after", 1000)):
-            if self.headers.get(name, "").isdigit():
-                return int(self.headers[name]) * factor
-        return None
+        return retry_after_ms(self.headers)
 
     def raise_for_status(self, *accepted: int) -> Response:
         """Returns the response itself when the status is 2xx or one of these. Otherwise raises the
@@ -87,11 +80,7 @@ class Response:
             return self
         # Neither the path nor the body is shown, because both may contain row values.
         origin = "/".join(self._url.split("/", 3)[:3])
-        hint = HINTS.get(status, ": redirects are not followed" if 300 <= status < 400 else "")
-        message = f"{self._method} to {origin} was answered with {status}{hint}"
-        may_help = status >= 500 or status in (408, 425, 429)
-        kind = Retryable if may_help else Permanent
-        raise kind(f"http-{status}", message, retry_after_ms=self.retry_after_ms)
+        raise status_error(status, f"{self._method} to {origin}", self.retry_after_ms)
 
 
 class Exchange:

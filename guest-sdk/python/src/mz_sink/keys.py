@@ -5,8 +5,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Callable
 from typing import Any
 
+json_string: Callable[[str], str] = json.encoder.encode_basestring_ascii
+"""Returns the same as `json.dumps` for a `str`, several times faster."""
 
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 

@@ -1,4 +1,4 @@
-"""Random numbers from the host. Python's own are the same after every start of a component."""
+"""Random numbers from the host. Python's own `random`, `secrets` and `uuid` work too."""
 
 from __future__ import annotations
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -67,6 +68,16 @@ class Context:
     views: tuple[View, ...]
 
 
+@dataclass(frozen=True)
+class Page:
+    """Stored rows of one view, for read-back."""
+
+    rows: str | Sequence[Mapping[str, Any]]
+    """Objects as in `Change.json_row`, or a JSON array of them."""
+    next: bytes | str | None = None
+    """The `after` of the next page; None after the last one."""
+
+
 class Sink(Protocol):
     """Writes batches into a target and keeps a checkpoint there. It is created without
     arguments."""
@@ -91,3 +102,33 @@ class Sink(Protocol):
 
     # A sink may also have `close(self) -> None`. It is called once when the sink is stopped
     # normally.
+
+
+class ReadBack(Protocol):
+    """A sink whose target `verify` and `test` can read. Its world exports `read-back`."""
+
+    def rows(self, view: View, after: bytes | None, limit: int) -> Page:
+        """Returns at most `limit` stored rows, in any order. Together, the pages must have every
+        row that was there throughout."""
+        ...
+
+
+class Maintenance(Protocol):
+    """A sink with housekeeping. Its world exports `maintenance`."""
+
+    def maintain(self, committed: int) -> None:
+        """Does a bounded amount of work, minutes apart. `committed` is the committed frontier."""
+        ...
+
+
+class Retirement(Protocol):
+    """A sink that `retire` can remove from its target. Its world exports `retirement`."""
+
+    def belongings(self) -> Sequence[str]:
+        """Names what the sink has in the target, such as `table orders`, without the checkpoint."""
+        ...
+
+    def retire(self, expected: str, keep_data: bool) -> None:
+        """Removes these things unless `keep_data`, and then the checkpoint `expected`. Called again
+        after a failure."""
+        ...

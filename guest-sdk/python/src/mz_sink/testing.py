@@ -73,6 +73,8 @@ class OpenSink:
         self._context = Context(sink_id, dict(config or {}), tuple(views))
         self._calls = Calls(sink)
         self._time = 1_700_000_000_000
+        self._generation = 1
+        self._has_written = False
         self.committed = self._calls.open(self._context)
         """The checkpoint that the sink has committed, as far as the host knows."""
 
@@ -88,6 +90,9 @@ class OpenSink:
         would get. The default of `expected` is the committed checkpoint."""
         lower, self._time = self._time, self._time + 1000
         batch = MemoryBatch(changes, self._context.views, lower, self._time, snapshot_of)
+        # The host raises the generation before every snapshot but the first.
+        self._generation += bool(snapshot_of and self._has_written)
+        batch.generation, self._has_written = self._generation, True
         next = next or f"checkpoint {self._time}"
         found = self.committed if isinstance(expected, EllipsisType) else expected
         self._calls.write(batch, found, next)
@@ -100,6 +105,28 @@ class OpenSink:
 
     def checkpoint(self) -> str | None:
         return self._calls.checkpoint()
+
+    def rows(self, view: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
+        """Reads all pages of a view back. The default is the first view."""
+        names = [each.name for each in self._context.views]
+        index = 0 if view is None else names.index(view)
+        rows: list[dict[str, Any]] = []
+        after = None
+        while True:
+            page, after = self._calls.rows(index, after, limit)
+            rows += json.loads(page)
+            if after is None:
+                return rows
+
+    def maintain(self) -> None:
+        self._calls.maintain(self._time)
+
+    def belongings(self) -> list[str]:
+        return self._calls.belongings()
+
+    def retire(self, *, keep_data: bool = False) -> None:
+        self._calls.retire(self.committed or "", keep_data)
+        self.committed = None
 
     def close(self) -> None:
         self._calls.close()

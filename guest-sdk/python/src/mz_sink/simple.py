@@ -1,0 +1,213 @@
+"""Sinks that only put and delete rows, or only send events.
+
+The base classes batch the rows and map failures to the contract's errors. The host keeps the
+checkpoint in `checkpoint.store`.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, ClassVar
+
+from mz_sink.batch import Batch, Change
+from mz_sink.errors import MISTAKES, Permanent, Retryable, SinkError, Unknown, describe, place
+from mz_sink.http_errors import library_error, response_error
+from mz_sink.sink import Context, Description, Page, View
+
+MAX_BYTES = 1 << 20
+MAX_ROWS = 1000
+OVERWRITE = "overwrite_on_snapshot"
+JSON_TYPES = {
+    str: "string",
+    int: "integer",
+    float: "number",
+    bool: "boolean",
+    list: "array",
+    dict: "object",
+}
+QUOTE_NO_VALUES = (TypeError, AttributeError, NameError, ImportError)
+"""Exceptions whose messages name types and identifiers. Those of others can quote row values."""
+
+
+class _SimpleSink:
+    name: ClassVar[str]
+    """A short name in lower case."""
+    version: ClassVar[str] = "0.1.0"
+    settings: ClassVar[Mapping[str, type | Mapping[str, Any]]] = {}
+    """The type or JSON Schema of each setting in `[sink]`. Those without a `default` are required."""
+
+    config: dict[str, Any]
+    """The values of the settings."""
+    view: View
+    """The view that the current call is about."""
+
+    def open(self, context: Context) -> None:
+        properties = self._properties().items()
+        defaults = {name: schema["default"] for name, schema in properties if "default" in schema}
+        self.config = defaults | context.config
+
+    def checkpoint(self) -> None:
+        """The host keeps it."""
+
+    def _properties(self) -> dict[str, Mapping[str, Any]]:
+        properties: dict[str, Mapping[str, Any]] = {}
+        for name, kind in self.settings.items():
+            if isinstance(kind, Mapping):
+                properties[name] = kind
+            elif kind in JSON_TYPES:
+                properties[name] = {"type": JSON_TYPES[kind]}
+            else:
+                types = ", ".join(known.__name__ for known in JSON_TYPES)
+                raise TypeError(f"the setting {name} must be a JSON Schema or one of {types}")
+        return properties
+
+    def _schema(self, *methods: str) -> dict[str, Any]:
+        """Also checks that the author has supplied a name and these methods."""
+        if not hasattr(self, "name"):
+            raise TypeError(f'the sink {type(self).__name__} has no name: add `name = "my-sink"`')
+        for method in methods:
+            if not callable(getattr(self, method, None)):
+                raise TypeError(f"the sink {type(self).__name__} has no method {method}")
+        for method in (*methods, "clear", "list"):
+            # Calling it would do nothing, and its rows would count as written.
+            if inspect.iscoroutinefunction(getattr(self, method, None)):
+                raise TypeError(f"{method} must not be async: a sink has no event loop")
+        properties = self._properties()
+        return {
+            "type": "object",
+            "properties": properties,
+            "required": [name for name, schema in properties.items() if "default" not in schema],
+            "additionalProperties": False,
+        }
+
+    def _call(self, method: str, view: View, *arguments: object) -> Any:
+        """Calls a method of the author. Raises the error for what it raises or returns."""
+        self.view = view
+        try:
+            result = getattr(self, method)(*arguments)
+            _check(result)
+        except Exception as raised:  # noqa: BLE001
+            raise _error(raised, method) from None
+        return result
+
+
+class KeyedSink(_SimpleSink):
+    """A sink for a target that stores rows by key. Its guarantee is *leased*.
+
+    Define `put(rows)` and `delete(keys)`. Each gets a list of `Change`s of one view, must be
+    idempotent, and may return only when its change is applied. It may return an HTTP response or
+    several, whose statuses are then checked.
+
+    Optional: `clear(view)` deletes all rows of a view, and is called before each of its snapshots.
+    It also gives retirement. `list(view, after, limit)` returns a `Page` of stored rows for `verify` and `test`.
+    """
+
+    put: Callable[..., object]
+    delete: Callable[..., object]
+    optional_exports: ClassVar[Mapping[str, tuple[str, ...]]] = {
+        "read-back": ("list",),
+        "retirement": ("clear",),
+    }
+    """The methods that the author must define for the interfaces that this class implements."""
+
+    def describe(self) -> Description:
+        schema = self._schema("put", "delete") | {"mz:leased": True}
+        # Only `clear` can replace rows of another shape.
+        if hasattr(self, "clear"):
+            schema["mz:schema-changes"] = True
+        return Description(self.name, self.version, "convergent", "upsert", True, schema)
+
+    def open(self, context: Context) -> None:
+        super().open(context)
+        self._views = context.views
+        for view in context.views:
+            if not view.key:
+                message = (
+                    f"view `{view.name}` needs a key and the upsert envelope: set `source.key`"
+                )
+                raise Permanent("invalid-config", message)
+
+    def write(self, batch: Batch, expected: str | None, next: str) -> None:
+        for view in batch.snapshot_of:
+            if hasattr(self, "clear"):
+                self._call("clear", view, view)
+            # Only the first attempt at the first snapshot is certain to find no older rows.
+            elif batch.generation > 1 and not self.config[OVERWRITE]:
+                raise Permanent(
+                    "snapshot-needs-clear",
+                    f"view `{view.name}` needs a new snapshot, which would leave deleted rows in "
+                    "the target: add `clear` to the sink, or empty the target and set "
+                    f"`{OVERWRITE} = true` in `[sink]`",
+                )
+        for changes in _groups(batch):
+            # Deletes come first, because a new row may take a unique value from a deleted one.
+            for op in ("delete", "put"):
+                if selected := [change for change in changes if change.op == op]:
+                    self._call(op, selected[0].view, selected)
+
+    def rows(self, view: View, after: bytes | None, limit: int) -> Page:
+        return self._call("list", view, view, after, limit)
+
+    def belongings(self) -> list[str]:
+        return [f"rows of {view.name}" for view in self._views]
+
+    def retire(self, expected: str, keep_data: bool) -> None:
+        for view in () if keep_data else self._views:
+            self._call("clear", view, view)
+
+    def _properties(self) -> dict[str, Mapping[str, Any]]:
+        purpose = "Without `clear`, let a new snapshot only put rows. Deleted rows then remain."
+        overwrite = {"type": "boolean", "default": False, "description": purpose}
+        return super()._properties() | {OVERWRITE: overwrite}
+
+
+class EventSink(_SimpleSink):
+    """A sink for a target that takes events. Its guarantee is *at least once*.
+
+    Define `send(events)`. It gets a list of `Change`s of one view, in order, and returns as
+    `KeyedSink.put` does. A repeated event has the same `idempotency_key`.
+    """
+
+    send: Callable[..., object]
+
+    def describe(self) -> Description:
+        schema = self._schema("send")
+        return Description(self.name, self.version, "at-least-once", "upsert", False, schema)
+
+    def write(self, batch: Batch, expected: str | None, next: str) -> None:
+        for events in _groups(batch):
+            self._call("send", events[0].view, events)
+
+
+def _groups(batch: Batch) -> Iterator[list[Change]]:
+    for changes in batch.chunks(MAX_BYTES):
+        for start in range(0, len(changes), MAX_ROWS):
+            yield changes[start : start + MAX_ROWS]
+
+
+def _check(result: Any) -> None:
+    """Raises the error for the first failed response in what a method has returned."""
+    # Some responses are also iterators over their bodies.
+    if hasattr(result, "headers"):
+        if error := response_error(result):
+            raise error
+    # Neither of these has finished its requests yet.
+    elif callable(getattr(result, "wait", None)):
+        _check(result.wait())
+    elif isinstance(result, Iterator | list | tuple | set):
+        for item in result:
+            _check(item)
+
+
+def _error(raised: Exception, method: str) -> SinkError:
+    error = raised if isinstance(raised, SinkError) else library_error(raised)
+    # The checkpoint is with the host and has not moved, so there is nothing to read back.
+    if isinstance(error, Unknown):
+        return Retryable(error.code, error.message, retry_after_ms=error.retry_after_ms)
+    if error:
+        return error
+    if isinstance(raised, QUOTE_NO_VALUES) and raised.__cause__ is None:
+        return Permanent("exception", describe(raised, method))
+    kind = Permanent if isinstance(raised, MISTAKES) else Retryable
+    return kind("exception", f"{method} raised {type(raised).__name__}{place(raised)}")

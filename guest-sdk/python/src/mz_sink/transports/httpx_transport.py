@@ -1,0 +1,33 @@
+"""The transport for `httpx` and its fork `httpx2`. `AsyncClient` has none: there is no event loop."""
+
+from __future__ import annotations
+
+from types import ModuleType
+from typing import Any
+
+from mz_sink.errors import SinkError
+from mz_sink.transports.exchange import is_timeout, send
+
+
+def patch_httpx(httpx: ModuleType) -> None:
+    """Changes `HTTPTransport` in place, because clients and libraries have imported it by name."""
+
+    def handle_request(_: object, request: Any) -> Any:
+        timeout = request.extensions.get("timeout", {}).get("read")
+        url = str(request.url.copy_with(userinfo=b"", fragment=None))
+        try:
+            reply = send(
+                request.method, url, request.headers.multi_items(), request.read(), timeout
+            )
+        except SinkError as error:
+            if is_timeout(error):
+                raise httpx.ReadTimeout(error.message) from error
+            kind = httpx.ReadError if error.code == "maybe-sent" else httpx.ConnectError
+            raise kind(error.message) from error
+        headers = [(name.encode(), value.encode()) for name, value in reply.headers]
+        return httpx.Response(reply.status, headers=headers, stream=httpx.ByteStream(reply.body))
+
+    transport = httpx.HTTPTransport
+    transport.handle_request = handle_request
+    transport.__enter__ = lambda self: self
+    transport.__init__ = transport.__exit__ = transport.close = lambda *_, **__: None

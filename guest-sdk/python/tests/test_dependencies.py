@@ -1,0 +1,93 @@
+import io
+import sys
+import tempfile
+import unittest
+import zipfile
+from contextlib import redirect_stderr
+from pathlib import Path
+
+from mz_sink import build
+from mz_sink.dependencies import Dependencies
+
+WORLD = "world sink { export materialize:sink/sink@0.1.0; %s }"
+SINK = """\
+from mz_sink import KeyedSink
+class Sink(KeyedSink):
+    name = "a"
+    put = delete = print
+"""
+
+
+class DependenciesTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.addCleanup(setattr, sys, "path", sys.path)
+        sys.path = [str(self.root / "site"), *sys.path]
+
+    def write(self, folder: str, files: dict[str, str]) -> None:
+        for name, text in files.items():
+            path = self.root / folder / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text)
+
+    def install(self, name: str, files: dict[str, str], *requirements: str) -> None:
+        info = f"{name.replace('-', '_')}-1.dist-info"
+        lines = [f"Name: {name}", "Version: 1", *(f"Requires-Dist: {r}" for r in requirements)]
+        files = files | {f"{info}/METADATA": "\n".join(lines)}
+        self.write("site", files | {f"{info}/RECORD": "\n".join(f"{file},," for file in files)})
+
+    def found(self, source: str) -> Dependencies:
+        self.write("project", {"sink.py": source})
+        return Dependencies(self.root / "project", ["sink"])
+
+    def test_the_archive_has_what_the_sink_can_import_and_nothing_else(self) -> None:
+        self.install("a-lib", {"a/__init__.py": "", "a/data.json": ""}, "b>=1", "c; extra == 'x'")
+        self.install("b", {"b.py": ""})
+        self.install("c", {"c.py": ""})
+        own = {"own/__init__.py": "import a", "own/.env": "", "unused.py": "", "json/key.pem": ""}
+        self.write("project", own)
+        self.found("import json\ndef later():\n    import own").write(self.root / "bundle.zip")
+        with zipfile.ZipFile(self.root / "bundle.zip") as archive:
+            names = [name for name in archive.namelist() if ".dist-info" not in name]
+        self.assertEqual(
+            names, ["a/__init__.py", "a/data.json", "b.py", "own/__init__.py", "sink.py"]
+        )
+
+    def test_time_zones_are_bundled_only_for_zoneinfo(self) -> None:
+        self.assertTrue(self.found("from zoneinfo import ZoneInfo").has("tzdata"))
+        self.assertFalse(self.found("import datetime").has("tzdata"))
+
+    def test_native_code_and_sockets_are_reported_by_package(self) -> None:
+        self.install("fast-lib", {"fast/__init__.py": "", "fast/_core.cpython-311-x.so": ""})
+        self.install("both", {"both/a.py": "", "both/a.cpython-311-x.so": ""})
+        self.install("raw-lib", {"raw.py": "import socket\nsocket.create_connection(address)"})
+        found = self.found("import fast, both, raw")
+        native, sockets = sorted(found.warnings())
+        self.assertIn("the package `fast-lib` has native code (fast._core)", native)
+        self.assertIn("the package `raw-lib` opens sockets", sockets)
+        for traceback, says in (
+            ("No module named 'fast._core'", "`fast-lib` needs native code"),
+            ('File "/3/fast/__init__.py"\nImportError: cannot', "`fast-lib` needs native code"),
+            ("File \"/3/raw.py\"\nNo module named '_ssl'", "`raw-lib` needs `ssl`"),
+        ):
+            self.assertIn(says, found.explain(traceback) or "")
+        self.assertIsNone(found.explain('File "/3/raw.py"\nValueError'))
+
+    def check(self, module: str, source: str, export: str) -> str:
+        manifest = f'[tool.mz-sink]\nsink = "{module}:Sink"'
+        files = {"pyproject.toml": manifest, "wit/world.wit": WORLD % export}
+        self.write(module, files | {f"{module}.py": source})
+        self.addCleanup(build.host.needed.update, set(build.host.needed))
+        build.host.needed.clear()
+        with redirect_stderr(io.StringIO()) as output:
+            build.check(build.read_project(self.root / module))
+        return output.getvalue()
+
+    def test_the_world_and_the_sink_must_agree_on_optional_exports(self) -> None:
+        export = "export materialize:sink/read-back@0.1.0;"
+        with self.assertRaisesRegex(build.Refusal, "exports read-back.*no method list"):
+            self.check("unlisted", SINK, export)
+        with self.assertRaisesRegex(build.Refusal, "several versions"):
+            self.check("mixed", SINK, export.replace("0.1.0", "0.1.1"))
+        self.assertIn(f"add `{export}`", self.check("unexported", f"{SINK}    list = print", ""))
+        self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
