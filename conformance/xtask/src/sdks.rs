@@ -73,7 +73,8 @@ fn go() -> Result<()> {
     for folder in ["guest-sdk/go", "sinks/examples/kv/go"] {
         println!("{folder}");
         let mut go = Command::new(packages::go()?.join("go"));
-        process::run(go.arg("test").current_dir(process::root()?.join(folder)))?;
+        go.args(["test", "./..."]);
+        process::run(go.current_dir(process::root()?.join(folder)))?;
     }
     Ok(())
 }

@@ -23,12 +23,14 @@ struct Script {
 enum Sdk {
     JavaScript,
     Python,
+    /// `componentize-py` with its defaults, and no SDK.
+    PlainPython,
     /// For C++ and Zig, too.
     C,
     Go,
 }
 
-const SCRIPTS: [Script; 14] = [
+const SCRIPTS: [Script; 16] = [
     Script {
         component: "kv-javascript",
         folder: "sinks/examples/kv/javascript",
@@ -68,6 +70,16 @@ const SCRIPTS: [Script; 14] = [
         component: "trouble-python",
         folder: "conformance/fixtures/guests/trouble-python",
         sdk: Sdk::Python,
+    },
+    Script {
+        component: "minimal-python",
+        folder: "sinks/examples/minimal-python",
+        sdk: Sdk::Python,
+    },
+    Script {
+        component: "plain-python",
+        folder: "conformance/fixtures/guests/plain-python",
+        sdk: Sdk::PlainPython,
     },
     Script {
         component: "kv-c",
@@ -153,6 +165,11 @@ impl Script {
                 python.env("PYTHONPATH", root.join("guest-sdk/python/src"));
                 python
             }
+            Sdk::PlainPython => {
+                let mut tool = Command::new(packages::python()?.with_file_name("componentize-py"));
+                tool.args(["-d", "wit", "-w", "sink", "componentize", "app", "-o"]);
+                return process::run(tool.arg(component).current_dir(&folder));
+            }
             Sdk::C => return compile(&folder, component, &packages::zig()?),
             Sdk::Go => return compile(&folder, component, &packages::go()?),
         };
@@ -165,6 +182,7 @@ impl Script {
         let tools: &[&str] = match self.sdk {
             Sdk::JavaScript => &["guest-sdk/javascript"],
             Sdk::Python => &["guest-sdk/python"],
+            Sdk::PlainPython => &["guest-sdk/python/requirements.lock"],
             // The project crate makes components of what these compilers make.
             Sdk::C => &["guest-sdk/c", "host/project/src"],
             Sdk::Go => &["guest-sdk/go", "host/project/src"],

@@ -36,7 +36,7 @@ const PYTHON: &[Case] = &[
     ("write", "recursion", "recursion"),
     ("write", "exit", "SystemExit"),
     ("write", "file", "file"),
-    ("write", "folder", "a sink has no files"),
+    ("write", "folder", "No such file"),
     ("write", "socket", "a sink has no sockets"),
     ("write", "event-loop", "a sink has no sockets"),
     ("write", "loop", "idle_timeout"),

@@ -4,9 +4,13 @@
 mod crashes;
 mod doors;
 mod exactness;
+mod libraries;
 mod memory;
 mod misbehaviour;
+mod optional_exports;
+mod postgres;
 mod projects;
+mod python;
 mod redis;
 
 /// Makes a test of each function for each language. The function gets the name of the component.
