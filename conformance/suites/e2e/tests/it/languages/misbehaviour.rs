@@ -149,11 +149,10 @@ fn config(world: &World, component: &str, table: &Table, (call, trouble, _): &Ca
     let config = world.config_for(&component, table, target, &sink).unwrap();
     let config = edited(&config, "secrets.turbopuffer_api_key", "secrets.api_key");
     let config = edited(&config, "attempts = 10", "attempts = 1");
-    edited(
-        &config,
-        "[limits]\n",
-        "[limits]\nidle_timeout = \"2s\"\nmemory = \"256MiB\"\n",
-    )
+    // On a busy machine, the other cases could run into a short timeout too.
+    let idle = if *trouble == "loop" { "2s" } else { "20s" };
+    let limits = format!("[limits]\nidle_timeout = \"{idle}\"\nmemory = \"256MiB\"\n");
+    edited(&config, "[limits]\n", &limits)
 }
 
 fn check(((call, trouble, says), ended): (&Case, Ended)) {
