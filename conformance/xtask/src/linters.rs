@@ -129,9 +129,17 @@ fn findings<'a>(report: &'a str, folder: &str) -> Vec<&'a str> {
             .split([':', '('])
             .next()
             .unwrap_or_default();
-        !line.starts_with([' ', '\t', '#']) && !is_exempt(&format!("{folder}{file}"))
+        !line.starts_with([' ', '\t', '#'])
+            && !resolve(folder, file).is_some_and(|file| is_exempt(&file))
     };
     report.lines().filter(counts).collect()
+}
+
+/// The path from the root. `go vet` also reports on imported packages, by paths that leave `folder`.
+fn resolve(folder: &str, file: &str) -> Option<String> {
+    let root = process::root().ok()?;
+    let path = root.join(folder).join(file).canonicalize().ok()?;
+    Some(path.strip_prefix(root).ok()?.to_str()?.to_owned())
 }
 
 fn is_exempt(file: &str) -> bool {
@@ -153,6 +161,7 @@ mod tests {
             findings(report, "sinks/examples/kv/typescript/src/"),
             ["url.ts:3:4: new", "the tool crashed"]
         );
+        assert!(findings("../memory.go:1:2: old", "guest-sdk/go/nethttp/").is_empty());
     }
 
     #[test]
