@@ -39,7 +39,7 @@ impl Problem {
 
     /// The sink does not exist, or belongs to somebody else.
     pub fn unknown_sink() -> Self {
-        let text = "there is no such sink; GET /api/v1/sinks lists them";
+        let text = "there is no such sink; `mz-wasm-sink sinks` and GET /api/v1/sinks list them";
         Self::new(StatusCode::NOT_FOUND, "unknown-sink", text)
     }
 

@@ -187,6 +187,7 @@ impl Record {
             content,
             commits: progress.batches,
             retries: progress.retries,
+            epoch: progress.epoch,
         });
     }
 
@@ -197,10 +198,11 @@ impl Record {
 
     /// Forgets everything but a running worker, before a configuration is tried again.
     pub fn reset_rollout(&self) {
+        let retries = self.progress.snapshot().retries;
         let mut state = self.state();
-        let has_worker = state.activity.is_none();
+        let running = state.rollout.started.filter(|_| state.activity.is_none());
         state.rollout = Rollout {
-            started: state.rollout.started.filter(|_| has_worker),
+            started: running.map(|started| Started { retries, ..started }),
             failed: None,
         };
     }

@@ -21,4 +21,6 @@ pub struct Started {
     pub commits: u64,
     /// Their retries.
     pub retries: u64,
+    /// The epoch of the last of them.
+    pub epoch: Option<u64>,
 }

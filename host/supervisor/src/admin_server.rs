@@ -17,7 +17,7 @@ use crate::resources::SharedResources;
 use crate::source::env;
 
 /// This file in the folder of a sink says that an operator has paused it.
-const PAUSED: &str = "paused";
+pub const PAUSED: &str = "paused";
 
 /// The admin API's listeners, tokens and operations.
 pub struct AdminServer {

@@ -88,6 +88,10 @@ impl Audited {
         }
         // The digests of an upload say what ran. Other details can be long lists of ids.
         let upload = (action == "deploy").then(|| about.to_owned());
+        if upload.is_some() {
+            // The process may end before the outcome is known.
+            tracing::info!(%sink_id, action, by = who, upload, "action started for {name}");
+        }
         let doing = tokio::spawn(async move {
             let done = match admin.audit.begin(&name, action) {
                 Ok(_busy) => work.await,

@@ -44,7 +44,8 @@ impl FromRequestParts<Admin> for Caller {
             });
         }
         let caller = admin.access.caller(&parts.headers).ok_or_else(|| {
-            let text = "send a token of `admin.tokens` in the header `authorization: Bearer TOKEN`";
+            let text = "the token is missing or unknown; send it as `authorization: Bearer TOKEN`, or set \
+                        MZ_WASM_SINK_TOKEN for a command";
             Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
         })?;
         // The other kinds of tokens were released without TLS.

@@ -116,7 +116,12 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
         tenant: name.tenant.clone(),
         sink: "*".into(),
     };
-    let exclusive = admin.audit.begin(&all_sinks, "deploy")?;
+    let exclusive = admin.audit.begin(&all_sinks, "deploy").map_err(|_| {
+        Problem::conflict(
+            "busy",
+            "another upload of this tenant is in progress; try again after it",
+        )
+    })?;
     let upload = receive(request, max_bytes).await?;
     let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(Sha256::digest(bytes)));
     let component = upload.component.as_deref().map(digest);
@@ -189,7 +194,9 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
     if component.is_some() && reference.is_some() {
         return Err(invalid("give either `component` or `reference`".into()));
     }
-    let component = component.map(|text| STANDARD.decode(text)).transpose();
+    let component = component
+        .map(|text| STANDARD.decode(text.replace(['\n', '\r'], "")))
+        .transpose();
     Ok(Upload {
         config,
         component: component

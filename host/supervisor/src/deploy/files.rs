@@ -143,12 +143,18 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| {
-        let text = format!(
-            "the sink's files cannot be changed: {}; the operator must let `serve` write to the \
-             folder `sinks`",
-            error.kind()
-        );
-        Problem::conflict("not-writable", text)
-    })
+    done.unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(|error| {
+            let advice = match error.kind() {
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                    "the operator must let `serve` write to the folder `sinks`"
+                }
+                _ => "tell the operator",
+            };
+            let text = format!(
+                "the sink's files cannot be changed: {}; {advice}",
+                error.kind()
+            );
+            Problem::conflict("not-writable", text)
+        })
 }

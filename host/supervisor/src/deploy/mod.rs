@@ -24,7 +24,7 @@ use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot};
 use tokio::sync::Notify;
 
-use crate::admin_server::sink_name;
+use crate::admin_server::{PAUSED, sink_name};
 use crate::directory::read_directory;
 use crate::launcher::Launcher;
 use crate::resources::SharedResources;
@@ -92,14 +92,8 @@ impl Deployer {
         // After a success this removes the previous component, and otherwise the uploaded one.
         files.remove_unused_components().await;
         if deployed.is_err() {
-            let state = self
-                .resources
-                .serve
-                .state_dir
-                .join(&own.tenant)
-                .join(&own.sink);
             // This fails, as it should, if the folder holds a checkpoint or dead letters.
-            let _ = (!files.exists()).then(|| std::fs::remove_dir(state));
+            let _ = (!files.exists()).then(|| std::fs::remove_dir(self.state_folder(&own)));
         }
         deployed
     }
@@ -120,7 +114,18 @@ impl Deployer {
             (Some(bytes), _) => Some(ComponentPlace::File(files.stage_component(bytes).await?)),
             (None, Some(reference)) => Some(referenced(reference)?),
             (None, None) if proposal.is_self_contained() => None,
-            (None, None) => Some(current_component(&listing, &own, files)?),
+            (None, None) => {
+                let current = current_component(&listing, &own, files)?;
+                if proposal
+                    .component_file()
+                    .is_some_and(|file| file != current.to_string())
+                {
+                    let text = "`component.file` is not a built-in sink, and was not uploaded; name \
+                                the file as the argument of `deploy`, or remove the setting";
+                    return Err(Problem::bad_request("component", text));
+                }
+                Some(current)
+            }
         };
         if let Some(component) = &component {
             proposal.set_component(component);
@@ -143,13 +148,25 @@ impl Deployer {
         } else {
             "it was removed again"
         };
+        let is_unchanged = previous.as_deref() == Some(proposal.text());
         files.write(previous).await?;
         self.directory.reload.notify_one();
         if !files.exists() {
             outcome::stopped(&self.fleet, name, &self.directory.reload).await;
+        } else if !is_unchanged {
+            outcome::replaced(&self.fleet, name, &sink).await;
         }
+        // The causes advise whoever runs the process.
+        let advice = if cause.detail.contains("resnapshot") {
+            ". To keep such a change: `pause` the sink, deploy it again, ask the operator to \
+             `resnapshot` it, and `resume` it"
+        } else if cause.detail.contains("[grants]") {
+            ". Only the operator can change grants"
+        } else {
+            ""
+        };
         let text = format!(
-            "the sink failed to start, so {undone}: {} ({})",
+            "the sink failed to start, so {undone}: {} ({}){advice}",
             cause.detail, cause.code
         );
         Err(Problem::conflict("rolled-back", text))
@@ -194,6 +211,8 @@ impl Deployer {
         files.write(None).await?;
         let has_stopped = outcome::stopped(&self.fleet, name, &self.directory.reload).await;
         files.remove_unused_components().await;
+        // A later sink of this name must not start paused. Usually there is no such file.
+        let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
         let state = if has_stopped {
             "removed"
         } else {
@@ -202,6 +221,14 @@ impl Deployer {
         Ok(format!(
             "{state}; its target, checkpoint and dead letters are kept"
         ))
+    }
+
+    fn state_folder(&self, name: &SinkName) -> PathBuf {
+        self.resources
+            .serve
+            .state_dir
+            .join(&name.tenant)
+            .join(&name.sink)
     }
 
     fn files(&self, name: &SinkName) -> Result<SinkFiles, Problem> {

@@ -1,5 +1,6 @@
 //! Waits until the supervisor has acted on a changed file.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
@@ -11,13 +12,15 @@ use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Succeeds at the first commit of `sink`, or if it runs without an error for [`PROBATION`], as in a
-/// large snapshot.
+/// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
+/// deadline, as in a large snapshot.
 pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Problem> {
     if !sink.enabled {
         return Ok(());
     }
-    let deadline = Instant::now() + PROBATION;
+    // A target that hangs is an error only once a request has timed out.
+    let patience = PROBATION.saturating_add(sink.config.limits.http_timeout.min(5 * PROBATION));
+    let deadline = Instant::now() + patience;
     loop {
         let is_late = Instant::now() >= deadline;
         let record = fleet.get(name);
@@ -26,7 +29,8 @@ pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Re
         }
         if is_late {
             let text = format!(
-                "it got no worker within {PROBATION:?}; other sinks may hold all of `sinks` or `sessions`"
+                "it did not start within {patience:?}: a server does not respond, or other sinks hold \
+                 all of `sinks` or `sessions`"
             );
             return Err(Problem::conflict("no-commit", text));
         }
@@ -46,19 +50,35 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Prob
     if record.wish().is_paused {
         return Some(Ok(()));
     }
-    let retries = progress.retries.saturating_sub(started?.retries);
+    let started = started?;
+    let retries = progress.retries.saturating_sub(started.retries);
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
         let error = record.progress.last_error()?;
         return Some(Err(Problem::conflict(&error.code, error.text)));
     }
-    (is_late || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
+    let has_claimed = progress.epoch != started.epoch;
+    (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
+}
+
+/// Waits until no worker runs `sink`, so that a second attempt does not inherit its failures.
+pub(super) async fn replaced(fleet: &Fleet, name: &Name, sink: &TenantSink) {
+    let runs_it = |record: Arc<Record>| {
+        let started = record.rollout().started;
+        record.has_worker() && started.is_some_and(|started| started.content == sink.content)
+    };
+    let deadline = Instant::now() + PROBATION;
+    while fleet.get(name).is_some_and(runs_it) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// What a sink does after [`started`] has succeeded.
 pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
     match fleet.get(name).filter(|_| sink.enabled) {
         None => "deployed, and disabled by `enabled = false`".into(),
-        Some(record) if record.wish().is_paused => "deployed; it is paused until `resume`".into(),
+        Some(record) if record.wish().is_paused => {
+            "deployed, but not tried: it is paused until `resume`".into()
+        }
         Some(record) => format!("deployed; its state is `{}`", Status::of(&record).state),
     }
 }
@@ -75,4 +95,23 @@ pub(super) async fn stopped(fleet: &Fleet, name: &Name, reload: &tokio::sync::No
         sleep(10 * POLL_INTERVAL).await;
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_that_never_reaches_its_target_has_not_started() {
+        let record = Record::new("acme/a".parse().expect("a name"), "acme.a".into(), false);
+        record.rollout_started(1);
+        assert_eq!(judge(&record, 1, true), None);
+        record.rollout_failed(2, "other", "of another configuration");
+        assert_eq!(judge(&record, 1, true), None);
+        record.rollout_failed(1, "own", "of this one");
+        assert_eq!(
+            judge(&record, 1, false),
+            Some(Err(Problem::conflict("own", "of this one")))
+        );
+    }
 }

@@ -1,6 +1,6 @@
 //! `mz-wasm-sink pause`, `resume` and `restart`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mz_sink_runtime::{Failure, random_seed};
 use reqwest::Method;
@@ -33,7 +33,15 @@ pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
         config,
         place,
     } = arguments;
-    let sink = resolve_name(sink.as_deref(), config.as_deref())?;
+    let sink = resolve_name(sink.as_deref(), config.as_deref()).or_else(|failure| {
+        // A tenant's file has no sink id. `deploy` has named the sink after it.
+        let file = config.as_deref().or(sink.as_deref().map(Path::new));
+        let stem = file
+            .filter(|_| place.address().is_some())
+            .and_then(Path::file_stem);
+        stem.map(|stem| stem.to_string_lossy().into_owned())
+            .ok_or(failure)
+    })?;
     let done = block_on(ask(place, &sink, action, &json!({})))?;
     output::print(&done)
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mz_sink_admin::Problem;
+use mz_sink_connect::tls::CaFile;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
@@ -37,7 +38,13 @@ impl Process {
             let text = format!("{url} is not a URL; write it as http://127.0.0.1:6880");
             return Err(Failure::usage("arguments", text));
         }
-        let tls = mz_sink_registry::tls(ca_file).map_err(|error| Failure::failed("tls", error))?;
+        let mut tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
+        if let Some(path) = ca_file {
+            // Unlike the default verifier, this one accepts what `openssl req -x509` writes.
+            let trusted = CaFile::open(path).map_err(|error| Failure::usage("tls", error))?;
+            tls.dangerous()
+                .set_certificate_verifier(trusted.into_verifier());
+        }
         let client = Client::builder().tls_backend_preconfigured(tls);
         Self::new(client, url.trim_end_matches('/'), token, url)
     }
@@ -85,11 +92,15 @@ impl Process {
     /// When the process cannot be reached, or refuses.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
         let response = request.send().await.map_err(|error| {
-            let text = format!(
-                "{} does not answer: {}; check that the process runs, and its address",
-                self.place,
-                causes(&error.without_url())
-            );
+            let causes = causes(&error.without_url());
+            let advice = if causes.contains("certificate") {
+                "check its certificate, and trust a private one with --ca-file"
+            } else if causes.contains("invalid HTTP version") {
+                "if it uses TLS, write https://"
+            } else {
+                "check that the process runs, and its address"
+            };
+            let text = format!("{} does not answer: {causes}; {advice}", self.place);
             Failure::failed("unreachable", text)
         })?;
         if response.status().is_success() {

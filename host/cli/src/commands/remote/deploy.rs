@@ -81,7 +81,17 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
         }
         let progress = format!("deploying {}, and waiting for its first commit", sink.name);
         drop(output::tell(&progress));
-        sink.send(sink.request(Method::PUT).json(&body)).await
+        let sent = sink.send(sink.request(Method::PUT).json(&body)).await;
+        sent.map_err(|failure| match failure.code() {
+            "unreachable" => {
+                let text = format!(
+                    "{}. The upload may have been applied; see `sinks`",
+                    failure.text()
+                );
+                Failure::failed("unreachable", text)
+            }
+            _ => failure,
+        })
     })
 }
 

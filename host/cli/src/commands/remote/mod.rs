@@ -41,21 +41,22 @@ pub struct ProcessArguments {
         requires = "url"
     )]
     token_env: String,
-    /// A PEM file with further certificate authorities for an https:// address.
+    /// A PEM file with the certificate or authority to trust for an https:// address.
     #[arg(long, value_name = "FILE", env = "MZ_WASM_SINK_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// The socket of a process, if it is not in the usual place.
-    #[arg(long, value_name = "PATH", conflicts_with = "url")]
+    /// The socket of a process, if it is not in the usual place. It overrides the address.
+    #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
 
 impl ProcessArguments {
+    fn address(&self) -> Option<&str> {
+        self.url.as_deref().filter(|_| self.socket.is_none())
+    }
+
     /// Whether a token would leave this machine without TLS.
     fn is_plaintext(&self) -> bool {
-        let url = self
-            .url
-            .as_deref()
-            .and_then(|url| reqwest::Url::parse(url).ok());
+        let url = self.address().and_then(|url| reqwest::Url::parse(url).ok());
         url.is_some_and(|url| {
             let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
             let is_loopback = host
@@ -67,7 +68,7 @@ impl ProcessArguments {
 
     /// All processes that are meant.
     fn processes(&self) -> Result<Vec<Process>, Failure> {
-        if let Some(url) = &self.url {
+        if let Some(url) = self.address() {
             let token = std::env::var(&self.token_env).ok();
             let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
             if token.is_some() && self.is_plaintext() {

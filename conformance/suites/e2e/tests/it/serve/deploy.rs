@@ -35,7 +35,11 @@ struct Fixture {
 impl Fixture {
     async fn start() -> Self {
         let directory = Directory::new(1).await.unwrap();
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        // Like that of `openssl req -x509`, the certificate is its own authority.
+        let mut certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        certificate.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = certificate.self_signed(&key).unwrap();
         let tenant = fs::read_to_string(directory.path("tenants/acme.toml")).unwrap();
         let tenant = tenant.replace("sinks = 10000", "sinks = 1")
             + "deploy_token.file = '../deploy'\nstatus_token.file = '../status'\n\
@@ -43,8 +47,8 @@ impl Fixture {
         let serve = "tls = { cert_file = 'tls.crt', key_file = 'tls.key' }\n\
                      admin.listen = '127.0.0.1:0'";
         for (file, text) in [
-            ("tls.crt", &*identity.cert.pem()),
-            ("tls.key", &identity.signing_key.serialize_pem()),
+            ("tls.crt", &*certificate.pem()),
+            ("tls.key", &key.serialize_pem()),
             ("deploy", DEPLOY),
             ("status", STATUS),
             ("serve.toml", serve),
@@ -156,7 +160,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     assert!(fixture.files().keys().eq(second.keys()));
     fixture.delivers(2).await;
 
-    for action in ["pause s0", "resume s0", "restart s0"] {
+    for action in ["pause s0", "resume s0", "restart s0.toml"] {
         fixture
             .run(STATUS, action)
             .await
@@ -165,6 +169,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     }
     fixture.delivers(3).await;
 
+    fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
     fixture
         .run(DEPLOY, "remove s0")
         .await
@@ -265,8 +270,44 @@ async fn a_refused_upload_changes_nothing() {
     ] {
         fixture.run(token, words).await.assert(code, &[says]);
     }
+    fixture.change("commit.", "component.file = 'v2.wasm'\ncommit.");
+    let unsent = fixture
+        .run(DEPLOY, "deploy -c changed.toml --name s0")
+        .await;
+    unsent.assert(1, &["was not uploaded"]);
     assert!(fixture.files() == before);
     fixture.delivers(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_a_new_key_works() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    fixture.change("key = ['k']", "key = ['k', 'v']");
+    let deploy = "deploy -c changed.toml --name s0";
+    let advice = ["error[rolled-back]", "`pause` the sink, deploy it again"];
+    fixture.run(DEPLOY, deploy).await.assert(1, &advice);
+    fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
+    fixture.run(DEPLOY, deploy).await.prints("not tried");
+    let words = ["resnapshot", "acme/s0", "--yes"].map(AsRef::as_ref);
+    let operator = Host::start_with(&words, fixture.directory.path("").parent().unwrap());
+    operator
+        .unwrap()
+        .end(PATIENCE)
+        .await
+        .unwrap()
+        .prints("acme/s0");
+    fixture.run(DEPLOY, "resume s0").await.prints("acme/s0");
+    fixture.directory.insert(0, 2).await.unwrap();
+    let (_, table, store) = &fixture.directory.sinks[0];
+    let time = store.world.now(table).await.unwrap();
+    let stored = store.committed(time, &mut fixture.host).await.unwrap();
+    let keys: Vec<_> = stored.texts(&table.name).map(|(key, _)| key).collect();
+    assert!(
+        keys.len() == 2 && keys.iter().all(|key| key.contains(",\"v")),
+        "{keys:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
