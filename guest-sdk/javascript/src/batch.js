@@ -30,12 +30,13 @@ const HASH = 64;
  */
 const WIDE = ['int64', 'uint64', 'mz-timestamp'];
 const FLOATS = ['float32', 'float64'];
+const INTEGERS = [...WIDE, 'int16', 'int32', 'uint16', 'uint32'];
 
 /**
  * The separator between two rows. It cannot occur inside a text, because quotes are escaped there.
  */
-const BETWEEN_ROWS = '}},{"i":';
-const BEFORE_VALUES = '"row":';
+const BETWEEN_ROWS = '},{"i":';
+const BEFORE_VALUES = ',"row":';
 
 const encoder = new TextEncoder();
 
@@ -60,6 +61,8 @@ export class Batch {
     for (const layout of layouts) {
       const place = (column) => layout.view.key.indexOf(column.name);
       layout.key.sort((a, b) => place(a) - place(b));
+      const [first, second] = layout.key;
+      layout.integerKey = !second && INTEGERS.includes(first?.type) ? first.name : undefined;
     }
     this.#shared = { sinkId, layouts };
   }
@@ -91,10 +94,12 @@ export class Batch {
       const text = asked(REFUSALS, () => this.#host.nextJson(bytes));
       if (text === undefined || text === null) return;
       const rows = JSON.parse(text);
-      const chunk = { ...this.#shared, host: this.#host, bigint, text, rows: rows.length, keys: [] };
-      const changes = rows.map((row, index) => new Change(row, index, chunk));
-      chunk.changes = changes;
-      if (byteLength(text) <= bytes) yield changes;
+      if (rows.length === 0) continue;
+      const { sinkId, layouts } = this.#shared;
+      const chunk = new Chunk(this.#host, sinkId, layouts[rows[0].view], bigint, text, rows);
+      const changes = changesOf(chunk);
+      // One UTF-16 code unit takes at most three bytes.
+      if (3 * text.length <= bytes || byteLength(text) <= bytes) yield changes;
       else yield* pieces(changes, bytes);
     }
   }
@@ -128,22 +133,44 @@ export class Batch {
     return hashes(this.#host, text).slice(0, HASH);
   }
 
+  digests(texts) {
+    return texts.length === 0 ? [] : hashes(this.#host, texts.join('\n')).split('\n', texts.length);
+  }
+
   reject(change, category, message) {
     asked(REFUSALS, () => this.#host.reject(BigInt(change.position), category, message));
   }
 }
 
-export class Change {
-  constructor(raw, index, chunk) {
-    const layout = chunk.layouts[raw.view];
-    this.op = raw.op;
-    this.view = layout.view;
-    this._raw = raw;
-    this._index = index;
-    this._chunk = chunk;
-    this._layout = layout;
+/** The rows of one pull, which are all of one view. */
+class Chunk {
+  constructor(host, sinkId, layout, bigint, text, rows) {
+    this.host = host;
+    this.sinkId = sinkId;
+    this.layout = layout;
+    this.integerKey = layout.integerKey;
+    this.bigint = bigint;
+    this.text = text;
+    this.rows = rows;
+    this.parts = undefined;
+    this.keys = [];
   }
+}
 
+/** An object literal takes a third less time than a constructor. */
+function changesOf(chunk) {
+  const { rows } = chunk;
+  const { view } = chunk.layout;
+  const { prototype } = Change;
+  const changes = rows.slice();
+  for (let index = 0, count = rows.length; index < count; index += 1) {
+    const raw = rows[index];
+    changes[index] = { __proto__: prototype, op: raw.op, view, _raw: raw, _index: index, _chunk: chunk };
+  }
+  return changes;
+}
+
+export class Change {
   get position() {
     return this._raw.i;
   }
@@ -161,16 +188,12 @@ export class Change {
   }
 
   get row() {
-    this._row ??= exact(this._raw.row, this._layout, this._chunk.bigint ? BigInt : String);
+    this._row ??= exact(this._raw.row, this._chunk.layout, this._chunk.bigint ? BigInt : String);
     return this._row;
   }
 
   get json() {
-    const chunk = this._chunk;
-    chunk.parts ??= partsOf(chunk);
-    const part = chunk.parts[this._index];
-    const values = part.slice(part.indexOf(BEFORE_VALUES) + BEFORE_VALUES.length);
-    return this._index === chunk.rows - 1 ? values : `${values}}`;
+    return (this._chunk.parts ??= partsOf(this._chunk))[2 * this._index + 1];
   }
 
   get size() {
@@ -178,17 +201,13 @@ export class Change {
   }
 
   get key() {
-    const { key } = this._layout;
-    const { row } = this._raw;
-    const texts = [];
-    for (let index = 0; index < key.length; index += 1) {
-      texts.push(textOf(row[key[index].name], key[index].type));
-    }
-    return texts;
+    return keyOf(this._raw.row, this._chunk.layout);
   }
 
   get keyText() {
-    return JSON.stringify(this.key);
+    const name = this._chunk.integerKey;
+    const value = name === undefined ? null : this._raw.row[name];
+    return value === null ? JSON.stringify(this.key) : `["${value}"]`;
   }
 
   get idempotencyKey() {
@@ -198,13 +217,14 @@ export class Change {
   get correlationKey() {
     return keyAt(this._chunk, 2 * this._index + 1);
   }
+}
 
-  _names() {
-    const { sinkId } = this._chunk;
-    const { isSnapshot } = this._layout;
-    const { view, key, ordinal } = this;
-    return { sinkId, isSnapshot, view, time: this._raw.ts, key, ordinal };
+function keyOf(row, { key }) {
+  const texts = [];
+  for (let index = 0; index < key.length; index += 1) {
+    texts.push(textOf(row[key[index].name], key[index].type));
   }
+  return texts;
 }
 
 /** Makes the values exact that the host wrote as text. `row` comes from `JSON.parse`. */
@@ -221,12 +241,14 @@ function exact(row, { wide, floats }, integer) {
 }
 
 /** Each change has two keys, one after the other. */
-function keyAt({ host, changes, keys }, index) {
+function keyAt(chunk, index) {
+  const { host, sinkId, layout, rows, keys } = chunk;
   const piece = Math.floor(index / (2 * KEYED));
   if (keys[piece] === undefined) {
+    const { isSnapshot, view } = layout;
     const texts = [];
-    for (const change of changes.slice(piece * KEYED, (piece + 1) * KEYED)) {
-      const names = change._names();
+    for (const { ts, ord, row } of rows.slice(piece * KEYED, (piece + 1) * KEYED)) {
+      const names = { sinkId, isSnapshot, view, time: ts, key: keyOf(row, layout), ordinal: ord };
       texts.push(idempotencyText(names), correlationText(names));
     }
     keys[piece] = hashes(host, texts.join('\n'));
@@ -241,11 +263,16 @@ function hashes(host, lines) {
 }
 
 /**
- * Returns the text of each row up to the end of its values. All but the last lack a closing brace.
+ * Returns two texts for each row: what precedes its values, and its values. Splitting the whole text
+ * is native code, whereas `slice` is interpreted.
  */
-function partsOf({ text, rows }) {
-  const parts = text.slice(0, -'}]'.length).split(BETWEEN_ROWS);
-  if (parts.length !== rows) {
+function partsOf({ text, rows, layout }) {
+  const body = text.slice(0, -'}]'.length);
+  // A column can have the separator's name, but its value never is an object.
+  const parts = layout.view.columns.some(({ name }) => name === 'row')
+    ? body.replaceAll(`${BEFORE_VALUES}{`, `${BETWEEN_ROWS}{`).split(BETWEEN_ROWS)
+    : body.replaceAll(BETWEEN_ROWS, BEFORE_VALUES).split(BEFORE_VALUES);
+  if (parts.length !== 2 * rows.length) {
     throw permanent('malformed-rows', 'the host sent rows in a form that this SDK does not know');
   }
   return parts;

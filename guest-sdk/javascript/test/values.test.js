@@ -25,6 +25,7 @@ test('every recorded value has its own text again, and its JSON is the host’s'
     const change = only(hosted(expected.json, type));
     const text = expected.text ?? input.text;
     assert.deepEqual(change.key, [text], name);
+    assert.equal(change.keyText, JSON.stringify([text]), name);
     assert.equal(change.json, `{"c":${expected.json}}`, name);
     // The test batch must write the same text as the host.
     assert.equal(token(valueOf(text, type), type), expected.json, name);
@@ -130,4 +131,19 @@ test('a deletion has its key, and other columns are null', async () => {
   assert.equal(found.op, 'delete');
   assert.deepEqual(found.key, ['t', '1']);
   assert.deepEqual(found.row, { a: '1', v: null, b: true });
+});
+
+test('a column may be called as a field of the host’s JSON', async () => {
+  const view = { name: 'v', key: ['i'], columns: { i: 'int32', row: 'text' } };
+  const rows = [
+    { i: 1, row: ',"row":{' },
+    { i: null, row: '},{"i":' },
+  ];
+  const found = await seen(view, [put(rows[0]), put(rows[1])], (batch) =>
+    Array.from(batch, ({ keyText, json }) => [keyText, JSON.parse(json)]),
+  );
+  assert.deepEqual(found, [
+    ['["1"]', rows[0]],
+    ['[null]', rows[1]],
+  ]);
 });
