@@ -1,3 +1,5 @@
+export * from './types/define.js';
+
 /** What a sink promises about its target. */
 export type Guarantee =
   /** Data and checkpoint commit in one transaction: exactly-once state. */
@@ -91,6 +93,31 @@ export interface Sink<Config = Record<string, unknown>> {
   write(batch: Batch, expected: string | undefined, next: string): Awaitable<void>;
   /** Called once when the sink is stopped normally. */
   close?(): Awaitable<void>;
+  /**
+   * For the export `read-back`: returns at most `max` stored rows of a view, in any order. `after` is
+   * the `next` of the previous page.
+   */
+  readBack?(view: View, after: string | undefined, max: number): Awaitable<Page>;
+  /** For the export `retirement`: names what `retire` removes, such as `table orders`. */
+  belongings?(): Awaitable<string[]>;
+  /**
+   * For the export `retirement`: removes the data, unless `keepData` is true, and then the checkpoint
+   * `expected`. Called again after a failure.
+   */
+  retire?(expected: string, keepData: boolean): Awaitable<void>;
+  /**
+   * For the export `maintenance`: does a bounded amount of housekeeping. Called between writes, with
+   * the committed frontier. Readers must not depend on it.
+   */
+  maintain?(committed: bigint): Awaitable<void>;
+}
+
+/** Rows that were read back from the target. */
+export interface Page {
+  /** The rows by column name, or their JSON array. Columns that they lack are not compared. */
+  rows: object[] | string;
+  /** Where the next page begins; absent after the last one. */
+  next?: string | null;
 }
 
 /**
@@ -168,6 +195,8 @@ export interface Batch extends Iterable<Change> {
   chunks<Values = Row>(options?: PullOptions): Iterable<Change<Values>[]>;
   /** The SHA-256 of a text without line breaks, in hex. The host computes it much faster. */
   digest(text: string): string;
+  /** The same for several texts, in one call of the host. */
+  digests(texts: string[]): string[];
   /**
    * An opaque name for the history that a view's rows come from; undefined if there is no such view.
    * It changes when another object takes the view's name, so include it in idempotency keys of your

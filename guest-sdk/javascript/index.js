@@ -2,6 +2,7 @@
 
 export { SinkError, conflict, permanent, retryable, unknown } from './src/error.js';
 export { CheckpointTable } from './src/checkpoint_table.js';
+export { defineSink } from './src/define.js';
 export { VersionedStore } from './src/versioned_store.js';
 export * as clock from './src/clock.js';
 export * as http from './src/http.js';

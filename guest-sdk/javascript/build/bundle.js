@@ -6,7 +6,8 @@ import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 
 import { withoutProperties } from './expressions.js';
-import { WITH_GLOBALS } from './project.js';
+import { usageOf } from './features.js';
+import { NodeOnlyImports } from './node_only.js';
 import { Refusal } from './refusal.js';
 
 const CONTRACT = /^materialize:sink\/([\w-]+)@/;
@@ -16,16 +17,38 @@ const OUTPUT = 'sink.js';
 
 const sdk = (path) => JSON.stringify(fileURLToPath(new URL(`../src/${path}`, import.meta.url)));
 
-/** The code, and the map from its lines to the author's. */
+/** The code, the map from its lines to the author's, and the features of the engine that it needs. */
 export async function bundle(project) {
-  const { source, folder } = project;
+  const { source, capabilities, exported = [] } = project;
+  const author = `import * as author from ${JSON.stringify(source)};`;
+  // The SDK mentions every global, so this pass leaves it out.
+  const own = await compile(project, `${author} export default author.default;`, {
+    external: ['mz-wasm-sink-sdk'],
+  });
+  const usage = usageOf(own.code, capabilities);
+  const withOptional = `
+    import { optionalExports } from ${sdk('optional.js')};
+    const extend = (sink, call) => optionalExports(sink, call, ${JSON.stringify(exported)});
+    export const sink = component(author.default, extend);
+    export const { maintenance, readBack, retirement } = sink;
+  `;
   // The globals must be set before any module of the author or of a library uses them.
   const entry = `
     import '${GLOBALS}';
-    import * as author from ${JSON.stringify(source)};
+    ${author}
     import { component } from ${sdk('component.js')};
-    export const sink = component(author.default);
+    ${exported.length > 0 ? withOptional : 'export const sink = component(author.default);'}
   `;
+  const { code, map, imports } = await compile(project, entry, {
+    plugins: [globals(project, usage)],
+  });
+  checkCapabilities(project, imports);
+  return { code: withoutProperties(code), map: JSON.parse(map), features: usage.features };
+}
+
+async function compile(project, entry, { external = [], plugins = [] }) {
+  const { folder } = project;
+  const nodeOnly = new NodeOnlyImports(isBuiltin);
   let result;
   try {
     result = await build({
@@ -42,28 +65,33 @@ export async function bundle(project) {
       conditions: ['mz-sink-component', 'module'],
       logLevel: 'silent',
       absWorkingDir: folder,
-      plugins: [globals(project), contract(project), noNode()],
+      external,
+      plugins: [...plugins, contract(project), nodeOnly.plugin()],
     });
   } catch (error) {
     if (!error.errors) throw error;
-    throw new Refusal(error.errors.map(shown).join('\n'));
+    throw new Refusal(nodeOnly.explain(error.errors).map(shown).join('\n'));
   }
-  checkCapabilities(project, result.metafile.outputs[OUTPUT].imports);
-  const [map, code] = [`${OUTPUT}.map`, OUTPUT].map((name) =>
-    result.outputFiles.find(({ path }) => path.endsWith(name)),
+  const [map, code] = [`${OUTPUT}.map`, OUTPUT].map(
+    (name) => result.outputFiles.find(({ path }) => path.endsWith(name)).text,
   );
-  return { code: withoutProperties(code.text), map: JSON.parse(map.text) };
+  return { code, map, imports: result.metafile.outputs[OUTPUT].imports };
 }
 
-/** The engine's global objects, implemented with the capabilities that the world imports. */
-function globals({ capabilities, folder }) {
-  const present = WITH_GLOBALS.filter((name) => capabilities.includes(name));
-  const absent = WITH_GLOBALS.filter((name) => !capabilities.includes(name));
-  const lines = present.map(
-    (name) => `import { install as ${name} } from ${sdk(`globals/${name}.js`)}; ${name}();`,
-  );
-  lines.push(`import { without } from ${sdk('globals/absent.js')};`);
-  lines.push(`without(${JSON.stringify(absent)});`);
+/** Adapts the engine's global objects to the features that it keeps and the imports of the world. */
+function globals({ capabilities, folder }, { features, hasEventLoop, usesFetch }) {
+  const install = (name, options = {}) =>
+    `import { install as ${name} } from ${sdk(`globals/${name}.js`)}; ${name}(${JSON.stringify(options)});`;
+  const lines = [
+    `import { keepOnly } from ${sdk('globals/absent.js')};`,
+    `keepOnly(${JSON.stringify(hasEventLoop ? [...features, 'timers'] : features)});`,
+  ];
+  if (features.includes('random')) lines.push(install('random'));
+  if (hasEventLoop) lines.push(install('event_loop'));
+  if (capabilities.includes('log')) lines.push(install('log'));
+  if (capabilities.includes('http') && usesFetch) {
+    lines.push(install('http', { hasEngineFetch: features.includes('http') }));
+  }
   return {
     name: 'globals',
     setup(build) {
@@ -96,19 +124,6 @@ function contract({ versions }) {
         external: true,
         sideEffects: false,
       }));
-    },
-  };
-}
-
-function noNode() {
-  return {
-    name: 'no-node',
-    setup(build) {
-      build.onResolve({ filter: /^(node:)?[\w/]+$/ }, ({ path, importer }) => {
-        if (!isBuiltin(path)) return undefined;
-        const text = `${path} is a part of Node, and a sink runs without Node: use fetch, and packages that also run in browsers`;
-        return { errors: [{ text, detail: importer }] };
-      });
     },
   };
 }

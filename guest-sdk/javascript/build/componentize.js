@@ -1,4 +1,4 @@
-// Makes a component without WASI from one module.
+// Makes a component from one module.
 
 import { cp, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { DEFAULT_FEATURES, componentize as build } from '@bytecodealliance/compo
 import { loadingError } from './loading.js';
 import { Refusal } from './refusal.js';
 
-export async function componentize({ folder, world }, { code, map }, out) {
+export async function componentize({ folder, world }, { code, map, features }, out) {
   const work = await mkdtemp(join(tmpdir(), 'mz-sink-build-'));
   try {
     const sourcePath = join(work, 'sink.js');
@@ -21,7 +21,7 @@ export async function componentize({ folder, world }, { code, map }, out) {
       sourcePath,
       witPath,
       worldName: world,
-      disableFeatures: DEFAULT_FEATURES,
+      disableFeatures: DEFAULT_FEATURES.filter((feature) => !features.includes(feature)),
     });
     // An interrupted build must not leave an incomplete component.
     await writeFile(`${out}.partial`, component);

@@ -9,7 +9,7 @@ const SDK = fileURLToPath(new URL('..', import.meta.url));
 
 /** What was thrown and where, or undefined when the tool says something else. */
 export function loadingError(message, map, folder) {
-  const called = /unknown imported function: 'materialize:sink\/([\w-]+)@/.exec(message)?.[1];
+  const called = /unknown imported function: '(?:materialize:sink\/)?([\w:/-]+)@/.exec(message)?.[1];
   if (called) {
     return `the sink uses ${called} while it is loaded, but there is no host yet: use it in \`open\` or later`;
   }

@@ -4,13 +4,11 @@ import { readFile } from 'node:fs/promises';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { OPTIONAL } from '../src/optional.js';
 import { Refusal } from './refusal.js';
 
-/** The interfaces of the contract that global objects of the engine are implemented with. */
-export const WITH_GLOBALS = ['http', 'log', 'clock', 'random'];
-
 /** The interfaces of the contract that a world may import, apart from the one for the rows. */
-const CAPABILITIES = [...WITH_GLOBALS, 'postgres', 'redis'];
+const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
 
 /** The versions of the contract that this SDK is for. A world may mix them. */
 const CONTRACTS = ['0.1.0', '0.1.1'];
@@ -31,7 +29,7 @@ export async function readProject(folder) {
   return { folder, name, source: join(folder, source), ...readWorld(world) };
 }
 
-/** Returns the name of the world, the version of each interface, and the capabilities. */
+/** Returns the name of the world, the version of each interface, the capabilities and the optional exports. */
 function readWorld(text) {
   const code = text.replace(/\/\/.*$/gm, '');
   const world = /\bworld\s+([\w-]+)/.exec(code)?.[1];
@@ -53,7 +51,8 @@ function readWorld(text) {
   const imports = [...code.matchAll(/\bimport\s+materialize:sink\/([\w-]+)/g)].map(
     ([, name]) => name,
   );
-  return { world, versions, capabilities: CAPABILITIES.filter((name) => imports.includes(name)) };
+  const capabilities = CAPABILITIES.filter((name) => imports.includes(name));
+  return { world, versions, capabilities, exported: Object.keys(OPTIONAL).filter((name) => versions.has(name)) };
 }
 
 async function read(folder, name, purpose) {

@@ -11,8 +11,11 @@ const GUARANTEES = ['transactional', 'convergent', 'at-least-once'];
 const ENVELOPES = ['upsert', 'diff'];
 const NO_SETTINGS = { type: 'object', additionalProperties: false };
 
-/** Makes the exports of `materialize:sink/sink` from a sink object or class. */
-export function component(author) {
+/**
+ * Makes the exports of `materialize:sink/sink` from a sink object or class. `extend` makes those of
+ * the optional interfaces, so that other components do not contain their code.
+ */
+export function component(author, extend) {
   const sink = typeof author === 'function' ? new author() : author;
   for (const method of ['describe', 'open', 'checkpoint', 'write']) {
     if (typeof sink?.[method] !== 'function') {
@@ -36,9 +39,11 @@ export function component(author) {
   };
 
   return {
+    ...extend?.(sink, (name, run) => call(name, () => settled(run(context), name))),
     describe: () => description,
     open: (opened) =>
       call('open', async () => {
+        adapt(opened);
         context = contextOf(opened);
         return textOrNone(await settled(sink.open(context), 'open'));
       }),
@@ -46,7 +51,6 @@ export function component(author) {
       call('checkpoint', async () => textOrNone(await settled(sink.checkpoint(), 'checkpoint'))),
     write: (batch, expected, next) =>
       call('write', async () => {
-        adapt(batch);
         try {
           await settled(sink.write(new Batch(batch, context), expected, next), 'write');
         } finally {

@@ -3,6 +3,7 @@
 import { start as startAtHost } from '#host/http';
 import { asked } from './asked.js';
 import { permanent, retryable, unknown } from './error.js';
+import { retryAfterOf, statusError } from './status.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
 
@@ -13,12 +14,6 @@ const REFUSALS = {
   'maybe-sent': (text) => unknown('maybe-sent', text),
   limit: (text) => retryable('http-limit', text),
   invalid: (text) => permanent('invalid-request', text),
-};
-
-const HINTS = {
-  401: ': check the secret',
-  403: ': the credentials do not allow this',
-  413: ': send less at once',
 };
 
 export function send(request) {
@@ -97,21 +92,7 @@ export class Answer {
   }
 
   get retryAfterMs() {
-    const number = (name) =>
-      /^\d+$/.test(this.header(name) ?? '') ? Number(this.header(name)) : undefined;
-    return (
-      number('retry-after-ms') ?? scaled(number('retry-after'), 1000) ?? this.#untilRetryDate()
-    );
-  }
-
-  /** Both dates are of the server's clock, because others may differ. */
-  #untilRetryDate() {
-    const date = (name) => {
-      const text = this.header(name) ?? '';
-      return text.endsWith(' GMT') ? Date.parse(text) : NaN;
-    };
-    const pause = date('retry-after') - date('date');
-    return Number.isNaN(pause) ? undefined : Math.max(pause, 0);
+    return retryAfterOf((name) => this.header(name));
   }
 
   expect(...others) {
@@ -119,11 +100,7 @@ export class Answer {
     if (this.ok || others.includes(status)) return this;
     // Neither the path nor the body is shown, because both may contain row values.
     const { method, url } = this.#request;
-    const redirect = status >= 300 && status < 400 ? ': redirects are not followed' : '';
-    const message = `${method} to ${originOf(url)} was answered with ${status}${HINTS[status] ?? redirect}`;
-    const mayHelp = status >= 500 || [408, 425, 429].includes(status);
-    const { retryAfterMs } = this;
-    throw (mayHelp ? retryable : permanent)(`http-${status}`, message, { retryAfterMs });
+    throw statusError(`${method} to ${originOf(url)}`, status, this.retryAfterMs);
   }
 }
 
@@ -144,8 +121,4 @@ function bytesOf(body) {
 
 function originOf(url) {
   return /^[a-z]+:\/\/[^/?#]*/i.exec(url)?.[0] ?? 'the server';
-}
-
-function scaled(number, factor) {
-  return number === undefined ? undefined : number * factor;
 }

@@ -19,9 +19,9 @@ const encoder = new TextEncoder();
 let copies = [];
 let dealloc;
 
-/** `batch` is an object of componentize-js. In a test, it is not, and nothing happens. */
-export function adapt(batch) {
-  const evaluate = batch.constructor.constructor;
+/** `object` is an object of componentize-js. In a test, it is not, and nothing happens. */
+export function adapt(object) {
+  const evaluate = object.constructor.constructor;
   const areThere = NAMES.map((name) => `typeof ${name} === 'function'`).join(' && ');
   if (dealloc || !evaluate(`return ${areThere}`)()) return;
   dealloc = evaluate('noting', 'encoded', REPLACE)(noting, encoded);

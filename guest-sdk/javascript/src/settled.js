@@ -1,11 +1,11 @@
-// Waits for a promise of the sink. Only the sink itself can settle it.
+// Waits for a promise of the sink, and reports one that nothing can settle.
 
+import { mayHaveTasks } from '#host/event_loop';
 import { free } from './passed.js';
 
 /**
  * If this many turns of the engine's queue pass without a call to the host, nothing more will
- * happen. This takes a second or more. A component has no timers, so a promise that waits for one
- * would trap.
+ * happen. This takes a second or more. The engine itself would trap without a message.
  */
 const TURNS = 1_000_000;
 
@@ -29,9 +29,11 @@ export async function settled(value, call) {
   };
   promise.then(settle, settle);
   for (progress(); !isSettled; turns += 1) {
+    // Timers and requests make no progress while this loop keeps the queue busy.
+    if (turns % 16 === 0 && mayHaveTasks()) break;
     if (turns > TURNS) {
       throw new Error(
-        `the promise of ${call} is never settled: a sink can wait only for \`fetch\` and the host`,
+        `the promise of ${call} is never settled: a sink can wait only for timers, \`fetch\` and the host`,
       );
     }
     await undefined;

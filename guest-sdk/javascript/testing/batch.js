@@ -13,7 +13,7 @@ export class MemoryBatch {
   #next = 0;
   rejected = [];
 
-  constructor(changes, { views, lower, upper, snapshotOf, isFirst }) {
+  constructor(changes, { views, lower, upper, snapshotOf, isFirst, generation }) {
     const ordinals = new Map();
     this.#rows = changes.map((change, position) => {
       const view =
@@ -30,7 +30,7 @@ export class MemoryBatch {
       lower,
       upper,
       committed: isFirst ? undefined : lower,
-      generation: 1n,
+      generation,
       epoch: 1n,
       rows: count,
       bytes: count * 100n,

@@ -30,11 +30,22 @@ export interface OpenSink {
   /** Writes one batch. Throws the `SinkError` that the host would get. */
   write(
     changes: TestChange[],
-    options?: { snapshotOf?: string[]; expected?: string | undefined; next?: string },
+    options?: {
+      snapshotOf?: string[];
+      expected?: string | undefined;
+      next?: string;
+      /** 1 by default. The host raises it for each further snapshot. */
+      generation?: bigint;
+    },
   ): Promise<{ rejected: { row: number; category: string; message: string }[] }>;
   /** Calls `open` again, as the host does after a failure. */
   reopen(): Promise<string | undefined>;
   checkpoint(): Promise<string | undefined>;
+  /** Reads all pages of a view, by default the first one. */
+  readBack(view?: string, max?: number): Promise<Values[]>;
+  belongings(): Promise<string[]>;
+  retire(options?: { keepData?: boolean }): Promise<void>;
+  maintain(): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -53,7 +64,7 @@ export interface TestRequest {
   json(): any;
 }
 
-/** Answers all requests from now on. A body that is not text is sent as JSON. */
+/** Answers all requests of `http` and `fetch` from now on. A body that is not text is sent as JSON. */
 export function fakeHttp(
   handler: (request: TestRequest) => {
     status?: number;

@@ -2,18 +2,27 @@
 
 import { component } from '../src/component.js';
 import { SinkError } from '../src/error.js';
+import { optionalExports } from '../src/optional.js';
+import { install as installFetch } from '../src/globals/http.js';
 import { MemoryBatch } from './batch.js';
+import { fakeHttp as answerRequests } from './host/http.js';
 
-export { fakeHttp, maybeSent, notSent } from './host/http.js';
+export { maybeSent, notSent } from './host/http.js';
 export { pauses } from './host/clock.js';
 export { lines as logLines } from './host/log.js';
 export { connectionLost, fakePostgres, refused } from './host/postgres.js';
 export { fakeRedis, redisFailure } from './host/redis.js';
 export { pglite } from './pglite.js';
 
+/** Answers all requests of `http` and `fetch` from now on, and records them. */
+export function fakeHttp(handler) {
+  installFetch();
+  return answerRequests(handler);
+}
+
 /** Creates and opens a sink, and returns an object whose methods call it. */
 export async function open(author, { config = {}, sinkId = 'test', views }) {
-  const exports = component(author);
+  const exports = component(author, optionalExports);
   const wireViews = views.map(wireView);
   const context = { sinkId, config: JSON.stringify(config), views: wireViews };
   const committed = await failing(exports.open(context));
@@ -35,7 +44,7 @@ class OpenSink {
   }
 
   async write(changes, options = {}) {
-    const { snapshotOf = [] } = options;
+    const { snapshotOf = [], generation = 1n } = options;
     const expected = 'expected' in options ? options.expected : this.committed;
     const lower = this.#time;
     const upper = lower + 1000n;
@@ -46,6 +55,7 @@ class OpenSink {
       upper,
       snapshotOf,
       isFirst: expected === undefined,
+      generation,
     });
     await failing(this.#exports.write(batch, expected, next));
     this.committed = next;
@@ -59,6 +69,30 @@ class OpenSink {
 
   checkpoint() {
     return failing(this.#exports.checkpoint());
+  }
+
+  async readBack(view = this.#context.views[0].name, max = 1000) {
+    const index = this.#context.views.findIndex(({ name }) => name === view);
+    if (index < 0) throw new Error(`there is no view ${view}`);
+    const rows = [];
+    let page;
+    do {
+      page = await failing(this.#exports.readBack.rows(index, page?.next, max));
+      rows.push(...JSON.parse(page.rows));
+    } while (page.next);
+    return rows;
+  }
+
+  belongings() {
+    return failing(this.#exports.retirement.belongings());
+  }
+
+  retire({ keepData = false } = {}) {
+    return failing(this.#exports.retirement.retire(this.committed ?? '', keepData));
+  }
+
+  maintain() {
+    return failing(this.#exports.maintenance.run(this.#time));
   }
 
   close() {

@@ -1,48 +1,37 @@
-// Globals that the engine offers but this component does not have. Without this module, the engine
-// would return a wrong value or stop the component without a message. Here, each call says how to
-// get the feature.
+// Globals whose part of WASI the build left out, because the code does not mention them. Without this
+// module, the engine would return a wrong value or stop the component without a message.
 
 import { permanent } from '../error.js';
-import { running } from '../running.js';
 import { replaceDate } from './date.js';
 
-const refuse = (what, remedy) => () => {
-  throw permanent('not-there', `${what} is not available in this sink: ${remedy}`);
-};
-
-const byImport = (what, name) =>
-  refuse(what, `add \`import materialize:sink/${name}@0.1.0;\` to wit/world.wit`);
-
-const noTimers = (what) =>
-  refuse(
-    what,
-    'there are no timers; wait with `clock.sleep`, or throw `retryable` with `retryAfterMs` to be called again later',
+const refuse = (name) => () => {
+  throw permanent(
+    'not-there',
+    `${name} is not available, because the build did not find that name in the code: use it by name`,
   );
+};
 
 const ABSENT = {
   http() {
-    globalThis.fetch = byImport('fetch', 'http');
+    globalThis.fetch = refuse('fetch');
   },
-  // The engine discards what is written to the console.
-  log() {},
-  clock() {
-    const refused = byImport('the time', 'clock');
-    replaceDate(refused);
-    performance.now = refused;
+  clocks() {
+    replaceDate(refuse('Date'));
+    performance.now = refuse('performance');
   },
   random() {
-    const ofEngine = Math.random;
-    const refused = byImport('randomness', 'random');
-    Math.random = () => (running() ? refused() : ofEngine());
-    Object.defineProperty(crypto, 'getRandomValues', { value: refused });
-    Object.defineProperty(crypto, 'randomUUID', { value: refused });
+    Math.random = refuse('Math.random');
+    Object.defineProperty(crypto, 'getRandomValues', { value: refuse('crypto') });
+    Object.defineProperty(crypto, 'randomUUID', { value: refuse('crypto') });
   },
   timers() {
-    globalThis.setTimeout = noTimers('setTimeout');
-    globalThis.setInterval = noTimers('setInterval');
+    globalThis.setTimeout = refuse('setTimeout');
+    globalThis.setInterval = refuse('setInterval');
   },
 };
 
-export function without(capabilities) {
-  for (const capability of [...capabilities, 'timers']) ABSENT[capability]();
+export function keepOnly(features) {
+  for (const [feature, remove] of Object.entries(ABSENT)) {
+    if (!features.includes(feature)) remove();
+  }
 }

@@ -1,4 +1,4 @@
-// A `Date` that uses the host's clock.
+// A `Date` that gets the current time from a function.
 
 import { running } from '../running.js';
 

@@ -1,4 +1,5 @@
-// The global `fetch`. It has the same grants and limits as `http`.
+// The global `fetch` of a world that imports `http`. Unlike the engine's, it throws sink errors,
+// which say whether the request was sent.
 
 import { start } from '../http.js';
 
@@ -45,6 +46,11 @@ async function bodyOf(body) {
   return { body: await whole.arrayBuffer(), type: whole.headers?.get('content-type') ?? body.type };
 }
 
-export function install() {
-  globalThis.fetch = fetch;
+/** Only the engine's `fetch` can be aborted while it waits, so it gets requests with a signal. */
+export function install({ hasEngineFetch = false } = {}) {
+  const ofEngine = globalThis.fetch;
+  globalThis.fetch = (resource, options) => {
+    const signal = options?.signal ?? resource?.signal;
+    return (hasEngineFetch && signal ? ofEngine : fetch)(resource, options);
+  };
 }

@@ -2,12 +2,13 @@
 // version that it is based on, so one compare-and-set covers rows and checkpoint.
 
 import { VersionedStore, conflict, log } from 'mz-wasm-sink-sdk';
-import type { Batch, Context, Description, Sink } from 'mz-wasm-sink-sdk';
+import type { Batch, Context, Description, Page, Sink, View } from 'mz-wasm-sink-sdk';
 
 type Config = { url: string; store: string };
 
 export default class implements Sink<Config> {
   private store!: VersionedStore;
+  private views: View[] = [];
 
   describe(): Description {
     const text = { type: 'string' };
@@ -27,6 +28,7 @@ export default class implements Sink<Config> {
 
   open({ config, views }: Context<Config>) {
     log.info('opened', { store: config.store, views: views.length });
+    this.views = views;
     this.store = new VersionedStore(`${config.url}/stores/${encodeURIComponent(config.store)}`);
     return this.checkpoint();
   }
@@ -51,6 +53,27 @@ export default class implements Sink<Config> {
       this.patch(`{"set":{${rows}}}`);
     }
     this.patch(`{"set":{"checkpoint":${JSON.stringify(next)}}}`);
+  }
+
+  // For `verify`.
+  readBack(view: View, after: string | undefined, max: number): Page {
+    const query = new URLSearchParams({ prefix: `${view.name}/[`, limit: String(max) });
+    if (after !== undefined) query.set('after', after);
+    const answer = this.store.read(`?${query}`);
+    const { items, next } = answer.ok ? answer.json() : { items: [], next: null };
+    return { rows: items.map((item: { value: object }) => item.value), next };
+  }
+
+  // For `retire`.
+  belongings() {
+    return this.views.map((view) => `keys ${view.name}/*`);
+  }
+
+  retire(expected: string, keepData: boolean) {
+    const stored = this.checkpoint();
+    if (stored !== expected) throw conflict(stored);
+    const prefixes = keepData ? [] : this.views.map((view) => `${view.name}/[`);
+    this.patch(JSON.stringify({ delete_prefix: prefixes, set: { checkpoint: null } }));
   }
 
   private patch(body: string) {

@@ -22,6 +22,7 @@ export default class Sink {
 
   open({ config, views }) {
     log.info('opened', { store: config.store, views: views.length });
+    this.views = views;
     this.store = new VersionedStore(`${config.url}/stores/${encodeURIComponent(config.store)}`);
     return this.checkpoint();
   }
@@ -46,6 +47,27 @@ export default class Sink {
       this.patch(`{"set":{${rows}}}`);
     }
     this.patch(`{"set":{"checkpoint":${JSON.stringify(next)}}}`);
+  }
+
+  // For `verify`.
+  readBack(view, after, max) {
+    const query = new URLSearchParams({ prefix: `${view.name}/[`, limit: String(max) });
+    if (after !== undefined) query.set('after', after);
+    const answer = this.store.read(`?${query}`);
+    const { items, next } = answer.ok ? answer.json() : { items: [], next: null };
+    return { rows: items.map((item) => item.value), next };
+  }
+
+  // For `retire`.
+  belongings() {
+    return this.views.map((view) => `keys ${view.name}/*`);
+  }
+
+  retire(expected, keepData) {
+    const stored = this.checkpoint();
+    if (stored !== expected) throw conflict(stored);
+    const prefixes = keepData ? [] : this.views.map((view) => `${view.name}/[`);
+    this.patch(JSON.stringify({ delete_prefix: prefixes, set: { checkpoint: null } }));
   }
 
   patch(body) {

@@ -1,0 +1,318 @@
+// Makes a whole sink from `put` and `delete`, or from `send`. The host keeps the checkpoint.
+
+import { permanent, retryable } from './error.js';
+import { requestError, responseError } from './status.js';
+
+/** @typedef {import('../index.js').Batch} Batch */
+/** @typedef {import('../index.js').Change} Change */
+/** @typedef {import('../index.js').Sink} Sink */
+/** @typedef {import('../index.js').View} View */
+/** @typedef {import('../index.js').SettingTypes} SettingTypes */
+/** @typedef {import('../index.js').Settings<SettingTypes>} Settings */
+/** @typedef {import('../index.js').KeyedSinkDefinition<SettingTypes>} Keyed */
+/** @typedef {import('../index.js').EventSinkDefinition<SettingTypes>} Events */
+
+const MAX_BYTES = 1 << 20;
+const MAX_ROWS = 1000;
+
+const SETTING_TYPES = ['string', 'integer', 'number', 'boolean'];
+
+const OVERWRITE = {
+  type: 'boolean',
+  default: false,
+  description: 'Without `clear`, let a new snapshot only put rows. Deleted rows then remain.',
+};
+
+/**
+ * @param {Keyed | Events} definition
+ * @returns {Sink}
+ */
+export function defineSink(definition) {
+  const has = (/** @type {string} */ name) => typeof Object(definition)[name] === 'function';
+  const isKeyed = has('put') && has('delete') && !has('send');
+  const isEvents = has('send') && !['put', 'delete', 'clear', 'list'].some(has);
+  if (typeof definition?.name !== 'string' || !(isKeyed || isEvents)) {
+    throw new TypeError(
+      'defineSink needs a name, and either `put` and `delete` (with optional `clear` and `list`) or `send`',
+    );
+  }
+  return isKeyed
+    ? keyedSink(/** @type {Keyed} */ (definition))
+    : eventSink(/** @type {Events} */ (definition));
+}
+
+/**
+ * @param {Keyed} definition
+ * @returns {Sink}
+ */
+function keyedSink(definition) {
+  const { name, version = '0.1.0' } = definition;
+  const [clear, list] = [definition.clear?.bind(definition), definition.list?.bind(definition)];
+  const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE });
+  // Only `clear` can replace rows of another shape.
+  const config = { ...schema, 'mz:leased': true, ...(clear && { 'mz:schema-changes': true }) };
+  let settings = /** @type {Settings} */ ({});
+  let views = /** @type {View[]} */ ([]);
+
+  /** @type {Sink} */
+  const sink = {
+    describe: () => ({
+      name,
+      version,
+      guarantee: 'convergent',
+      envelope: 'upsert',
+      netted: true,
+      config,
+    }),
+    open(context) {
+      settings = withDefaults(context.config, schema);
+      views = context.views;
+      views.forEach(checkView);
+      return undefined;
+    },
+    checkpoint: () => undefined,
+    async write(batch) {
+      for (const view of batch.snapshotOf) {
+        if (clear) await checked('clear', () => clear(view, { settings, view }));
+        // Each attempt at a snapshot has a new generation, and an interrupted one leaves rows too.
+        else if (batch.generation > 1n && !settings.overwrite_on_snapshot) {
+          throw permanent(
+            'snapshot-needs-clear',
+            `view \`${view.name}\` needs a new snapshot, which would leave deleted rows in the target: add \`clear\` to the sink, or empty the target and set \`overwrite_on_snapshot = true\` in \`[sink]\``,
+          );
+        }
+      }
+      for (const changes of groupsOf(batch)) {
+        const context = { settings, view: changes[0].view };
+        const { put, delete: deleted } = rowsOf(batch, changes);
+        // Deletes come first, because a new row may take a unique value from a deleted one.
+        if (deleted.length > 0) await checked('delete', () => definition.delete(deleted, context));
+        if (put.length > 0) await checked('put', () => definition.put(put, context));
+      }
+    },
+  };
+  if (list) {
+    sink.readBack = (view, after, max) =>
+      checked('list', () => list(view, { settings, view, after, max }));
+  }
+  if (clear) {
+    sink.belongings = () => views.map((view) => `rows of ${view.name}`);
+    sink.retire = async (_, keepData) => {
+      if (keepData) return;
+      for (const view of views) await checked('clear', () => clear(view, { settings, view }));
+    };
+  }
+  return sink;
+}
+
+/**
+ * @param {Events} definition
+ * @returns {Sink}
+ */
+function eventSink(definition) {
+  const { name, version = '0.1.0' } = definition;
+  const config = schemaOf(definition.settings ?? {});
+  let settings = /** @type {Settings} */ ({});
+  return {
+    describe: () => ({ name, version, guarantee: 'at-least-once', envelope: 'upsert', config }),
+    open(context) {
+      settings = withDefaults(context.config, config);
+      return undefined;
+    },
+    checkpoint: () => undefined,
+    async write(batch) {
+      for (const changes of groupsOf(batch)) {
+        const { view } = changes[0];
+        const snapshot = batch.snapshotOf.includes(view);
+        const events = changes.map((change) => new SinkEvent(change, snapshot));
+        await checked('send', () => definition.send(events, { settings, view }));
+      }
+    },
+  };
+}
+
+class ChangedRow {
+  /** @param {Change} change */
+  constructor(change) {
+    this._change = change;
+  }
+
+  get key() {
+    return this._change.key;
+  }
+
+  get values() {
+    return this._change.row;
+  }
+
+  get json() {
+    return this._change.json;
+  }
+
+  /**
+   * The values in the host's JSON, in a form that `JSON.stringify` keeps.
+   *
+   * @returns {object}
+   */
+  _serializable() {
+    const { json } = this._change;
+    if (!json.includes(':-0.0')) return JSON.parse(json);
+    const zero = Reflect.get(JSON, 'rawJSON')?.('-0.0') ?? -0;
+    return JSON.parse(json, (_, value) => (Object.is(value, -0) ? zero : value));
+  }
+}
+
+class KeyedRow extends ChangedRow {
+  /**
+   * @param {Change} change
+   * @param {string} id
+   */
+  constructor(change, id) {
+    super(change);
+    this.id = id;
+  }
+
+  toJSON() {
+    return { mz_id: this.id, ...this._serializable() };
+  }
+}
+
+class SinkEvent extends ChangedRow {
+  /**
+   * @param {Change} change
+   * @param {boolean} snapshot
+   */
+  constructor(change, snapshot) {
+    super(change);
+    this.snapshot = snapshot;
+  }
+
+  get count() {
+    return this._change.count;
+  }
+
+  get op() {
+    return this._change.op;
+  }
+
+  get time() {
+    return this._change.time;
+  }
+
+  get idempotencyKey() {
+    return this._change.idempotencyKey;
+  }
+
+  toJSON() {
+    const { view, op, time, count, idempotencyKey } = this._change;
+    return {
+      view: view.name,
+      op,
+      timestamp: jsonInteger(time),
+      count: jsonInteger(count),
+      snapshot: this.snapshot,
+      idempotency_key: idempotencyKey,
+      row: this._serializable(),
+    };
+  }
+}
+
+/** @param {bigint} value */
+const jsonInteger = (value) => (value > 2n ** 53n ? String(value) : Number(value));
+
+/**
+ * @param {Batch} batch
+ * @returns {Iterable<Change[]>}
+ */
+function* groupsOf(batch) {
+  for (const changes of batch.chunks({ bytes: MAX_BYTES })) {
+    for (let start = 0; start < changes.length; start += MAX_ROWS) {
+      yield changes.slice(start, start + MAX_ROWS);
+    }
+  }
+}
+
+/**
+ * @param {Batch} batch
+ * @param {Change[]} changes
+ * @returns {{ put: KeyedRow[], delete: KeyedRow[] }}
+ */
+function rowsOf(batch, changes) {
+  const ids = batch.digests(changes.map((change) => change.keyText));
+  /** @type {{ put: KeyedRow[], delete: KeyedRow[] }} */
+  const rows = { put: [], delete: [] };
+  changes.forEach((change, index) => rows[change.op].push(new KeyedRow(change, ids[index])));
+  return rows;
+}
+
+/** @param {View} view */
+function checkView({ name, key, columns }) {
+  if (key.length === 0 || columns.some((column) => column.name === 'mz_id')) {
+    throw permanent(
+      'invalid-config',
+      `view \`${name}\` needs a key, the upsert envelope, and no column named \`mz_id\``,
+    );
+  }
+}
+
+/**
+ * Calls a method of the author, and throws the error for a failed request.
+ *
+ * @template T
+ * @param {string} method
+ * @param {() => T | Promise<T>} call
+ * @returns {Promise<T>}
+ */
+async function checked(method, call) {
+  try {
+    const result = await call();
+    // An array of requests that nobody awaited must not count as applied.
+    const responses = Array.isArray(result) ? await Promise.all(result) : [result];
+    // The host keeps a response until its body is consumed.
+    await Promise.all(responses.map(discardBody));
+    const error = responses.map((response) => responseError(response, method)).find(Boolean);
+    if (error) throw error;
+    return result;
+  } catch (thrown) {
+    const error = requestError(thrown, method);
+    if (error?.kind !== 'unknown') throw error ?? thrown;
+    // The host has the checkpoint, so there is nothing to read back.
+    throw retryable(error.code, error.message, { retryAfterMs: error.retryAfterMs });
+  }
+}
+
+/** @param {unknown} response */
+async function discardBody(response) {
+  if (response instanceof Response && !response.bodyUsed) await response.arrayBuffer();
+}
+
+/**
+ * @param {SettingTypes} settings
+ * @returns {{ properties: Record<string, object>, [keyword: string]: unknown }}
+ */
+function schemaOf(settings) {
+  /** @type {Record<string, object>} */
+  const properties = {};
+  for (const [name, type] of Object.entries(settings)) {
+    if (typeof type === 'string' ? !SETTING_TYPES.includes(type) : type?.constructor !== Object) {
+      throw new TypeError(
+        `the setting ${name} must be a JSON Schema or one of ${SETTING_TYPES.join(', ')}`,
+      );
+    }
+    properties[name] = typeof type === 'string' ? { type } : type;
+  }
+  const required = Object.keys(properties).filter((name) => !('default' in properties[name]));
+  return { type: 'object', properties, required, additionalProperties: false };
+}
+
+/**
+ * @param {object} config
+ * @param {{ properties: Record<string, object> }} schema
+ * @returns {Settings}
+ */
+function withDefaults(config, { properties }) {
+  const defaults = Object.entries(properties).flatMap(([name, schema]) =>
+    'default' in schema ? [[name, schema.default]] : [],
+  );
+  return { ...Object.fromEntries(defaults), ...config };
+}

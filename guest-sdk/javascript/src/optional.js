@@ -1,0 +1,97 @@
+// The optional exports of a component: maintenance, read-back and retirement.
+
+/** @typedef {import('../index.js').Sink} Sink */
+/** @typedef {import('../index.js').Context} Context */
+/** @typedef {<T>(name: string, run: (context: Context) => T | Promise<T>) => Promise<T>} Call */
+
+/** The methods that each interface needs. */
+export const OPTIONAL = {
+  maintenance: ['maintain'],
+  'read-back': ['readBack'],
+  retirement: ['belongings', 'retire'],
+};
+
+/** What a sink from `defineSink` needs for these methods. */
+const DEFINED_BY = new Map([
+  ['readBack', ' (with defineSink: list)'],
+  ['belongings', ' (with defineSink: clear)'],
+]);
+
+/**
+ * Throws unless the sink implements these interfaces.
+ *
+ * @param {Sink} sink
+ * @param {(keyof typeof OPTIONAL)[]} exported
+ */
+function checkExports(sink, exported) {
+  for (const name of exported) {
+    const missing = OPTIONAL[name].find((method) => typeof Reflect.get(sink, method) !== 'function');
+    if (missing) {
+      throw new TypeError(
+        `wit/world.wit exports ${name}, but the sink has no method ${missing}${DEFINED_BY.get(missing) ?? ''}: add the method or remove the export`,
+      );
+    }
+  }
+}
+
+/**
+ * @param {Required<Sink>} sink
+ * @param {Call} call
+ * @param {(keyof typeof OPTIONAL)[]} exported The interfaces that the sink must implement.
+ */
+export function optionalExports(sink, call, exported = []) {
+  checkExports(sink, exported);
+  return {
+    maintenance: {
+      run: async (/** @type {bigint} */ committed) => {
+        await call('maintain', () => sink.maintain(committed));
+      },
+    },
+    readBack: {
+      /** @type {(view: number, after: Uint8Array | undefined, max: number) => Promise<object>} */
+      rows: (view, after, max) =>
+        call('readBack', async ({ views }) => {
+          const cursor = after && new TextDecoder().decode(after);
+          return pageOf(await sink.readBack(views[view], cursor, max));
+        }),
+    },
+    retirement: {
+      belongings: () => call('belongings', async () => Array.from(await sink.belongings(), String)),
+      /** @type {(expected: string, keepData: boolean) => Promise<void>} */
+      retire: async (expected, keepData) => {
+        await call('retire', () => sink.retire(expected, keepData));
+      },
+    },
+  };
+}
+
+/**
+ * @param {import('../index.js').Page} page
+ * @returns {{ rows: string, next?: Uint8Array }}
+ */
+function pageOf(page) {
+  const { rows, next } = page ?? {};
+  const isLast = next === undefined || next === null;
+  if ((typeof rows !== 'string' && !Array.isArray(rows)) || (!isLast && typeof next !== 'string')) {
+    throw new TypeError('a page must have `rows`, an array or its JSON, and `next` must be a string');
+  }
+  return {
+    rows: typeof rows === 'string' ? rows : `[${rows.map(rowJson)}]`,
+    next: isLast ? undefined : new TextEncoder().encode(next),
+  };
+}
+
+/**
+ * Unlike `JSON.stringify`, this keeps -0, NaN, the infinities and BigInt.
+ *
+ * @param {object} row
+ * @returns {string}
+ */
+function rowJson(row) {
+  const fields = Object.entries(row).map(([name, value]) => {
+    const isText = typeof value === 'bigint' || (typeof value === 'number' && !isFinite(value));
+    const json = Object.is(value, -0) ? '-0.0' : JSON.stringify(isText ? String(value) : value);
+    return `${JSON.stringify(name)}:${json ?? null}`;
+  });
+  return `{${fields}}`;
+}

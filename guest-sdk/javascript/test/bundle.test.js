@@ -1,0 +1,82 @@
+import assert from 'node:assert/strict';
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+
+import { bundle } from '../build/bundle.js';
+
+async function bundled(files, capabilities = []) {
+  const folder = await mkdtemp(join(tmpdir(), 'mz-sink-test-'));
+  try {
+    await mkdir(join(folder, 'node_modules'));
+    const sdk = fileURLToPath(new URL('..', import.meta.url));
+    await symlink(sdk, join(folder, 'node_modules/mz-wasm-sink-sdk'));
+    for (const [name, text] of Object.entries(files)) {
+      await mkdir(dirname(join(folder, name)), { recursive: true });
+      await writeFile(join(folder, name), text);
+    }
+    const source = join(folder, 'sink.js');
+    return await bundle({ folder, source, capabilities, versions: new Map() });
+  } finally {
+    await rm(folder, { recursive: true });
+  }
+}
+
+test('a component keeps only the parts of WASI that its code mentions', async () => {
+  for (const [code, capabilities, expected] of [
+    ['sdk.http.send({}) /* setTimeout */', ['http'], []],
+    ['fetch(url)', ['http'], []],
+    ['fetch(url)', [], ['http', 'clocks']],
+    ['fetch(url, { signal: AbortSignal.timeout(1) })', ['http'], ['http', 'clocks']],
+    ['globalThis["setTimeout"](f)', [], ['clocks']],
+    ['new Date()', [], ['clocks']],
+    ['Math.random()', [], ['random']],
+    ['crypto.randomUUID()', [], ['random']],
+    ['console.log(1)', [], ['stdio']],
+    ['console.log(1)', ['log'], []],
+  ]) {
+    const sink = `import * as sdk from 'mz-wasm-sink-sdk'; export default () => ${code};`;
+    const { features } = await bundled({ 'sink.js': sink }, capabilities);
+    assert.deepEqual(features, expected, code);
+  }
+});
+
+test('what needs Node is reported by the name of the package that the author chose', async () => {
+  const built = bundled({
+    'sink.js': `import 'client'; import '@scope/addon'; import 'wrapper'; export default {};`,
+    'node_modules/client/index.js': `require('net'); require('transport/lib.js');`,
+    'node_modules/transport/lib.js': `require('node:fs'); require('node:net');`,
+    'node_modules/@scope/addon/index.js': `require('./addon.node');`,
+    'node_modules/@scope/addon/addon.node': '',
+    'node_modules/wrapper/index.js': `require('bindings');`,
+    'node_modules/bindings/index.js': `require('path');`,
+  });
+  await assert.rejects(built, ({ message }) => {
+    assert.deepEqual(
+      message.split('\n').map((line) => line.split(', but a sink runs without Node')[0]),
+      [
+        'the package @scope/addon needs a native addon',
+        'the package client needs node:fs, node:net',
+        'the package wrapper needs a native addon',
+      ],
+    );
+    return true;
+  });
+});
+
+test('an import of Node in the sink itself is reported with its place', async () => {
+  await assert.rejects(bundled({ 'sink.js': `\nimport 'node:net'; export default {};` }), {
+    message: /^sink.js:2:8: the code needs node:net, but a sink runs without Node/,
+  });
+});
+
+test('a package that can do without Node is accepted', async () => {
+  const { code } = await bundled({
+    'sink.js': `export { default } from 'portable';`,
+    'node_modules/portable/package.json': '{"browser": {"fs": false}}',
+    'node_modules/portable/index.js': `require('fs'); try { require('os'); } catch {} exports.found = 1;`,
+  });
+  assert.match(code, /exports\.found = 1/);
+});

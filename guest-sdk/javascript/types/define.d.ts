@@ -1,0 +1,106 @@
+import type { Page, Row, Sink, View } from '../index.js';
+
+interface Primitives {
+  string: string;
+  integer: number;
+  number: number;
+  boolean: boolean;
+}
+
+/** The type or JSON Schema of each setting in `[sink]`. Those without a `default` are required. */
+export type SettingTypes = Record<string, keyof Primitives | object>;
+
+/** The values of such settings. */
+export type Settings<Types> = {
+  readonly [Name in keyof Types]: Types[Name] extends keyof Primitives
+    ? Primitives[Types[Name]]
+    : Types[Name] extends { type: infer Type extends keyof Primitives }
+      ? Primitives[Type]
+      : unknown;
+};
+
+export interface CallContext<Types> {
+  settings: Settings<Types>;
+  /** The view that all rows of this call belong to. */
+  view: View;
+}
+
+export interface RowKey {
+  /** The SHA-256 of the key's JSON text, in hex. It is the same in every language's SDK. */
+  readonly id: string;
+  /** Values of the key columns as Materialize writes them. */
+  readonly key: (string | null)[];
+}
+
+/** `JSON.stringify` writes a row exactly, as an object with `mz_id` and its columns. */
+export interface KeyedRow extends RowKey {
+  readonly values: Row;
+  /** The values as JSON, exactly as the host wrote them. */
+  readonly json: string;
+}
+
+/**
+ * `JSON.stringify` writes an event exactly, as
+ * `{ view, op, timestamp, count, snapshot, idempotency_key, row }`.
+ */
+export interface SinkEvent {
+  /** `delete`: only the key columns have values. */
+  readonly op: 'put' | 'delete';
+  /** The same when the event is sent again. */
+  readonly idempotencyKey: string;
+  /** Materialize timestamp in milliseconds. */
+  readonly time: bigint;
+  /** Multiplicity (diff envelope), otherwise 1. */
+  readonly count: bigint;
+  /** Whether it is part of a snapshot. */
+  readonly snapshot: boolean;
+  readonly key: (string | null)[];
+  readonly values: Row;
+  /** The values as JSON, exactly as the host wrote them. */
+  readonly json: string;
+}
+
+interface SinkDefinition<Types> {
+  /** A short name in lower case. */
+  name: string;
+  /** The default is `0.1.0`. */
+  version?: string;
+  settings?: Types;
+}
+
+/** A leased sink. Each method must be idempotent, and finish only when its change is applied. */
+export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
+  /** Creates or replaces rows. */
+  put(rows: KeyedRow[], context: CallContext<Types>): unknown;
+  /** Deletes rows, which may not exist. */
+  delete(keys: RowKey[], context: CallContext<Types>): unknown;
+  /**
+   * Deletes all rows of a view, which may have none. Called before every snapshot, including the
+   * first, and by `retire` if the world exports `retirement`. Without it, any snapshot after the
+   * first attempt fails with `snapshot-needs-clear`, unless `overwrite_on_snapshot` is set.
+   */
+  clear?(view: View, context: CallContext<Types>): unknown;
+  /** Returns at most `max` stored rows, for `verify` and `test`. The world must export `read-back`. */
+  list?(
+    view: View,
+    context: CallContext<Types> & { after: string | undefined; max: number },
+  ): Page | Promise<Page>;
+}
+
+/** A sink that delivers every change at least once. */
+export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
+  /** Sends events, in their order. */
+  send(events: SinkEvent[], context: CallContext<Types>): unknown;
+}
+
+/**
+ * Makes a sink whose checkpoint the host keeps in `checkpoint.store`. Each call gets at most 1,000
+ * rows and about 1 MiB, all of one view.
+ *
+ * A method may be async, and may return an HTTP response or an array of them. The statuses 408, 425,
+ * 429 and 5xx, and network failures, are retried; other statuses from 300 on stop the sink. The same
+ * holds for a thrown error that has a `status` or a `response`.
+ */
+export function defineSink<const Types extends SettingTypes = Record<never, never>>(
+  definition: KeyedSinkDefinition<Types> | EventSinkDefinition<Types>,
+): Sink;
