@@ -19,6 +19,7 @@ mod builtins;
 mod cargo_test;
 mod checks;
 mod compat;
+mod componentize_js;
 mod conda;
 mod crates;
 mod debian;

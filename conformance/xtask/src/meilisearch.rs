@@ -9,7 +9,7 @@ pub fn test() -> Result<Option<&'static str>> {
     let Some(installed) = conda::install("meilisearch", &["meilisearch=1.5.1"])? else {
         return Ok(Some("it needs `micromamba` and conda-forge"));
     };
-    guests::run(&["meilisearch".into()])?;
+    guests::run(&["meilisearch".into(), "libraries-javascript".into()])?;
     cargo_test::build()?;
     let mut command = process::cargo(&[
         "test",

@@ -14,16 +14,18 @@ use crate::{conda, debian, process};
 const SDK: &str = "guest-sdk/javascript";
 
 /// Folders with a `package-lock.json`.
-const NPM: [&str; 9] = [
+const NPM: [&str; 11] = [
     SDK,
     "conformance/xtask/linters",
     "conformance/suites/clients/typescript",
     "conformance/fixtures/guests/trouble-javascript",
+    "conformance/fixtures/guests/libraries-javascript",
     "conformance/suites/page",
     "sinks/examples/kv/javascript",
     "sinks/examples/kv/typescript",
     "sinks/examples/postgres-typescript",
     "sinks/examples/events-typescript",
+    "sinks/examples/minimal-typescript",
 ];
 
 /// The folder of the Python SDK, with the compiler of components in `.venv`.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    cargo_test, checks, crates, guests, install, kubernetes, linters, materialize, meilisearch,
-    opensearch, pgvector, process, sdks, setup, share, sim, soak, valkey,
+    cargo_test, checks, componentize_js, crates, guests, install, kubernetes, linters, materialize,
+    meilisearch, opensearch, pgvector, process, sdks, setup, share, sim, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -49,7 +49,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 20] = [
+const STEPS: [Step; 21] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -138,6 +138,12 @@ const STEPS: [Step; 20] = [
         name: "kubernetes",
         about: "the Helm chart and its pods with a real control plane",
         run: |options| with_server(kubernetes::test(options.share())?),
+        is_quick: false,
+    },
+    Step {
+        name: "componentize-js",
+        about: "a component built with the default settings of componentize-js",
+        run: |_| passed(componentize_js::test()),
         is_quick: false,
     },
     Step {
@@ -282,7 +288,9 @@ impl Options {
                 _ if step.name == "materialize" => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
-                _ if ["install", "valkey"].contains(&step.name) && !self.full => {
+                _ if ["install", "valkey", "componentize-js"].contains(&step.name)
+                    && !self.full =>
+                {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ => self.only.is_empty() || is_named,
@@ -344,7 +352,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| *name != "materialize");
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "valkey"].contains(name));
+        all.retain(|name| !["install", "valkey", "componentize-js"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only materialize"), ["materialize"]);

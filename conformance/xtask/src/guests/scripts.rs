@@ -30,7 +30,7 @@ enum Sdk {
     Go,
 }
 
-const SCRIPTS: [Script; 16] = [
+const SCRIPTS: [Script; 18] = [
     Script {
         component: "kv-javascript",
         folder: "sinks/examples/kv/javascript",
@@ -54,6 +54,16 @@ const SCRIPTS: [Script; 16] = [
     Script {
         component: "events-typescript",
         folder: "sinks/examples/events-typescript",
+        sdk: Sdk::JavaScript,
+    },
+    Script {
+        component: "minimal-typescript",
+        folder: "sinks/examples/minimal-typescript",
+        sdk: Sdk::JavaScript,
+    },
+    Script {
+        component: "libraries-javascript",
+        folder: "conformance/fixtures/guests/libraries-javascript",
         sdk: Sdk::JavaScript,
     },
     Script {

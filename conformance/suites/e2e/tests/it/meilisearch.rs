@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, World, guest};
+use e2e::{Host, PATIENCE, World, edited, guest};
 use reqwest::Method;
 use serde_json::Value;
 use tokio::process::{Child, Command};
@@ -15,6 +15,7 @@ const KEY: &str = "a-master-key-for-the-test";
 
 struct Fixture {
     server: Child,
+    component: &'static str,
     url: String,
     config: PathBuf,
     table: String,
@@ -61,6 +62,7 @@ impl Fixture {
             .unwrap();
         let mut fixture = Self {
             server,
+            component: "meilisearch",
             url: format!("http://{address}"),
             config,
             table,
@@ -135,7 +137,7 @@ impl Fixture {
     }
 
     fn spawn(&self, command: &str) -> Host {
-        let component = guest("meilisearch").unwrap();
+        let component = guest(self.component).unwrap();
         let mut arguments: Vec<_> = command.split(' ').map(AsRef::as_ref).collect();
         arguments.extend([
             component.as_os_str(),
@@ -198,4 +200,34 @@ async fn the_kit_passes_and_names_the_guarantee() {
     assert!(!output.contains("left in the target"), "{output}");
     let indexes = fixture.request(Method::GET, "indexes").await.unwrap();
     assert_eq!(indexes["total"], 0, "{indexes}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real server: cargo xtask test --only meilisearch"]
+async fn the_official_javascript_client_writes_and_reads() {
+    let mut fixture = Fixture::start().await;
+    fixture.component = "libraries-javascript";
+    let (url, file) = (&fixture.url, &fixture.config);
+    let config = edited(
+        &std::fs::read_to_string(file).unwrap(),
+        &format!("http = [\"{url}\"]"),
+        &format!("http = [{{ url = '{url}', headers = ['x-meilisearch-client'] }}]"),
+    );
+    let cache = e2e::cache(&guest(fixture.component).unwrap()).unwrap();
+    let more = format!("component.cache_dir = {}", serde_json::json!(cache));
+    std::fs::write(
+        file,
+        format!("{config}\nsink.client = 'meilisearch'\n{more}"),
+    )
+    .unwrap();
+    fixture
+        .sql("INSERT INTO TABLE VALUES (1, 'a'), (2, 'b')")
+        .await;
+    let host = fixture.spawn("run");
+    fixture.has(&["a", "b"], Some(&host)).await;
+    fixture.sql("DELETE FROM TABLE WHERE id = 2").await;
+    fixture.has(&["a"], Some(&host)).await;
+    fixture.await_commits(2).await;
+    host.kill_9().unwrap();
+    fixture.succeeds("verify").await;
 }

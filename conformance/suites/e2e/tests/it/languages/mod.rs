@@ -4,6 +4,7 @@
 mod crashes;
 mod doors;
 mod exactness;
+mod javascript;
 mod libraries;
 mod memory;
 mod misbehaviour;

@@ -168,6 +168,7 @@ async fn a_new_rust_sink_builds_and_runs_and_a_panic_in_it_is_told() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_javascript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
     let project = builds_and_runs("javascript").await;
+    verifies_and_retires(&project).await;
     are_told(&project, IN_JAVASCRIPT).await;
     // This one can only be seen when the sink runs.
     let source = project.join("src/sink.js");
@@ -188,7 +189,9 @@ async fn a_new_javascript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_typescript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
-    are_told(&builds_and_runs("typescript").await, IN_TYPESCRIPT).await;
+    let project = builds_and_runs("typescript").await;
+    verifies_and_retires(&project).await;
+    are_told(&project, IN_TYPESCRIPT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -283,7 +286,7 @@ async fn are_told(project: &Path, mistakes: &[Mistake]) {
     }
 }
 
-async fn writes_items(project: &Path, name: &str) {
+async fn writes_items(project: &Path, name: &str) -> Run {
     let mut run = Run::start(project, name).await;
     run.until(|store, _| {
         let contents = store.contents(name).unwrap_or_default();
@@ -291,11 +294,37 @@ async fn writes_items(project: &Path, name: &str) {
         row.is_some_and(|row| row.get() == r#"{"id":1,"name":"tea"}"#)
     })
     .await;
+    run
+}
+
+async fn verifies_and_retires(project: &Path) {
+    let Run { world, store, host } = writes_items(project, "my-sink").await;
+    let is_committed = || {
+        let values = store.contents("my-sink").unwrap().values;
+        !values["checkpoint"].get().contains(r#"frontier\":null"#)
+    };
+    let started = Instant::now();
+    while !is_committed() {
+        assert!(started.elapsed() < PATIENCE, "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    host.kill_9().unwrap();
+    let (component, config) = (
+        project.join("my-sink.wasm"),
+        world.file("mz-wasm-sink.toml"),
+    );
+    for (command, says) in [("verify", "items"), ("retire --yes", "keys items/*")] {
+        let mut arguments: Vec<_> = command.split(' ').map(OsStr::new).collect();
+        arguments.extend([component.as_ref(), OsStr::new("--config"), config.as_ref()]);
+        let output = run(&arguments, project).await.assert_clean();
+        assert!(output.contains(says), "{output}");
+    }
+    assert!(store.contents("my-sink").unwrap().values.is_empty());
 }
 
 /// A sink that runs with its target.
 struct Run {
-    _world: World,
+    world: World,
     store: kv_sim::Server,
     host: Host,
 }
@@ -319,11 +348,7 @@ impl Run {
         let file = world.config_file(&config).unwrap();
         let component = project.join(format!("{name}.wasm"));
         let host = Host::start_component(&component, &file).unwrap();
-        Run {
-            _world: world,
-            store,
-            host,
-        }
+        Run { world, store, host }
     }
 
     /// Waits until this is true for the contents of the target and the output of the program.

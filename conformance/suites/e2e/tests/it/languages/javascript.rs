@@ -1,0 +1,215 @@
+//! JavaScript sinks that use standard globals, npm packages and `defineSink`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use e2e::{Host, Kv, PATIENCE, Table, World, edited, guest};
+use kv_sim::{Fault, FaultRule};
+use serde_json::json;
+
+const LIBRARIES: &str = "libraries-javascript";
+const MINIMAL: &str = "minimal-typescript";
+
+/// A response that no test waits for.
+const HELD: Fault = Fault::Delay { ms: 3_600_000 };
+
+/// A configuration in which the host keeps the checkpoint.
+fn config(world: &World, component: &Path, table: &Table, url: &str, sink: &str) -> String {
+    let config = world.config_for(component, table, url, sink).unwrap();
+    let store = json!(format!("file:{}", world.file("checkpoint").display()));
+    format!("checkpoint.store = {store}\n{config}")
+}
+
+fn spawn(world: &World, component: &Path, config: &str, command: &str) -> Host {
+    let file = world.config_file(config).unwrap();
+    let mut arguments: Vec<_> = command.split(' ').map(AsRef::as_ref).collect();
+    arguments.extend([component.as_os_str(), "--config".as_ref(), file.as_os_str()]);
+    Host::start_with(&arguments, &world.file("")).unwrap()
+}
+
+async fn until(host: &mut Host, is_done: impl AsyncFn(&Host) -> bool) {
+    let started = Instant::now();
+    while !is_done(host).await {
+        assert!(started.elapsed() < PATIENCE, "{}", host.output());
+        assert!(host.runs().unwrap(), "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn table(world: &World) -> Table {
+    let columns = [("k", "bigint"), ("v", "float8")];
+    let table = world.table(&columns).await.unwrap();
+    let rows = "(9007199254740993, '-0'), (2, 'NaN'), (3, 1.5)";
+    let insert = format!("INSERT INTO {} VALUES {rows}", table.name);
+    world.sql(&[&insert]).await.unwrap();
+    table
+}
+
+fn rule(path: &str, fault: Fault) -> FaultRule {
+    FaultRule {
+        method: None,
+        path: Some(path.into()),
+        skip: 0,
+        times: u64::MAX,
+        fault,
+    }
+}
+
+/// The texts of all stored values.
+fn stored(kv: &Kv) -> Vec<String> {
+    let stores = kv.server.all().into_values();
+    let values = stores.flat_map(|store| store.values.into_values());
+    values.map(|value| value.get().to_owned()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_fetch_and_abort_work_and_each_instance_has_its_own_randomness() {
+    let mut random = Vec::new();
+    for _ in 0..2 {
+        let kv = Kv::start(LIBRARIES).await.unwrap();
+        kv.server.add_faults([rule("/stores/s/slow", HELD)]);
+        let (url, table) = (kv.server.url(), table(&kv.world).await);
+        let sink = format!("client = \"platform\"\nurl = \"{url}/stores/s\"\n");
+        let config = config(&kv.world, kv.component(), &table, &url, &sink);
+        let ended = kv.host_with(&config).unwrap().end(PATIENCE).await.unwrap();
+        let says = [
+            "timers=microtask,timeout,interval,interval ",
+            "aborted=AbortError,TimeoutError ",
+            "fetched=204,é🦀,é🦀,300 ",
+            "later=true ",
+            "from the console",
+        ];
+        ended.assert(1, &says);
+        let (_, values) = ended.output.rsplit_once("random=").unwrap();
+        random.push(values.split('/').map(str::to_owned).collect::<Vec<_>>());
+    }
+    assert_eq!(random[0].len(), 3);
+    for (first, second) in random[0].iter().zip(&random[1]) {
+        assert_ne!(first, second);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_can_also_be_aborted_when_the_world_imports_http() {
+    let kv = Kv::start("trouble-javascript").await.unwrap();
+    kv.server.add_faults([rule("/stores/s/slow", HELD)]);
+    let config = kv.config(&table(&kv.world).await).unwrap();
+    let config = format!("{config}in = \"open\"\ntrouble = \"abort\"\n");
+    let ended = kv.host_with(&config).unwrap().end(PATIENCE).await.unwrap();
+    ended.assert(1, &["404 TimeoutError"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_official_turbopuffer_client_writes_reads_and_retires() {
+    let world = World::start().await.unwrap();
+    let (component, table) = (guest(LIBRARIES).unwrap(), table(&world).await);
+    let url = world.turbopuffer.url();
+    let sink = format!("client = \"turbopuffer\"\nurl = \"{url}\"\n");
+    let config = edited(
+        &config(&world, &component, &table, &url, &sink),
+        &format!("http = [\"{url}\"]"),
+        &format!("http = [{{ url = \"{url}\", headers = [\"x-stainless-*\"] }}]"),
+    );
+    let config = edited(&config, "[commit]", "[commit]\nmaintenance_interval = '1s'");
+    let count = async || {
+        let url = format!("{url}/v2/namespaces/{}/query", table.name);
+        let request = reqwest::Client::new().post(url).bearer_auth(e2e::API_KEY);
+        let query = json!({ "rank_by": ["id", "asc"], "top_k": 10 });
+        let response = request.json(&query).send().await.unwrap();
+        let page: serde_json::Value = response.json().await.unwrap();
+        page["rows"].as_array().map(Vec::len)
+    };
+    let mut host = spawn(&world, &component, &config, "run");
+    until(&mut host, async |_| count().await == Some(3)).await;
+    let delete = format!("DELETE FROM {} WHERE k = 3", table.name);
+    world.sql(&[&delete]).await.unwrap();
+    until(&mut host, async |_| count().await == Some(2)).await;
+    let is_maintained = async |host: &Host| host.output().contains("maintained at a bigint");
+    until(&mut host, is_maintained).await;
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap().assert_clean();
+    for command in ["verify", "retire --yes"] {
+        let host = spawn(&world, &component, &config, command);
+        host.end(PATIENCE).await.unwrap().assert_clean();
+    }
+    assert_eq!(count().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_minimal_sink_passes_the_kit() {
+    let (folder, component) = (e2e::folder().unwrap(), guest(MINIMAL).unwrap());
+    let example =
+        include_str!("../../../../../../sinks/examples/minimal-typescript/mz-wasm-sink.toml");
+    let cache = json!(e2e::cache(&component).unwrap());
+    let file = folder.path().join("kit.toml");
+    std::fs::write(&file, format!("component.cache_dir = {cache}\n{example}")).unwrap();
+    let options = if e2e::is_full() {
+        "--random 5"
+    } else {
+        "--calls 2 --only changes --only all-types"
+    };
+    let mut arguments = vec!["test".as_ref(), component.as_os_str()];
+    arguments.extend(["--config".as_ref(), file.as_os_str()]);
+    arguments.extend(options.split(' ').map(std::ffi::OsStr::new));
+    let host = Host::start_with(&arguments, folder.path()).unwrap();
+    let output = host.end(5 * PATIENCE).await.unwrap().assert_clean();
+    assert!(output.contains("leased"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_failures_of_fetch_become_errors_of_the_contract() {
+    let status = |code| Fault::Status {
+        code,
+        retry_after_s: None,
+    };
+    for (fault, granted_path, code, is_permanent) in [
+        (status(400), "", "http-400", true),
+        (status(429), "", "http-429", false),
+        (Fault::Cut, "", "got no response", false),
+        (Fault::Cut, "/other", "http-denied", true),
+    ] {
+        let kv = Kv::start(MINIMAL).await.unwrap();
+        kv.server.add_faults([rule("/stores", fault)]);
+        let (url, table) = (kv.server.url(), table(&kv.world).await);
+        let sink = format!("url = \"{url}/stores/s\"\n");
+        let granted = format!("{url}{granted_path}");
+        let config = config(&kv.world, kv.component(), &table, &granted, &sink);
+        let mut host = kv.host_with(&config).unwrap();
+        if is_permanent {
+            let ended = host.end(PATIENCE).await.unwrap();
+            ended.assert(1, &["error[sink-permanent]", code]);
+        } else {
+            let says = [code, "trying again", "sink-retryable"];
+            let is_retried = async |host: &Host| says.iter().all(|it| host.output().contains(it));
+            until(&mut host, is_retried).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute: cargo xtask test --only componentize-js"]
+async fn a_component_built_with_the_defaults_of_componentize_js_runs() {
+    let kv = Kv::start(MINIMAL).await.unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+    let fixture = root.join("conformance/fixtures/guests/plain-javascript");
+    // The tool does not follow symbolic links.
+    let (wit, component) = (kv.world.file("wit"), kv.world.file("plain.wasm"));
+    let mut copy = Command::new("cp");
+    let copied = copy.arg("-RL").arg(fixture.join("wit")).arg(&wit).status();
+    assert!(copied.unwrap().success());
+    let mut tool =
+        Command::new(root.join("guest-sdk/javascript/node_modules/.bin/componentize-js"));
+    tool.arg(fixture.join("sink.js")).arg("--wit").arg(&wit);
+    let built = tool.arg("--out").arg(&component).output().unwrap();
+    assert!(built.status.success(), "{built:?}");
+
+    let (url, table) = (kv.server.url(), table(&kv.world).await);
+    let sink = format!("url = \"{url}/stores/s\"\n");
+    let config = config(&kv.world, &component, &table, &url, &sink);
+    let mut host = spawn(&kv.world, &component, &config, "run");
+    let row = r#"{"k":"9007199254740993","v":-0.0}"#;
+    until(&mut host, async |_| stored(&kv).concat().contains(row)).await;
+    let output = host.output();
+    assert!(output.contains("opened without the SDK"), "{output}");
+}
