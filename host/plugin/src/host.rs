@@ -101,9 +101,9 @@ impl HostState {
     }
 
     /// The instance's WASI resources, for one host call. `weigher` sizes the caller's own types for
-    /// the budget.
-    pub fn wasi_resources(&mut self, weigher: Weigher) -> &mut ResourceTable {
+    /// the budget, and `growth` is the most that the call can add.
+    pub fn wasi_resources(&mut self, weigher: Weigher, growth: usize) -> &mut ResourceTable {
         self.wasi.weigher = weigher;
-        self.wasi.resources(&self.account)
+        self.wasi.resources(&self.account, growth)
     }
 }

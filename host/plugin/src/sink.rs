@@ -284,8 +284,8 @@ impl PluginSink {
     ) -> Result<T, SinkError> {
         let report = instance.store.data_mut().take_report();
         let explained = |error| convert::with_report(error, &report);
-        let audit = instance.store.data_mut().audit();
-        let result = audit.map_err(Into::into).and(result);
+        let checked = instance.store.data().check_wasi();
+        let result = checked.map_err(Into::into).and(result);
         let answer = result.map_err(|error| explained(stopped(error)))?;
         instance.store.data_mut().end_call();
         self.instance = Some(instance);

@@ -137,9 +137,8 @@ impl State {
         self.clocks.check()
     }
 
-    /// Checks the WASI resources after a call. This error is the cause of any trap in that call.
-    pub(crate) fn audit(&mut self) -> Result<(), Exceeded> {
-        self.host.wasi.audit(&self.host.account);
+    /// Fails if the WASI resources have exceeded a limit, which is then the cause of any trap.
+    pub(crate) fn check_wasi(&self) -> Result<(), Exceeded> {
         self.host.wasi.check()
     }
 
@@ -149,7 +148,6 @@ impl State {
         let Limits {
             renew_above,
             handles,
-            host_memory,
             ..
         } = self.host.account.limits;
         let memory = self.growth.bytes();
@@ -158,13 +156,10 @@ impl State {
                 "its memory has grown to {memory} bytes, and `limits.renew_above` is {renew_above}"
             ));
         }
-        if self.host.wasi.bytes() > host_memory / 4 {
-            return Some(
-                "it has not dropped WASI resources that take a quarter of `limits.host_memory`"
-                    .into(),
-            );
+        if self.host.wasi.is_worn(&self.host.account) {
+            return Some("it has not dropped many of its WASI resources".into());
         }
-        let live = self.host.handles.live() + self.host.wasi.live();
+        let live = self.host.handles.live();
         (live > handles / 2).then(|| {
             format!("it has not dropped {live} handles, and `limits.handles` allows {handles}")
         })
@@ -184,7 +179,7 @@ impl WasiView for State {
         let new = || Box::new(wasi::Context::new(account));
         WasiCtxView {
             ctx: &mut self.wasi.get_or_insert_with(new).ctx,
-            table: self.host.wasi.resources(account),
+            table: self.host.wasi.resources(account, wasi::SMALL_GROWTH),
         }
     }
 }

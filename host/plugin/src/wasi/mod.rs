@@ -26,8 +26,8 @@ use crate::state::State;
 pub use imports::describe_wasi;
 pub(crate) use imports::is_wasi_0_3;
 use stdio::LogStream;
-pub(crate) use table::Table;
 pub use table::Weigher;
+pub(crate) use table::{SMALL_GROWTH, Table};
 
 /// The WASI state of an instance, apart from its resources.
 pub(crate) struct Context {

@@ -1,11 +1,10 @@
 //! Charges WASI resources to `limits.handles` and `limits.host_memory`.
 //!
 //! wasmtime's WASI functions create and grow resources without a hook, so the table is audited
-//! instead: before a WASI call if [`AUDIT_INTERVAL`] has passed, and when an export returns. A guest can
-//! overshoot by what it copies in that interval.
+//! instead. Each call is assumed to grow it by the most that it can, and an audit is due when that
+//! would have used half of the remaining budget.
 
 use std::any::Any;
-use std::time::{Duration, Instant};
 
 use wasmtime::component::ResourceTable;
 
@@ -13,7 +12,12 @@ use crate::budget::Permit;
 use crate::host::Account;
 use crate::limits::{Exceeded, Limit};
 
-const AUDIT_INTERVAL: Duration = Duration::from_millis(1);
+/// The most that one call outside of a capability adds to the table.
+pub(crate) const SMALL_GROWTH: usize = 2 * ENTRY_BYTES;
+
+/// An instance with more resources is replaced between writes. StarlingMonkey leaks about seven
+/// for each request, and they slow down every audit.
+const WORN_ENTRIES: usize = 20_000;
 
 /// About how many bytes a small resource takes, with its entries in both tables.
 const ENTRY_BYTES: usize = 256;
@@ -26,7 +30,8 @@ pub(crate) struct Table {
     resources: ResourceTable,
     pub(crate) weigher: Weigher,
     permit: Permit,
-    audited: Instant,
+    /// How much the table may grow before the next audit.
+    credit: usize,
     live: usize,
     bytes: usize,
     /// The most entries so far. The table never shrinks.
@@ -43,7 +48,7 @@ impl Table {
             resources,
             weigher: |_| 0,
             permit: account.budget.nothing(),
-            audited: Instant::now(),
+            credit: 0,
             live: 0,
             bytes: 0,
             slots: 0,
@@ -51,22 +56,19 @@ impl Table {
         }
     }
 
-    /// The resources, for one host call.
-    pub(crate) fn resources(&mut self, account: &Account) -> &mut ResourceTable {
-        if self.audited.elapsed() >= AUDIT_INTERVAL {
+    /// The resources, for one host call that adds at most `growth` bytes.
+    pub(crate) fn resources(&mut self, account: &Account, growth: usize) -> &mut ResourceTable {
+        if growth > self.credit {
             self.audit(account);
         }
+        self.credit = self.credit.saturating_sub(growth);
         &mut self.resources
     }
 
-    /// How many there were at the last audit.
-    pub(crate) fn live(&self) -> usize {
-        self.live
-    }
-
-    /// Their size at the last audit.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    /// Whether the guest had leaked so much at the last audit that it should get a new instance.
+    pub(crate) fn is_worn(&self, account: &Account) -> bool {
+        let limits = &account.limits;
+        self.live > WORN_ENTRIES.min(limits.handles / 2) || self.bytes > limits.host_memory / 4
     }
 
     /// Fails once an audit has failed. The instance must then be dropped.
@@ -74,7 +76,7 @@ impl Table {
         self.exceeded.map_or(Ok(()), Err)
     }
 
-    pub(crate) fn audit(&mut self, account: &Account) {
+    fn audit(&mut self, account: &Account) {
         if self.exceeded.is_some() {
             return;
         }
@@ -84,7 +86,12 @@ impl Table {
             self.resources.set_max_capacity(0);
             self.exceeded = Some(exceeded);
         }
-        self.audited = Instant::now();
+        let bytes = account
+            .limits
+            .host_memory
+            .saturating_sub(account.budget.held());
+        let handles = account.limits.handles.saturating_sub(self.live);
+        self.credit = bytes.min(handles.saturating_mul(SMALL_GROWTH)) / 2;
     }
 
     fn charge(&mut self, account: &Account) -> Result<(), Exceeded> {

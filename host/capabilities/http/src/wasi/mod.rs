@@ -44,7 +44,7 @@ fn view<T: StoreData>(data: &mut T) -> WasiHttpCtxView<'_> {
     WasiHttpCtxView {
         hooks: &mut context.hooks,
         ctx: &mut context.ctx,
-        table: host.wasi_resources(resources::weigh),
+        table: host.wasi_resources(resources::weigh, resources::max_growth(client)),
     }
 }
 

@@ -6,8 +6,9 @@ use http::HeaderMap;
 use mz_sink_sandbox::StoreData;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
-use wasmtime_wasi_http::FieldMap;
-use wasmtime_wasi_http::p2::bindings::http::types::{self, HostFields, Method, Scheme};
+use wasmtime_wasi_http::p2::bindings::http::types::{
+    self, HostFields, HostOutgoingRequest as _, Method, Scheme,
+};
 use wasmtime_wasi_http::p2::body::{HostIncomingBody, HostOutgoingBody};
 use wasmtime_wasi_http::p2::types::{
     HostFutureIncomingResponse, HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse,
@@ -15,6 +16,7 @@ use wasmtime_wasi_http::p2::types::{
 use wasmtime_wasi_http::p2::{
     DEFAULT_OUTGOING_BODY_BUFFER_CHUNKS, DEFAULT_OUTGOING_BODY_CHUNK_SIZE, HeaderResult,
 };
+use wasmtime_wasi_http::{FieldMap, WasiHttpCtxView};
 
 use super::view;
 use crate::HttpClient;
@@ -36,6 +38,11 @@ const SLOT: usize = 160;
 /// with an error that names the setting.
 pub(super) fn field_limit(client: &HttpClient) -> usize {
     client.header_bytes().saturating_mul(2)
+}
+
+/// The most that one call adds: full headers, or its share of the four calls that fill a body.
+pub(super) fn max_growth(client: &HttpClient) -> usize {
+    field_limit(client).saturating_mul(4).max(BODY_BUFFER / 4)
 }
 
 pub(super) fn weigh(resource: &dyn Any) -> usize {
@@ -77,8 +84,11 @@ pub(super) fn weigh_headers(headers: &HeaderMap) -> usize {
     headers.capacity().max(headers.len()) * SLOT + sizes.sum::<usize>()
 }
 
-/// Replaces the two functions that remove values. A `HeaderMap` keeps their slots, which
-/// [`weigh_headers`] cannot see, so it is rebuilt.
+/// Replaces the functions that would escape the accounting:
+///
+/// - A `HeaderMap` keeps the slots of removed values, which [`weigh_headers`] cannot see, so it is
+///   rebuilt.
+/// - The strings of a request could exceed [`max_growth`], so long ones are refused.
 pub(super) fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()> {
     debug_assert!(
         (linker
@@ -103,17 +113,52 @@ pub(super) fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::R
             edit(store, &fields, |view, fields| view.delete(fields, name))
         },
     )?;
+    types.func_wrap(
+        "[method]outgoing-request.set-method",
+        |store, (request, method): (Resource<HostOutgoingRequest>, Method)| {
+            let length = if let Method::Other(name) = &method {
+                name.len()
+            } else {
+                0
+            };
+            bounded(store, length, |view| view.set_method(request, method))
+        },
+    )?;
+    types.func_wrap(
+        "[method]outgoing-request.set-authority",
+        |store, (request, value): (Resource<HostOutgoingRequest>, Option<String>)| {
+            let length = value.as_ref().map_or(0, String::len);
+            bounded(store, length, |view| view.set_authority(request, value))
+        },
+    )?;
+    types.func_wrap(
+        "[method]outgoing-request.set-path-with-query",
+        |store, (request, value): (Resource<HostOutgoingRequest>, Option<String>)| {
+            let length = value.as_ref().map_or(0, String::len);
+            bounded(store, length, |view| {
+                view.set_path_with_query(request, value)
+            })
+        },
+    )?;
     linker.allow_shadowing(false);
     Ok(())
+}
+
+fn bounded<T: StoreData>(
+    mut store: StoreContextMut<'_, T>,
+    length: usize,
+    set: impl FnOnce(&mut WasiHttpCtxView<'_>) -> wasmtime::Result<Result<(), ()>>,
+) -> wasmtime::Result<(Result<(), ()>,)> {
+    if length > field_limit(store.data_mut().capability::<HttpClient>().0) {
+        return Ok((Err(()),));
+    }
+    Ok((set(&mut view(store.data_mut()))?,))
 }
 
 fn edit<T: StoreData>(
     mut store: StoreContextMut<'_, T>,
     fields: &Resource<FieldMap>,
-    change: impl FnOnce(
-        &mut wasmtime_wasi_http::WasiHttpCtxView<'_>,
-        Resource<FieldMap>,
-    ) -> HeaderResult<()>,
+    change: impl FnOnce(&mut WasiHttpCtxView<'_>, Resource<FieldMap>) -> HeaderResult<()>,
 ) -> wasmtime::Result<(Result<(), types::HeaderError>,)> {
     let limit = field_limit(store.data_mut().capability::<HttpClient>().0);
     let mut view = view(store.data_mut());
