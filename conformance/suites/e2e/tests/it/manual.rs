@@ -271,6 +271,17 @@ fn completed(excerpt: &str) -> String {
 }
 
 #[test]
+fn the_guide_shows_the_sources_of_the_examples() {
+    let page = read("host/docs/writing-a-sink.md");
+    let excerpts: Vec<_> = page.split("<!-- ").skip(1).collect();
+    assert_eq!(excerpts.len(), 3);
+    for excerpt in excerpts {
+        let (path, (_, code)) = (before(excerpt, " -->"), blocks(excerpt).next().unwrap());
+        assert!(read(path).contains(code), "{path} differs");
+    }
+}
+
+#[test]
 fn toml_examples_load() {
     let directory = e2e::folder().unwrap();
     for path in pages() {
