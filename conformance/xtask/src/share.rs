@@ -19,11 +19,11 @@ pub struct Share {
 /// For `cargo xtask test`, and so for CI.
 pub const DEFAULT: Share = Share {
     is_full: false,
-    seeds: "600",
-    sweep_step: "7",
-    soak_cycles: "6",
+    seeds: "400",
+    sweep_step: "11",
+    soak_cycles: "4",
     serve_cycles: "2",
-    batches: "1000",
+    batches: "500",
 };
 
 /// For `cargo xtask test --full`.
@@ -33,7 +33,7 @@ pub const FULL: Share = Share {
     sweep_step: "1",
     soak_cycles: "20",
     serve_cycles: "5",
-    ..DEFAULT
+    batches: "1000",
 };
 
 /// Seeds of the simulator for `--quick`.

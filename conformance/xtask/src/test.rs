@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    cargo_test, checks, componentize_js, crates, guests, install, kubernetes, linters, materialize,
-    meilisearch, opensearch, pgvector, process, sdks, setup, share, sim, soak, valkey,
+    cargo_test, checks, crates, guests, install, kubernetes, linters, materialize, meilisearch,
+    opensearch, pgvector, process, sdks, setup, share, sim, slow, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -141,9 +141,9 @@ const STEPS: [Step; 21] = [
         is_quick: false,
     },
     Step {
-        name: "componentize-js",
-        about: "a component built with the default settings of componentize-js",
-        run: |_| passed(componentize_js::test()),
+        name: "slow",
+        about: "end-to-end tests that each compile a large component",
+        run: |options| passed(slow::test(options.share())),
         is_quick: false,
     },
     Step {
@@ -288,9 +288,7 @@ impl Options {
                 _ if step.name == "materialize" => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
-                _ if ["install", "valkey", "componentize-js"].contains(&step.name)
-                    && !self.full =>
-                {
+                _ if ["install", "valkey", "slow"].contains(&step.name) && !self.full => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ => self.only.is_empty() || is_named,
@@ -352,7 +350,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| *name != "materialize");
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "valkey", "componentize-js"].contains(name));
+        all.retain(|name| !["install", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only materialize"), ["materialize"]);

@@ -62,7 +62,9 @@ async fn the_sinks_in_rust_are_right() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sinks_in_other_languages_are_right() {
-    for component in ["kv-javascript", "kv-typescript", "kv-python"] {
+    // TypeScript has the SDK of JavaScript.
+    let components = ["kv-javascript", "kv-python", "kv-typescript"];
+    for component in &components[..if e2e::is_full() { 3 } else { 2 }] {
         is_right(component, KV, &["--calls", "6", "--random", "5"]).await;
     }
 }

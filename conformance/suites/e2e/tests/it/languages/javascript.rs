@@ -188,8 +188,8 @@ async fn the_failures_of_fetch_become_errors_of_the_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute: cargo xtask test --only componentize-js"]
-async fn a_component_built_with_the_defaults_of_componentize_js_runs() {
+#[ignore = "takes a minute: cargo xtask test --only slow"]
+async fn slow_a_component_built_with_the_defaults_of_componentize_js_runs() {
     let kv = Kv::start(MINIMAL).await.unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let fixture = root.join("conformance/fixtures/guests/plain-javascript");

@@ -170,7 +170,12 @@ async fn a_new_javascript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
     let project = builds_and_runs("javascript").await;
     verifies_and_retires(&project).await;
     are_told(&project, IN_JAVASCRIPT).await;
-    // This one can only be seen when the sink runs.
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute: cargo xtask test --only slow"]
+async fn slow_a_mistake_that_shows_only_at_run_time_is_found_by_test() {
+    let project = new("unsafe-sink", "javascript").await;
     let source = project.join("src/sink.js");
     let good = std::fs::read_to_string(&source).unwrap();
     let compare = "if (found !== expected) throw conflict(found);";
@@ -188,7 +193,8 @@ async fn a_new_javascript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_typescript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
+#[ignore = "takes a minute: cargo xtask test --only slow"]
+async fn slow_a_new_typescript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
     let project = builds_and_runs("typescript").await;
     verifies_and_retires(&project).await;
     are_told(&project, IN_TYPESCRIPT).await;
@@ -196,7 +202,9 @@ async fn a_new_typescript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_python_sink_builds_and_runs_and_mistakes_in_it_are_told() {
-    are_told(&builds_and_runs("python").await, IN_PYTHON).await;
+    let project = builds_and_runs("python").await;
+    verifies_and_retires(&project).await;
+    are_told(&project, IN_PYTHON).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -384,7 +392,8 @@ async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
 }
 
 #[tokio::test]
-async fn a_component_that_no_host_would_load_is_told_when_it_is_built() {
+#[ignore = "takes a minute: cargo xtask test --only slow"]
+async fn slow_a_component_that_no_host_would_load_is_told_when_it_is_built() {
     let project = new("large-sink", "rust").await;
     std::fs::write(project.join("data"), vec![1; 70 << 20]).unwrap();
     let source = project.join("src/lib.rs");
