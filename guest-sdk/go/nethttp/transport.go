@@ -56,6 +56,11 @@ func (Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	status := int(received.Status)
+	isWrite := sent.Method != http.MethodGet && sent.Method != http.MethodHead
+	if isWrite && (status == http.StatusMovedPermanently || status == http.StatusFound) {
+		// The client would follow with a GET, and report success although nothing was written.
+		return nil, received.Err()
+	}
 	response := &http.Response{
 		Status:        strconv.Itoa(status) + " " + http.StatusText(status),
 		StatusCode:    status,

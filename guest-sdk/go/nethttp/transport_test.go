@@ -50,6 +50,15 @@ func TestTheDefaultClientSendsThroughTheHost(t *testing.T) {
 	}
 }
 
+func TestAWriteIsNotRedirectedToAGet(t *testing.T) {
+	requests := serve(&mzsink.Response{Status: 302, Headers: []mzsink.Header{{Name: "location", Value: target}}})
+	_, err := http.Post(target, "text/plain", strings.NewReader("row"))
+	var failure *mzsink.Error
+	if !errors.As(err, &failure) || len(*requests) != 1 {
+		t.Errorf("got %v after %d requests", err, len(*requests))
+	}
+}
+
 func TestACancelledRequestIsNotSent(t *testing.T) {
 	requests := serve(&mzsink.Response{Status: 200})
 	cancelled, cancel := context.WithCancel(context.Background())

@@ -64,6 +64,14 @@ class TransportTest(unittest.TestCase):
                 self.assertEqual(request.content, b"\0\r\n\xff")
                 self.assertNotIn("accept-encoding", request.headers)
 
+    def test_a_write_is_not_redirected_to_a_get(self) -> None:
+        for send in CLIENTS:
+            with self.subTest(send.__name__):
+                http = FakeHttp(lambda _: Reply(302, {"location": URL}))
+                error = self.mapped(send)
+                self.assertEqual((type(error), error.code), (Permanent, "http-302"))
+                self.assertEqual(len(http.requests), 1)
+
     def test_statuses_are_mapped_alike(self) -> None:
         date = {"date": "Wed, 21 Oct 2026 07:28:00 GMT"}
         for status, headers, kind, pause in (

@@ -2,7 +2,8 @@
 //!
 //! Nobody knows the form of an event but its sink. So this looks for words: those that only one key or
 //! only one row of the scenario has. What a sink may leave out by choice is a [`Kind`]: a column, all
-//! deletions, or changes that others follow at once. If some of a kind were sent, all of it must be.
+//! deletions, or changes that others follow at once. If the sink tried to send some of a kind, all of
+//! it must arrive.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -46,6 +47,8 @@ struct Mark<'a> {
     number: usize,
     /// Whether it has arrived before `write` returned.
     is_sent: bool,
+    /// Whether the sink has put it into a request by then, also one that was not accepted.
+    is_attempted: bool,
     /// The last delivery since then that has it.
     last: Option<usize>,
 }
@@ -73,6 +76,7 @@ pub(crate) fn judge(
         .enumerate()
         .filter(|(_, it)| it.is_accepted);
     let places = words.places(accepted.map(|(number, it)| (number, &*it.text)));
+    let attempts = words.places(deliveries.iter().map(|it| &*it.text).enumerate());
     let ends = batches.iter().skip(1).map(|batch| batch.from);
     let ends = ends.chain([deliveries.len()]);
     let mut marks = Vec::new();
@@ -93,6 +97,9 @@ pub(crate) fn judge(
                 continue;
             }
             mark.is_sent = since.first().is_some_and(|first| *first < end);
+            mark.is_attempted = attempts[mark.number]
+                .iter()
+                .any(|at| (*from..end).contains(at));
             mark.last = since.last().copied();
             marks.push(mark);
         }
@@ -110,13 +117,13 @@ pub(crate) fn judge(
     Ok(omits.then_some(OMITS_DELETIONS))
 }
 
-/// Whether everything was sent of each kind of which something was sent.
+/// Whether everything was sent of each kind of which something was attempted.
 fn complete(marks: &[Mark<'_>]) -> Result<(), Problem> {
     let mut kinds: BTreeMap<Kind<'_>, Vec<&Mark<'_>>> = BTreeMap::new();
     for mark in marks {
         kinds.entry(mark.kind).or_default().push(mark);
     }
-    let is_sent = |marks: &&Vec<&Mark<'_>>| marks.iter().any(|mark| mark.is_sent);
+    let is_sent = |marks: &&Vec<&Mark<'_>>| marks.iter().any(|mark| mark.is_attempted);
     let sent = kinds.values().filter(is_sent).flatten();
     let missing: Vec<_> = sent.filter(|mark| !mark.is_sent).collect();
     if missing.is_empty() {
@@ -186,6 +193,7 @@ fn marks_of<'a>(of: &'a Move, words: &Words<'_>) -> Vec<Mark<'a>> {
         word,
         number,
         is_sent: false,
+        is_attempted: false,
         last: None,
     };
     let Some(row) = &of.row else {
@@ -294,7 +302,8 @@ mod tests {
         assert_eq!(note, Some(UNREADABLE));
         judged([&["pear fourth", "plum fifth"], &["pear sixth"], &[]]).expect("two columns");
         judged([&["pear is new", "plum is new"], &["pear is new"], &[]]).expect("only keys");
-        let cases: [(Events<'_>, &str); 4] = [
+        let cases: [(Events<'_>, &str); 5] = [
+            ([&["!pear fourth", "other"], &["other"], &[]], "fourth one"),
             ([&[], &[], &[]], "fourth one"),
             (
                 [&["pear fourth", "!plum fifth"], ALL[1], ALL[2]],

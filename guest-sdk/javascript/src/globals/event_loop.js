@@ -3,6 +3,7 @@
 import { markUsed } from '../host/event_loop.js';
 
 export function install() {
+  globalThis.fetch = abortable(globalThis.fetch);
   /** @type {[object, string][]} */
   const functions = [
     [globalThis, 'setTimeout'],
@@ -17,4 +18,23 @@ export function install() {
       return original.apply(owner, values);
     });
   }
+}
+
+/**
+ * The engine ignores an abort while a request with a body waits for its response.
+ *
+ * @param {typeof fetch} send
+ * @returns {typeof fetch}
+ */
+function abortable(send) {
+  return (resource, options) => {
+    const signal = options?.signal ?? (resource instanceof Request ? resource.signal : undefined);
+    const response = send(resource, options);
+    if (!signal) return response;
+    return new Promise((resolve, reject) => {
+      const abort = () => reject(signal.reason);
+      signal.addEventListener('abort', abort);
+      response.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+    });
+  };
 }

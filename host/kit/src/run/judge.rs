@@ -231,8 +231,8 @@ impl<T: Target> Run<'_, T> {
 /// There is nobody who could say what is in the target.
 fn unreadable() -> Problem {
     Problem::Unusable(
-        "the sink cannot read its target back, so nothing would be proven: export `read-back`, or set \
-         `test.read` to a command that prints the rows of a view"
+        "the sink cannot read its target back, so nothing would be proven: export `read-back` (in the \
+         short form, add `list` too), or set `test.read` to a command that prints the rows of a view"
             .into(),
     )
 }

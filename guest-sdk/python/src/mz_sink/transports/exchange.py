@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from mz_sink import host
-from mz_sink.errors import SinkError
+from mz_sink.errors import Permanent, SinkError
 from mz_sink.http import REFUSALS
 
 HOST_HEADERS = frozenset(
@@ -44,6 +44,9 @@ def send(
         )
     except host.Refused as refused:
         raise REFUSALS[refused.tag](refused.text) from None
+    if status in (301, 302) and method not in ("GET", "HEAD"):
+        # Libraries would follow with a GET, and report success although nothing was written.
+        raise Permanent(f"http-{status}", f"a {method} request was redirected; correct its URL")
     if method != "HEAD":
         # The host has already decoded the body.
         received = [header for header in received if header[0].lower() not in FRAMING_HEADERS]
