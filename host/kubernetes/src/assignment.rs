@@ -139,12 +139,36 @@ impl Assignment {
 
     /// Rewrites a worker's error, which names mirror files, in terms of resources.
     pub fn without_paths(&self, name: &SinkName, message: &str) -> String {
-        let prefix = |path: PathBuf| format!("{}: ", path.display());
         let tenant = format!("SinkTenant {}: ", name.tenant);
-        message
-            .replace(&prefix(sink_path(&self.root, name)), "")
-            .replace(&prefix(tenant_path(&self.root, &name.tenant)), &tenant)
+        let message = replace_location(message, &sink_path(&self.root, name), "");
+        let message = replace_location(&message, &tenant_path(&self.root, &name.tenant), &tenant);
+        let message = message
             .replace(&format!("{}/secrets/", self.root.display()), "the Secret ")
+            .replace("the configuration: [grants]", "the SinkTenant: [grants]")
+            .replace(
+                "`mz-wasm-sink resnapshot",
+                &format!("`mz-wasm-sink resnapshot {name}"),
+            );
+        without_field_list(&message)
+    }
+}
+
+/// Replaces each `PATH: ` and `PATH:LINE: `.
+fn replace_location(message: &str, path: &Path, replacement: &str) -> String {
+    let path = path.to_string_lossy();
+    let mut parts = message.split(&*path);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |message, part| {
+        let rest = part.trim_start_matches(|c: char| c == ':' || c.is_ascii_digit());
+        message + replacement + rest.trim_start()
+    })
+}
+
+/// The top-level fields of a file, which begin with `version`, are not those of a resource.
+fn without_field_list(message: &str) -> String {
+    match message.split_once(", expected one of `version`") {
+        Some((head, _)) => format!("{head}; `kubectl explain` lists the fields"),
+        None => message.to_owned(),
     }
 }
 
@@ -153,7 +177,7 @@ fn invalid_spec(error: &ConfigError) -> Rejection {
     let message = match error {
         ConfigError::Field { field, message, .. } => {
             let message = message.replace("the file of the tenant", "the SinkTenant");
-            format!("spec.{field}: {message}")
+            format!("spec.{field}: {}", without_field_list(&message))
         }
         ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
             message.clone()
@@ -186,6 +210,39 @@ impl DesiredStateSource for AssignmentSource {
     async fn changed(&mut self) {
         if let Ok(Err(_closed)) = tokio::time::timeout(RESYNC, self.0.changed()).await {
             tokio::time::sleep(RESYNC).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_speak_of_resources_instead_of_files() {
+        let assignment = Assignment {
+            root: "/m".into(),
+            ..Assignment::default()
+        };
+        let name = SinkName {
+            tenant: "acme".into(),
+            sink: "a".into(),
+        };
+        for (message, expected) in [
+            (
+                "/m/sinks/acme/a.toml:1: stat: unknown field `stat`, expected one of `version`, `grants`",
+                "stat: unknown field `stat`; `kubectl explain` lists the fields",
+            ),
+            (
+                "failed: /m/tenants/acme.toml: url",
+                "failed: SinkTenant acme: url",
+            ),
+            (
+                "run `mz-wasm-sink resnapshot`",
+                "run `mz-wasm-sink resnapshot acme/a`",
+            ),
+        ] {
+            assert_eq!(assignment.without_paths(&name, message), expected);
         }
     }
 }

@@ -175,7 +175,7 @@ impl Reconciler {
             {
                 tracing::info!(sink = %name, "{}", one_line(why));
             }
-            stop_reason.is_none() || handle.is_running()
+            handle.desired().is_some() || handle.is_running()
         });
         self.resources.keep_counts(listing.sinks.keys());
         let tokens = self.admin.update(&listing);

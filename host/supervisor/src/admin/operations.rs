@@ -203,12 +203,18 @@ impl Operations for SinkOperations {
         Box::pin(async move {
             let sink = self.get(&name)?;
             let engine = self.engine.clone();
-            self.blocking(move || async move {
+            let requested = self.blocking(move || async move {
                 let config = sink.config.clone();
                 let deployment = Deployment::load(&sink.component, config, engine.as_ref()).await?;
                 checkpoint_ops::request_snapshot(&deployment, &views).await
-            })
-            .await
+            });
+            let message = requested.await?;
+            // The version that needed the snapshot has stopped, or was rolled back.
+            let failed = self.fleet.get(&name);
+            if let Some(record) = failed.filter(|record| record.rollout().failed.is_some()) {
+                record.restart();
+            }
+            Ok(message)
         })
     }
 

@@ -227,3 +227,51 @@ async fn each_part_of_the_sinks_has_its_own_process() {
     assert_eq!(started.iter().sum::<usize>(), all.len());
     assert!(started.iter().all(|started| *started > 0), "{started:?}");
 }
+
+/// Runs a command as the user of the process.
+async fn command(directory: &Directory, words: &str) -> String {
+    let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
+    let command = Host::start_with(&words, directory.path("").parent().unwrap()).unwrap();
+    command.end(PATIENCE).await.unwrap().output
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_lost_its_object_is_failed_and_resnapshot_applies_a_rolled_back_key() {
+    let directory = Directory::new(1).await.unwrap();
+    let mut host = directory.serve(&[]).unwrap();
+    for sink in 0..2 {
+        directory.insert(sink, 1).await.unwrap();
+        directory.caught_up(sink, &mut host).await.unwrap();
+    }
+    for (file, from, to) in [
+        ("sinks/acme/s0.toml", "key = ['k']", "key = ['k', 'v']"),
+        ("tenants/other.toml", "public.*", "private.*"),
+    ] {
+        let text = fs::read_to_string(directory.path(file)).unwrap();
+        directory
+            .write(file, &e2e::edited(&text, from, to))
+            .unwrap();
+    }
+    says(&mut host, "the sink runs as before it").await;
+    let requested = command(&directory, "resnapshot acme/s0 --yes").await;
+    let (_, table, store) = &directory.sinks[0];
+    let started = Instant::now();
+    loop {
+        let sinks = command(&directory, "sinks --json").await;
+        let is_failed =
+            |line: &str| line.contains("other.s0") && line.contains(r#""state":"failed""#);
+        let stored = store.stored().unwrap().unwrap();
+        let has_new_key = stored
+            .texts(&table.name)
+            .any(|(key, _)| key.contains("\"v1\""));
+        if has_new_key && sinks.lines().any(is_failed) {
+            break;
+        }
+        assert!(
+            started.elapsed() < PATIENCE,
+            "{requested}\n{sinks}\n{}",
+            host.output()
+        );
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
