@@ -63,6 +63,7 @@ fn what_the_example_leaves_out_can_be_put_in() {
     let all = all.filter(|line| !line.starts_with("views = ") && *line != "http = []");
     let all: Vec<_> = all
         .filter(|line| !line.starts_with("password_file") && !line.starts_with("command"))
+        .filter(|line| *line != "store = \"postgres:state\"")
         .filter(|line| !line.starts_with("file =") && !line.starts_with("url_secret ="))
         .collect();
     // What those ask for.

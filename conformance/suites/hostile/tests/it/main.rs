@@ -30,7 +30,10 @@ async fn every_hostile_component_ends_as_its_file_says() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn good_sinks_go_on_beside_hostile_ones() {
-    neighbours(&cases().unwrap(), 5, 2).await.unwrap();
+    // The twins for `wasi:http` put the same load on their neighbours.
+    let mut cases = cases().unwrap();
+    cases.retain(|case| !case.name.ends_with("-wasi"));
+    neighbours(&cases, 5, 2).await.unwrap();
 }
 
 #[tokio::test]
