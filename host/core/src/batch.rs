@@ -75,6 +75,11 @@ pub trait BatchRows: Send {
     /// What is known about the batch.
     fn info(&self) -> &BatchInfo;
 
+    /// Views whose rows are the net difference over a gap in their history, not individual changes.
+    fn resync_of(&self) -> &[u32] {
+        &[]
+    }
+
     /// Ready once the call will not block its thread to wait for the source, as it can in a streamed
     /// snapshot.
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
