@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::{guests, process};
 
 /// The folder of the current version.
-const FOLDER: &str = "conformance/fixtures/compat/v0.1.1";
+const FOLDER: &str = "conformance/fixtures/compat/v0.1.2";
 
 /// One sink for each compiler and engine, and one for events.
 const KEPT: [&str; 8] = [

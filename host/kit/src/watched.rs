@@ -190,6 +190,10 @@ impl BatchRows for Pulled {
         self.rows.info()
     }
 
+    fn resync_of(&self) -> &[u32] {
+        self.rows.resync_of()
+    }
+
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
         self.rows.next(max_bytes)
     }

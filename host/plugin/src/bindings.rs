@@ -3,17 +3,17 @@
 #![allow(missing_docs, reason = "the contract documents them")]
 
 wasmtime::component::bindgen!({
-    path: "wit/v0.1.1",
+    path: "wit/v0.1.2",
     // Capabilities generate the bindings of their own interfaces.
     interfaces: "
-        import materialize:sink/changes@0.1.1;
-        import materialize:sink/log@0.1.1;
-        import materialize:sink/clock@0.1.1;
-        import materialize:sink/random@0.1.1;
-        export materialize:sink/sink@0.1.1;
-        export materialize:sink/maintenance@0.1.1;
-        export materialize:sink/read-back@0.1.1;
-        export materialize:sink/retirement@0.1.1;
+        import materialize:sink/changes@0.1.2;
+        import materialize:sink/log@0.1.2;
+        import materialize:sink/clock@0.1.2;
+        import materialize:sink/random@0.1.2;
+        export materialize:sink/sink@0.1.2;
+        export materialize:sink/maintenance@0.1.2;
+        export materialize:sink/read-back@0.1.2;
+        export materialize:sink/retirement@0.1.2;
     ",
     imports: {
         "materialize:sink/clock.sleep": async | trappable,

@@ -199,7 +199,8 @@ impl Script {
         };
         let root = process::root()?;
         let mut hasher = DefaultHasher::new();
-        for folder in tools.iter().chain(&[self.folder, "wit/v0.1", "wit/v0.1.1"]) {
+        let contracts = ["wit/v0.1", "wit/v0.1.1", "wit/v0.1.2"];
+        for folder in tools.iter().chain(&[self.folder]).chain(&contracts) {
             hash(&root.join(folder), &mut hasher)?;
         }
         Ok(format!("{:016x}\n", hasher.finish()))

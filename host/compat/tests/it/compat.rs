@@ -2,15 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
+use mz_sink_core::batch::SinkError;
 use mz_sink_core::types::Guarantee;
 use mz_sink_plugin::{Engine, EngineOptions, SinkComponent};
 use sha2::{Digest, Sha256};
 
-use crate::support::wit;
+use crate::support::{Guest, OK, Rows, view, wit_of};
 
-/// The hash of `wit/v0.1`. If this test fails, undo the change: a released version stays as it is.
-/// `wit/README.md` says what can go into the next one.
-const CONTRACT: &str = "e5ca42e86f17790a12a791771375216261daa5f2334184b2d183c96963fba6db";
+/// The hash of each released folder of `wit`. If this test fails, undo the change: a released
+/// version stays as it is. `wit/README.md` says what can go into the next one.
+const RELEASED: [(&str, &str); 2] = [
+    (
+        "v0.1",
+        "e5ca42e86f17790a12a791771375216261daa5f2334184b2d183c96963fba6db",
+    ),
+    (
+        "v0.1.1",
+        "0a8472709859742ccc5c3037bd33cbc87a7f9631fef16e427bb8cf0d1263884d",
+    ),
+];
 
 /// The components in `conformance/fixtures/compat`.
 fn kept() -> Vec<PathBuf> {
@@ -23,13 +33,15 @@ fn kept() -> Vec<PathBuf> {
 
 #[test]
 fn the_contract_is_frozen() {
-    let mut files = wit();
-    files.sort();
-    let mut hash = Sha256::new();
-    for (name, text) in files {
-        hash.update(format!("{name} {}\n{text}", text.len()));
+    for (folder, expected) in RELEASED {
+        let mut files = wit_of(folder);
+        files.sort();
+        let mut hash = Sha256::new();
+        for (name, text) in files {
+            hash.update(format!("{name} {}\n{text}", text.len()));
+        }
+        assert_eq!(hex::encode(hash.finalize()), expected, "{folder}");
     }
-    assert_eq!(hex::encode(hash.finalize()), CONTRACT);
 }
 
 #[tokio::test]
@@ -48,4 +60,41 @@ async fn components_of_every_language_still_run() {
     let mut expected = [Guarantee::Convergent; 8];
     expected[7] = Guarantee::AtLeastOnce;
     assert_eq!(described, expected);
+}
+
+#[tokio::test]
+async fn components_of_every_version_accept_a_resync() {
+    for folder in ["v0.1", "v0.1.1", "v0.1.2"] {
+        let mut sink = Guest::default().sink_for(folder);
+        assert_eq!(sink.open(&[view()]).await, Ok(None), "{folder}");
+        let rows = Rows::resyncing(&[1], &[0]);
+        let written = sink.write(rows, None, "next".to_owned()).await;
+        assert_eq!(written, Ok(()), "{folder}");
+    }
+}
+
+#[tokio::test]
+async fn a_sink_learns_which_views_are_resynced() {
+    // Fails with the message "echo" if view 0 is a resync.
+    let write = format!(
+        "(if (call $is_resync (local.get $batch) (i32.const 0))
+           (then (return (call $echo (i32.const 96) (i32.const 4))))) {OK}"
+    );
+    let guest = Guest {
+        imports: r#"(import "materialize:sink/changes@0.1.2" "[method]batch.is-resync"
+            (func $is_resync (param i32 i32) (result i32)))"#,
+        write: &write,
+        ..Guest::default()
+    };
+    for (views, expected) in [(&[][..], false), (&[1], false), (&[0, 1], true)] {
+        let mut sink = guest.sink_for("v0.1.2");
+        assert_eq!(sink.open(&[view()]).await, Ok(None));
+        let rows = Rows::resyncing(&[1], views);
+        let is_resync = match sink.write(rows, None, "next".to_owned()).await {
+            Ok(()) => false,
+            Err(SinkError::Permanent(failure)) if failure.code == "echo" => true,
+            Err(other) => panic!("{views:?}: {other:?}"),
+        };
+        assert_eq!(is_resync, expected, "{views:?}");
+    }
 }

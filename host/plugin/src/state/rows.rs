@@ -246,6 +246,13 @@ impl changes::HostBatch for State {
         Ok(view.and_then(|view| Checkpoint::origin(&self.next_checkpoint, &view.name)))
     }
 
+    fn is_resync(&mut self, batch: Resource<BatchHandle>, view: u32) -> wasmtime::Result<bool> {
+        match self.open(&batch) {
+            Ok(lent) => Ok(lent.rows.resync_of().contains(&view)),
+            Err(error) => Err(Stop::Contract(error.to_string()).into()),
+        }
+    }
+
     async fn next(
         &mut self,
         batch: Resource<BatchHandle>,

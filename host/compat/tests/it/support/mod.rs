@@ -114,6 +114,14 @@ impl Guest<'_> {
     (param $batch i32) (param i32 i32 i32 i32 i32) (result i32) {write})
   (func (export "materialize:sink/sink@0.1.0#close")))"#
         );
+        // The module must export the version that the files declare.
+        let version = wit.iter().find_map(|(_, text)| {
+            let (version, _) = text
+                .strip_prefix("package materialize:sink")?
+                .split_once(';')?;
+            Some(version)
+        });
+        let module = module.replace("@0.1.0", version.unwrap_or("@0.1.0"));
         component(&module, world, wit)
     }
 
@@ -125,8 +133,19 @@ impl Guest<'_> {
 
     /// The same in a certain engine.
     pub fn sink_in(&self, engine: &Engine, limits: Limits) -> PluginSink {
+        Self::load(&self.build(), engine, limits)
+    }
+
+    /// A sink of this guest, built for the contract in a folder of `wit`.
+    pub fn sink_for(&self, folder: &str) -> PluginSink {
+        let engine = Engine::new(EngineOptions::default()).expect("an engine");
+        let bytes = self.build_for("http-plugin", &wit_of(folder));
+        Self::load(&bytes, &engine, Limits::default())
+    }
+
+    fn load(bytes: &[u8], engine: &Engine, limits: Limits) -> PluginSink {
         let dir = tempfile::tempdir().expect("a directory");
-        let file = save(dir.path(), &self.build());
+        let file = save(dir.path(), bytes);
         let component = SinkComponent::load(engine, &file).expect("a sink");
         PluginSink::new(
             component,
@@ -161,10 +180,15 @@ pub fn component(module: &str, world: &str, wit: &[(String, String)]) -> Vec<u8>
         .expect("a component")
 }
 
-/// The contract's files.
+/// The files of contract 0.1.0.
 pub fn wit() -> Vec<(String, String)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit/v0.1");
-    std::fs::read_dir(dir)
+    wit_of("v0.1")
+}
+
+/// The files in a folder of `wit`.
+pub fn wit_of(folder: &str) -> Vec<(String, String)> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit");
+    std::fs::read_dir(dir.join(folder))
         .expect("the contract")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|ext| ext == "wit"))
@@ -202,12 +226,18 @@ pub fn view() -> View {
 pub struct Rows {
     info: BatchInfo,
     ids: Vec<i64>,
+    resync_of: Vec<u32>,
     next: usize,
 }
 
 impl Rows {
     /// A batch of these rows.
     pub fn of(ids: &[i64]) -> Box<dyn BatchRows> {
+        Self::resyncing(ids, &[])
+    }
+
+    /// The same, as a resync of these views.
+    pub fn resyncing(ids: &[i64], views: &[u32]) -> Box<dyn BatchRows> {
         Box::new(Self {
             info: BatchInfo {
                 lower: 1,
@@ -220,6 +250,7 @@ impl Rows {
                 snapshot_of: Vec::new(),
             },
             ids: ids.to_vec(),
+            resync_of: views.to_vec(),
             next: 0,
         })
     }
@@ -228,6 +259,10 @@ impl Rows {
 impl BatchRows for Rows {
     fn info(&self) -> &BatchInfo {
         &self.info
+    }
+
+    fn resync_of(&self) -> &[u32] {
+        &self.resync_of
     }
 
     fn next(&mut self, _max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
