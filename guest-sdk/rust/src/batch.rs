@@ -23,7 +23,8 @@ pub struct Info {
     /// The approximate size of the rows, in bytes.
     pub bytes: u64,
     /// Indexes of the views for which this batch is a complete snapshot. Replace the rows that the
-    /// target has for them. Empty for ordinary changes.
+    /// target has for them. Empty for ordinary changes. For an at-least-once sink, a snapshot may
+    /// also contain deletes: keys that were delivered earlier and that the snapshot lacks.
     pub snapshot_of: Vec<u32>,
 }
 
@@ -37,6 +38,13 @@ pub trait Batch {
     fn origin(&self, view: usize) -> Option<String> {
         let _ = view;
         None
+    }
+
+    /// Whether a view's rows are a resync: the net difference between what was delivered and the
+    /// view's current contents, after a gap in its history. Apply them as ordinary changes.
+    fn is_resync(&self, view: usize) -> bool {
+        let _ = view;
+        false
     }
 
     /// Returns the next rows, about `max_bytes` at most; `None` at the end.

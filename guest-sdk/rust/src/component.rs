@@ -15,7 +15,7 @@ mod redis;
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "wit/v0.1.1",
+        path: "wit/v0.1.2",
         world: "plugin",
         pub_export_macro: true,
         export_macro_name: "export_component",
@@ -27,13 +27,13 @@ pub mod bindings {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod maintained {
     wit_bindgen::generate!({
-        path: "wit/v0.1.1",
+        path: "wit/v0.1.2",
         world: "maintained",
         pub_export_macro: true,
         export_macro_name: "export_maintenance",
         default_bindings_module: "mz_sink_guest::component::maintained",
         with: {
-            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -42,13 +42,13 @@ pub mod maintained {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod readable {
     wit_bindgen::generate!({
-        path: "wit/v0.1.1",
+        path: "wit/v0.1.2",
         world: "readable",
         pub_export_macro: true,
         export_macro_name: "export_read_back",
         default_bindings_module: "mz_sink_guest::component::readable",
         with: {
-            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -57,13 +57,13 @@ pub mod readable {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod retirable {
     wit_bindgen::generate!({
-        path: "wit/v0.1.1",
+        path: "wit/v0.1.2",
         world: "retirable",
         pub_export_macro: true,
         export_macro_name: "export_retirement",
         default_bindings_module: "mz_sink_guest::component::retirable",
         with: {
-            "materialize:sink/types@0.1.1": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -196,6 +196,10 @@ impl Batch for wire::Batch {
 
     fn origin(&self, view: usize) -> Option<String> {
         changes::Batch::origin(self, view.try_into().ok()?)
+    }
+
+    fn is_resync(&self, view: usize) -> bool {
+        u32::try_from(view).is_ok_and(|view| changes::Batch::is_resync(self, view))
     }
 
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {

@@ -24,8 +24,11 @@ pub struct Event<'a> {
     pub timestamp: u64,
     /// Its multiplicity; always 1 with the upsert envelope.
     pub count: u64,
-    /// Whether it is part of a snapshot.
+    /// Whether it is part of a snapshot. A repeated snapshot may contain deletes.
     pub snapshot: bool,
+    /// Whether it is part of a resync: see [`Batch::is_resync`]. Serialized only if true.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resync: bool,
     /// The same each time this change is sent, so that the receiver can ignore duplicates.
     pub idempotency_key: String,
     /// The columns, as in [`Batch::next_json`].
@@ -80,6 +83,9 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
         let (Self { host, context }, snapshot_of) = (&*self, batch.info().snapshot_of);
+        let resyncs: Vec<_> = (0..context.views.len())
+            .map(|view| batch.is_resync(view))
+            .collect();
         for_each_call(batch, |rows| {
             let view: &View = &context.views[rows[0].view];
             let snapshot = snapshot_of.contains(&(rows[0].view as u32));
@@ -90,6 +96,7 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
                     timestamp: row.timestamp,
                     count: row.count,
                     snapshot,
+                    resync: resyncs[row.view],
                     idempotency_key: row.idempotency_key(&context.sink_id, view, snapshot)?,
                     row: row.row,
                 })

@@ -69,6 +69,8 @@ impl<F: Fn(Request) -> Result<Response, HttpError>> Random for F {
 pub struct JsonBatch {
     /// The result of [`Batch::info`].
     pub info: Info,
+    /// Indexes of the views for which [`Batch::is_resync`] is true.
+    pub resync_of: Vec<usize>,
     /// The position and category of each row that the sink rejected.
     pub rejected: Vec<(u64, String)>,
     texts: Vec<String>,
@@ -88,6 +90,10 @@ impl JsonBatch {
 impl Batch for JsonBatch {
     fn info(&self) -> Info {
         self.info.clone()
+    }
+
+    fn is_resync(&self, view: usize) -> bool {
+        self.resync_of.contains(&view)
     }
 
     /// Always fails, because this batch has no columns.
@@ -117,6 +123,8 @@ impl Batch for JsonBatch {
 pub struct ChunkBatch {
     /// The result of [`Batch::info`].
     pub info: Info,
+    /// Indexes of the views for which [`Batch::is_resync`] is true.
+    pub resync_of: Vec<usize>,
     /// Each pull returns one of them, whatever its size is.
     pub chunks: Vec<Chunk>,
     /// The rows that the sink rejected.
@@ -149,6 +157,10 @@ impl ChunkBatch {
 impl Batch for ChunkBatch {
     fn info(&self) -> Info {
         self.info.clone()
+    }
+
+    fn is_resync(&self, view: usize) -> bool {
+        self.resync_of.contains(&view)
     }
 
     fn next(&mut self, _: u32) -> Result<Option<Chunk>, PullError> {

@@ -17,12 +17,16 @@ const PAGE: (&str, Option<&str>) = ("guest-sdk/README.md", Some("sdk/CONTRACT.md
 /// The page about `mz-wasm-sink test`.
 const TESTING: (&str, Option<&str>) = ("guest-sdk/TESTING.md", Some("sdk/TESTING.md"));
 
-/// The version that the SDKs other than Rust's export, and import most interfaces from.
+/// The version that the C and Go SDKs export, and that all but Rust's import most interfaces from.
 const CONTRACT_0_1_0: (&str, Option<&str>) = ("wit/v0.1/", Some("wit/deps/materialize-sink/"));
 
 /// A world can name its additions beside the interfaces of 0.1.0.
 const CONTRACT_0_1_1: (&str, Option<&str>) =
     ("wit/v0.1.1/", Some("wit/deps/materialize-sink-0.1.1/"));
+
+/// New worlds take the batch from this version, so that sinks can detect resyncs.
+const CONTRACT_0_1_2: (&str, Option<&str>) =
+    ("wit/v0.1.2/", Some("wit/deps/materialize-sink-0.1.2/"));
 
 const RUST: Places = &[
     PAGE,
@@ -31,7 +35,7 @@ const RUST: Places = &[
     ("guest-sdk/rust/", Some("sdk/rust/")),
     ("guest-sdk/text/", Some("sdk/text/")),
     ("sinks/examples/kv/rust/src/", Some("src/")),
-    ("wit/v0.1.1/", Some("wit/v0.1.1/")),
+    ("wit/v0.1.2/", Some("wit/v0.1.2/")),
     // The versions that this release was tested with; cargo removes those that a sink does not
     // need.
     ("Cargo.lock", Some("Cargo.lock")),
@@ -45,6 +49,7 @@ const JAVASCRIPT: Places = &[
     ("guest-sdk/javascript/", Some("sdk/")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 const TYPESCRIPT: Places = &[
@@ -55,6 +60,7 @@ const TYPESCRIPT: Places = &[
     ("guest-sdk/javascript/", Some("sdk/")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 const C: Places = &[
@@ -65,6 +71,7 @@ const C: Places = &[
     ("sinks/examples/kv/c/src/", Some("src/")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 const GO: Places = &[
@@ -76,6 +83,7 @@ const GO: Places = &[
     ("sinks/examples/kv/go/optional", Some("optional")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 const WIT: Places = &[
@@ -84,6 +92,7 @@ const WIT: Places = &[
     ("guest-sdk/wit/template/", Some("")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 const PYTHON: Places = &[
@@ -93,6 +102,7 @@ const PYTHON: Places = &[
     ("guest-sdk/python/", Some("sdk/")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
 ];
 
 /// A file of a new project.
@@ -206,8 +216,8 @@ fn workspace() -> toml::Value {
 }
 
 /// For each version of the contract, its files by name.
-pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 2] {
-    [CONTRACT_0_1_0, CONTRACT_0_1_1].map(|(folder, _)| {
+pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 3] {
+    [CONTRACT_0_1_0, CONTRACT_0_1_1, CONTRACT_0_1_2].map(|(folder, _)| {
         let files = FILES.iter();
         files.filter_map(move |&(path, text)| Some((path.strip_prefix(folder)?, text)))
     })
@@ -245,13 +255,43 @@ mod tests {
             assert!(page.contains("JavaScript (all of it):"), "{page}");
             assert!(!page.contains("]("), "{page}");
             let count = |name| files.iter().filter(|it| it.path.ends_with(name)).count();
-            let versions = if language == Language::Rust { 1 } else { 2 };
+            let (versions, with_redis) = if language == Language::Rust {
+                (1, 1)
+            } else {
+                (3, 2)
+            };
             assert_eq!(count("types.wit"), versions, "{language}");
-            assert_eq!(count("redis.wit"), 1, "{language}");
+            assert_eq!(count("redis.wit"), with_redis, "{language}");
             let mut paths: Vec<_> = files.iter().map(|file| &file.path).collect();
             paths.sort();
             paths.dedup();
             assert_eq!(paths.len(), files.len(), "{language} has a file twice");
+        }
+    }
+
+    #[test]
+    fn every_new_world_can_detect_resyncs() {
+        for language in Language::ALL {
+            if language == Language::Rust {
+                continue;
+            }
+            let folder = tempfile::tempdir().expect("a folder");
+            for file in files("my-sink", language) {
+                if file.path.starts_with("wit/") {
+                    let path = folder.path().join(&file.path);
+                    std::fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+                    std::fs::write(path, &*file.text).expect("a file");
+                }
+            }
+            let mut resolve = wit_parser::Resolve::default();
+            let (package, _) = resolve.push_dir(folder.path().join("wit")).expect("WIT");
+            let world = resolve.select_world(&[package], None).expect("a world");
+            let mut imports = resolve.worlds[world].imports.keys();
+            let changes = "materialize:sink/changes@0.1.2";
+            assert!(
+                imports.any(|key| resolve.name_world_key(key) == changes),
+                "{language}"
+            );
         }
     }
 

@@ -20,17 +20,21 @@ impl EventTarget for Hook {
     }
 }
 
-#[test]
-fn events_are_sent_in_order_with_the_idempotency_keys_of_the_vectors() {
+/// Writes the batch, and returns the events of the last request.
+fn send(mut batch: impl Batch) -> Value {
     let sent = RefCell::new(Value::Null);
     let server = |request: Request| {
         sent.replace(serde_json::from_slice(&request.body).expect("JSON"));
         Ok(::http::Response::new(Vec::new()).into())
     };
     let (mut sink, _) = EventSink::<_, Hook>::open(server, context(json!({}))).unwrap();
-    sink.write(&mut batch(&["put", "delete"]), None, "next")
-        .unwrap();
-    let sent = sent.take();
+    sink.write(&mut batch, None, "next").unwrap();
+    sent.take()
+}
+
+#[test]
+fn events_are_sent_in_order_with_the_idempotency_keys_of_the_vectors() {
+    let sent = send(batch(&["put", "delete"]));
     let first = json!({
         "view": "v", "op": "put", "timestamp": 1_796_084_174_074_u64, "count": 1, "snapshot": false,
         // The case "one change" in conformance/fixtures/vectors/keys.json.
@@ -42,4 +46,25 @@ fn events_are_sent_in_order_with_the_idempotency_keys_of_the_vectors() {
         (&sent[1]["op"], &sent[1]["row"]["k"]),
         (&json!("delete"), &json!(2))
     );
+}
+
+#[test]
+fn a_resync_adds_its_flag_and_changes_nothing_else() {
+    let mut rows = batch(&["put", "delete"]);
+    let mut expected = send(rows.clone());
+    rows.resync_of = vec![1];
+    assert_eq!(send(rows.clone()), expected);
+    rows.resync_of = vec![0];
+    expected[0]["resync"] = true.into();
+    expected[1]["resync"] = true.into();
+    assert_eq!(send(rows), expected);
+}
+
+#[test]
+fn a_snapshot_may_contain_deletes() {
+    let mut rows = batch(&["put", "delete"]);
+    rows.info.snapshot_of = vec![0];
+    let sent = send(rows);
+    assert_eq!(sent[1]["op"], "delete");
+    assert_eq!(sent[1]["snapshot"], true);
 }
