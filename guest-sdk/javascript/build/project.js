@@ -11,7 +11,7 @@ import { Refusal } from './refusal.js';
 const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
 
 /** The versions of the contract that this SDK is for. A world may mix them. */
-const CONTRACTS = ['0.1.0', '0.1.1'];
+const CONTRACTS = ['0.1.0', '0.1.1', '0.1.2'];
 
 const SOURCES = ['src/sink.ts', 'src/sink.js'];
 
@@ -44,7 +44,7 @@ function readWorld(text) {
     versions.set(name, version);
     if (!CONTRACTS.includes(version)) {
       throw new Refusal(
-        `wit/world.wit names version ${version} of the contract, but this SDK is for ${CONTRACTS.join(' and ')}: change the version, or use the SDK for ${version}`,
+        `wit/world.wit names version ${version} of the contract, but this SDK is for ${CONTRACTS.join(', ')}: change the version, or use the SDK for ${version}`,
       );
     }
   }

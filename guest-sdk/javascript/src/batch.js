@@ -88,6 +88,11 @@ export class Batch {
   get snapshotOf() {
     return this.#shared.layouts.filter((layout) => layout.isSnapshot).map((layout) => layout.view);
   }
+  get resyncOf() {
+    // Before contract 0.1.2, the host's batch does not have the method.
+    const views = this.#shared.layouts.map((layout) => layout.view);
+    return views.filter((_, index) => this.#host.isResync?.(index));
+  }
 
   *chunks({ bytes = CHUNK, bigint = false } = {}) {
     for (;;) {

@@ -121,10 +121,12 @@ function eventSink(definition) {
     },
     checkpoint: () => undefined,
     async write(batch) {
+      const { resyncOf = [] } = batch;
       for (const changes of groupsOf(batch)) {
         const { view } = changes[0];
         const snapshot = batch.snapshotOf.includes(view);
-        const events = changes.map((change) => new SinkEvent(change, snapshot));
+        const resync = resyncOf.includes(view);
+        const events = changes.map((change) => new SinkEvent(change, snapshot, resync));
         await checked('send', () => definition.send(events, { settings, view }));
       }
     },
@@ -181,10 +183,12 @@ class SinkEvent extends ChangedRow {
   /**
    * @param {Change} change
    * @param {boolean} snapshot
+   * @param {boolean} resync
    */
-  constructor(change, snapshot) {
+  constructor(change, snapshot, resync) {
     super(change);
     this.snapshot = snapshot;
+    this.resync = resync;
   }
 
   get count() {
@@ -211,6 +215,7 @@ class SinkEvent extends ChangedRow {
       timestamp: jsonInteger(time),
       count: jsonInteger(count),
       snapshot: this.snapshot,
+      ...(this.resync && { resync: true }),
       idempotency_key: idempotencyKey,
       row: this._serializable(),
     };

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 
 import { defineSink, http, permanent } from '../index.js';
+import { Batch } from '../src/batch.js';
 import { fakeHttp, maybeSent, notSent, open, put, remove } from '../testing/index.js';
 
 const items = { name: 'items', key: ['id'], columns: { id: 'int64', v: 'text' } };
@@ -185,6 +186,31 @@ test('events keep their order, and their keys when they are repeated', async () 
   const { view, timestamp, count, snapshot } = sent[0][0];
   assert.deepEqual([view, timestamp, count, snapshot], ['items', 1_700_000_000_999, 1, true]);
   assert.equal(new Set(sent[0].map((event) => event.idempotency_key)).size, 2);
+});
+
+test('only the events of a resynced view are marked, and their keys stay the same', async () => {
+  const send = async (options) => {
+    const sent = [];
+    const definition = defineSink({ name: 'test', send: (events) => void sent.push(...events) });
+    const sink = await open(definition, { views: [items, users] });
+    await sink.write([put({ id: 1 }), remove({ id: 2 }, { view: 'users' })], options);
+    return { flags: sent.map((event) => event.resync), json: JSON.parse(JSON.stringify(sent)) };
+  };
+  const [plain, resync] = [await send({}), await send({ resyncOf: ['users'] })];
+  assert.deepEqual(plain.flags, [false, false]);
+  assert.deepEqual(resync.flags, [false, true]);
+  assert.ok(plain.json.every((event) => !('resync' in event)));
+  assert.deepEqual(resync.json, [plain.json[0], { ...plain.json[1], resync: true }]);
+});
+
+test('before contract 0.1.2, no event is a resync', async () => {
+  const pulls = ['[{"i":0,"view":0,"ts":1,"ord":0,"op":"put","n":1,"row":{}}]'];
+  const host = { info: () => ({ snapshotOf: [] }), nextJson: () => pulls.pop() };
+  const views = [{ name: 'items', columns: [], key: [] }];
+  const flags = [];
+  const sink = defineSink({ name: 'test', send: ([event]) => void flags.push(event.resync) });
+  await sink.write(new Batch(host, { sinkId: 'test', views }));
+  assert.deepEqual(flags, [false]);
 });
 
 test('list gives read-back', async () => {

@@ -10,10 +10,12 @@ const EXACT = 2n ** 53n;
 export class MemoryBatch {
   #rows;
   #info;
+  #resyncs;
   #next = 0;
   rejected = [];
 
-  constructor(changes, { views, lower, upper, snapshotOf, isFirst, generation }) {
+  constructor(changes, { views, lower, upper, snapshotOf, resyncOf = [], isFirst, generation }) {
+    this.#resyncs = views.map(({ name }) => resyncOf.includes(name));
     const ordinals = new Map();
     this.#rows = changes.map((change, position) => {
       const view =
@@ -67,6 +69,10 @@ export class MemoryBatch {
 
   origin(view) {
     return `origin-${view}`;
+  }
+
+  isResync(view) {
+    return this.#resyncs[view] ?? false;
   }
 
   rewind() {

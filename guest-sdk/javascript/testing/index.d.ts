@@ -32,6 +32,8 @@ export interface OpenSink {
     changes: TestChange[],
     options?: {
       snapshotOf?: string[];
+      /** The views whose changes are a resync. */
+      resyncOf?: string[];
       expected?: string | undefined;
       next?: string;
       /** 1 by default. The host raises it for each further snapshot. */

@@ -44,7 +44,7 @@ class OpenSink {
   }
 
   async write(changes, options = {}) {
-    const { snapshotOf = [], generation = 1n } = options;
+    const { snapshotOf = [], resyncOf = [], generation = 1n } = options;
     const expected = 'expected' in options ? options.expected : this.committed;
     const lower = this.#time;
     const upper = lower + 1000n;
@@ -54,6 +54,7 @@ class OpenSink {
       lower,
       upper,
       snapshotOf,
+      resyncOf,
       isFirst: expected === undefined,
       generation,
     });

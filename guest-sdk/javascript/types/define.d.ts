@@ -41,7 +41,7 @@ export interface KeyedRow extends RowKey {
 
 /**
  * `JSON.stringify` writes an event exactly, as
- * `{ view, op, timestamp, count, snapshot, idempotency_key, row }`.
+ * `{ view, op, timestamp, count, snapshot, idempotency_key, row }`, with `resync: true` in a resync.
  */
 export interface SinkEvent {
   /** `delete`: only the key columns have values. */
@@ -52,8 +52,13 @@ export interface SinkEvent {
   readonly time: bigint;
   /** Multiplicity (diff envelope), otherwise 1. */
   readonly count: bigint;
-  /** Whether it is part of a snapshot. */
+  /** Whether it is part of a snapshot. A repeated snapshot may contain deletes. */
   readonly snapshot: boolean;
+  /**
+   * Whether it is part of a resync: see `Batch.resyncOf`. The SDK always sets it; it is optional so
+   * that test doubles may omit it.
+   */
+  readonly resync?: boolean;
   readonly key: (string | null)[];
   readonly values: Row;
   /** The values as JSON, exactly as the host wrote them. */

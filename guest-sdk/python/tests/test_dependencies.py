@@ -73,9 +73,9 @@ class DependenciesTest(unittest.TestCase):
             self.assertIn(says, found.explain(traceback) or "")
         self.assertIsNone(found.explain('File "/3/raw.py"\nValueError'))
 
-    def check(self, module: str, source: str, export: str) -> str:
+    def check(self, module: str, source: str, export: str, world: str = WORLD) -> str:
         manifest = f'[tool.mz-sink]\nsink = "{module}:Sink"'
-        files = {"pyproject.toml": manifest, "wit/world.wit": WORLD % export}
+        files = {"pyproject.toml": manifest, "wit/world.wit": world % export}
         self.write(module, files | {f"{module}.py": source})
         self.addCleanup(build.host.needed.update, set(build.host.needed))
         build.host.needed.clear()
@@ -91,3 +91,7 @@ class DependenciesTest(unittest.TestCase):
             self.check("mixed", SINK, export.replace("0.1.0", "0.1.1"))
         self.assertIn(f"add `{export}`", self.check("unexported", f"{SINK}    list = print", ""))
         self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
+
+    def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:
+        warning = self.check("newer", f"{SINK}    list = print", "", WORLD.replace("0.1.0", "0.1.2"))
+        self.assertIn("add `export materialize:sink/read-back@0.1.2;`", warning)

@@ -29,6 +29,7 @@ class HostBatch(Protocol):
 
     def next_json(self, max_bytes: int) -> str | None: ...
     def origin(self, view: int) -> str | None: ...
+    def is_resync(self, view: int) -> bool: ...
     def rewind(self) -> None: ...
     def reject(self, row: int, category: str, message: str) -> None: ...
 
@@ -41,7 +42,8 @@ class Batch:
         self._host = host
         self._sink_id = context.sink_id
         self._layouts = [
-            Layout(view, index in host.snapshot_of) for index, view in enumerate(context.views)
+            Layout(view, index in host.snapshot_of, host.is_resync(index))
+            for index, view in enumerate(context.views)
         ]
         self.lower = host.lower
         self.upper = host.upper
@@ -55,8 +57,15 @@ class Batch:
     @property
     def snapshot_of(self) -> list[View]:
         """The views for which this batch is a complete snapshot. Replace the rows that the target
-        has for them."""
+        has for them. For an at-least-once sink, a snapshot may also contain deletes."""
         return [layout.view for layout in self._layouts if layout.is_snapshot]
+
+    @property
+    def resync_of(self) -> list[View]:
+        """The views whose rows are a resync: the net difference between what was delivered and the
+        view's current contents, after a gap in its history. Apply them as ordinary changes. Empty
+        unless the world exports `materialize:sink/sink@0.1.2` or later."""
+        return [layout.view for layout in self._layouts if layout.is_resync]
 
     def chunks(self, max_bytes: int = CHUNK) -> Iterator[list[Change]]:
         """Returns the changes in pieces, for example one for each request. The rows of a piece are
@@ -73,7 +82,7 @@ class Batch:
     def origin(self, view: View) -> str | None:
         """An opaque name for the history that a view's rows come from; None if there is no such
         view. It changes when another object takes the view's name, so include it in idempotency
-        keys of your own. The world must export `materialize:sink/sink@0.1.1`."""
+        keys of your own. The world must export `materialize:sink/sink@0.1.1` or later."""
         names = [layout.view.name for layout in self._layouts]
         return self._host.origin(names.index(view.name)) if view.name in names else None
 
@@ -164,6 +173,11 @@ class Change:
     def count(self) -> int:
         """Multiplicity (diff envelope), otherwise 1."""
         return int(self._chunk.heads[self._index][4])
+
+    @property
+    def resync(self) -> bool:
+        """Whether this change is part of a resync: see `Batch.resync_of`."""
+        return self._chunk.layout.is_resync
 
     @property
     def position(self) -> int:

@@ -21,7 +21,7 @@ from mz_sink.dependencies import Dependencies
 
 CONTRACT = "0.1.0"
 """The oldest version of the contract that this SDK is for."""
-CONTRACTS = (CONTRACT, "0.1.1")
+CONTRACTS = (CONTRACT, "0.1.1", "0.1.2")
 """All these versions. A world may mix them."""
 ADDED_IN = {"redis": "0.1.1"}
 """The first version of each interface that the oldest one does not have."""
@@ -64,6 +64,8 @@ class Project:
     """The optional interfaces that the world exports."""
     include: tuple[str, ...] = ()
     """Modules to bundle although no import statement names them."""
+    export_version: str = CONTRACT
+    """The version of the contract that all exports of the world have."""
 
 
 def main() -> None:
@@ -95,11 +97,14 @@ def read_project(folder: Path) -> Project:
     include = settings.get("include", [])
     if not isinstance(include, list) or not all(isinstance(module, str) for module in include):
         raise Refusal("pyproject.toml: [tool.mz-sink] include must be a list of module names")
-    return Project(folder, name, found[1], found[2], *_read_world(world), tuple(include))
+    world_name, capabilities, exports, version = _read_world(world)
+    return Project(
+        folder, name, found[1], found[2], world_name, capabilities, exports, tuple(include), version
+    )
 
 
-def _read_world(text: str) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
-    """Returns the name, the capabilities and the optional exports of the world."""
+def _read_world(text: str) -> tuple[str, tuple[str, ...], tuple[str, ...], str]:
+    """Returns the world's name, capabilities and optional exports, and the version it exports."""
     code = re.sub(r"//.*", "", text)
     world = re.search(r"\bworld\s+([\w-]+)", code)
     if not world:
@@ -113,14 +118,15 @@ def _read_world(text: str) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
         if version not in CONTRACTS:
             raise Refusal(
                 f"wit/world.wit names version {version} of the contract, but this SDK is for "
-                f"{' and '.join(CONTRACTS)}: change the version, or use the SDK for {version}"
+                f"{', '.join(CONTRACTS)}: change the version, or use the SDK for {version}"
             )
     imports = re.findall(r"\bimport\s+materialize:sink/([\w-]+)", code)
     exports = dict(re.findall(r"\bexport\s+materialize:sink/([\w-]+)@([\w.+-]+)", code))
     if len(set(exports.values())) > 1:
         raise Refusal("wit/world.wit exports several versions of the contract: use one for all")
     capabilities = tuple(name for name in host.CAPABILITIES if name in imports)
-    return world[1], capabilities, tuple(name for name in OPTIONAL_EXPORTS if name in exports)
+    optional = tuple(name for name in OPTIONAL_EXPORTS if name in exports)
+    return world[1], capabilities, optional, exports.get("sink", CONTRACT)
 
 
 def _read(folder: Path, name: str, purpose: str) -> str:
@@ -160,7 +166,7 @@ def check(project: Project) -> None:
         if not missing and name not in project.exports:
             _warn(
                 f"the host will not use the sink's {name}: add "
-                f"`export materialize:sink/{name}@{CONTRACT};` to wit/world.wit"
+                f"`export materialize:sink/{name}@{project.export_version};` to wit/world.wit"
             )
 
 

@@ -38,9 +38,10 @@ INTEGERS = ("int16", "int32", "int64", "uint16", "uint32", "uint64", "mz-timesta
 class Layout:
     """What is the same for all rows of a view."""
 
-    def __init__(self, view: View, is_snapshot: bool) -> None:
+    def __init__(self, view: View, is_snapshot: bool, is_resync: bool = False) -> None:
         self.view = view
         self.is_snapshot = is_snapshot
+        self.is_resync = is_resync
         types = {column.name: column.type for column in view.columns}
         self.key = [(name, types[name]) for name in view.key]
         self.readers = [

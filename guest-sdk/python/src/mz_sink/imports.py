@@ -50,6 +50,10 @@ class HostBatch:
             )
         return self._batch.origin(view)
 
+    def is_resync(self, view: int) -> bool:
+        # Before contract 0.1.2, the host's batch does not have the method.
+        return hasattr(self._batch, "is_resync") and self._batch.is_resync(view)
+
     def rewind(self) -> None:
         self._batch.rewind()
 

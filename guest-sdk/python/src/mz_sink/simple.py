@@ -166,7 +166,8 @@ class EventSink(_SimpleSink):
     """A sink for a target that takes events. Its guarantee is *at least once*.
 
     Define `send(events)`. It gets a list of `Change`s of one view, in order, and returns as
-    `KeyedSink.put` does. A repeated event has the same `idempotency_key`.
+    `KeyedSink.put` does. A repeated event has the same `idempotency_key`. `resync` is true for
+    the events of a resync.
     """
 
     send: Callable[..., object]

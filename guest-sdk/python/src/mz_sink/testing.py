@@ -83,13 +83,14 @@ class OpenSink:
         changes: Sequence[TestChange] = (),
         *,
         snapshot_of: Sequence[str] = (),
+        resync_of: Sequence[str] = (),
         expected: str | EllipsisType | None = ...,
         next: str | None = None,
     ) -> list[Rejected]:
         """Writes one batch and returns the rejected rows. Raises the `SinkError` that the host
         would get. The default of `expected` is the committed checkpoint."""
         lower, self._time = self._time, self._time + 1000
-        batch = MemoryBatch(changes, self._context.views, lower, self._time, snapshot_of)
+        batch = MemoryBatch(changes, self._context.views, lower, self._time, snapshot_of, resync_of)
         # The host raises the generation before every snapshot but the first.
         self._generation += bool(snapshot_of and self._has_written)
         batch.generation, self._has_written = self._generation, True
@@ -149,6 +150,7 @@ class MemoryBatch:
         lower: int,
         upper: int,
         snapshot_of: Sequence[str],
+        resync_of: Sequence[str] = (),
     ) -> None:
         names = [each.name for each in views]
         self.lower, self.upper = lower, upper
@@ -156,6 +158,7 @@ class MemoryBatch:
         self.generation = self.epoch = 1
         self.rows = len(changes)
         self.snapshot_of = [names.index(name) for name in snapshot_of]
+        self.resync_of = [names.index(name) for name in resync_of]
         self.rejected: list[Rejected] = []
         self._next = 0
         self._texts: list[tuple[int, str]] = []
@@ -187,6 +190,9 @@ class MemoryBatch:
 
     def origin(self, view: int) -> str | None:
         return f"origin-{view}"
+
+    def is_resync(self, view: int) -> bool:
+        return view in self.resync_of
 
     def rewind(self) -> None:
         self._next = 0
