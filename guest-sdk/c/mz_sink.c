@@ -187,6 +187,8 @@ void mz_host_batch_hash_lines(int32_t, const char *, size_t, mz_text *);
 // New in 0.1.1. These names match any compatible version that the world imports.
 IMPORT("changes", "[method]batch.origin")
 void mz_host_batch_origin(int32_t, uint32_t, optional_text *);
+// New in 0.1.2.
+IMPORT("changes", "[method]batch.is-resync") int32_t mz_host_batch_is_resync(int32_t, uint32_t);
 IMPORT("changes", "[method]batch.rewind") void mz_host_batch_rewind(int32_t);
 IMPORT("changes", "[method]batch.reject")
 void mz_host_batch_reject(int32_t, uint64_t, const char *, size_t, const char *, size_t,
@@ -331,6 +333,10 @@ mz_text mz_origin(const mz_batch *batch, uint32_t view) {
   optional_text origin;
   mz_host_batch_origin(batch->handle, view, &origin);
   return origin.is_some ? origin.value : (mz_text){0};
+}
+
+bool mz_is_resync(const mz_batch *batch, uint32_t view) {
+  return mz_host_batch_is_resync(batch->handle, view) != 0;
 }
 
 void mz_rewind(const mz_batch *batch) { mz_host_batch_rewind(batch->handle); }

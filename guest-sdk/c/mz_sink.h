@@ -297,8 +297,12 @@ static inline mz_text mz_bytes(const mz_column_data *column, uint32_t row) {
 
 // An opaque name for the history that a view's rows come from; absent if there is no such view. It
 // changes when another object takes the view's name, so include it in idempotency keys of your own.
-// The world must import `materialize:sink/changes@0.1.1`.
+// The world must import `materialize:sink/changes@0.1.1` or later.
 mz_text mz_origin(const mz_batch *batch, uint32_t view);
+// Whether a view's rows are a resync: the net difference between what was delivered and the view's
+// current contents, after a gap in its history. Apply them as ordinary changes. The world must
+// import `materialize:sink/changes@0.1.2` or later.
+bool mz_is_resync(const mz_batch *batch, uint32_t view);
 // Back to the first row.
 void mz_rewind(const mz_batch *batch);
 // Refuses one row, with a category such as `too-large`; the rest is committed.

@@ -12,7 +12,8 @@ type Batch struct {
 	// Committed is the frontier before this batch; 0 before the first commit.
 	Committed               uint64
 	Generation, Epoch, Rows uint64
-	// SnapshotOf has the views whose rows in the target are to be replaced.
+	// SnapshotOf has the views whose rows in the target are to be replaced. For an at-least-once
+	// sink, a snapshot may also contain deletes.
 	SnapshotOf []*View
 	views      []View
 	handle     int32
@@ -20,7 +21,7 @@ type Batch struct {
 
 // Origin returns an opaque name for the history that a view's rows come from; "" if there is no
 // such view. It changes when another object takes the view's name, so include it in idempotency
-// keys of your own. The world must import materialize:sink/changes@0.1.1.
+// keys of your own. The world must import materialize:sink/changes@0.1.1 or later.
 func Origin(batch *Batch, view *View) string {
 	// Not a method: the linker keeps all exported methods in programs that look them up by
 	// reflection, and these would no longer build with contract 0.1.0.
@@ -30,6 +31,19 @@ func Origin(batch *Batch, view *View) string {
 		}
 	}
 	return ""
+}
+
+// IsResync reports whether a view's rows are a resync: the net difference between what was
+// delivered and the view's current contents, after a gap in its history. Apply them as ordinary
+// changes. The world must import materialize:sink/changes@0.1.2 or later.
+func IsResync(batch *Batch, view *View) bool {
+	// Not a method, for the same reason as Origin.
+	for index := range batch.views {
+		if batch.views[index].Name == view.Name {
+			return isResync(batch.handle, uint32(index))
+		}
+	}
+	return false
 }
 
 // Change is one row that was put or deleted.

@@ -5,6 +5,7 @@ package mzsink
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -19,8 +20,11 @@ type Fake struct {
 	// Postgres answers the statements of all connections, including BEGIN, COMMIT and ROLLBACK. The
 	// data of a COPY is its only parameter. Return a *Refusal to refuse one.
 	Postgres func(Statement) (Outcome, error)
+	// ResyncOf names the views for which IsResync is true.
+	ResyncOf []string
 	// Rejected has the positions of refused rows.
 	Rejected []uint64
+	views    []View
 	rows     []string
 	pulled   int
 }
@@ -32,7 +36,7 @@ func (host *Fake) Install() { fake = host }
 
 // Batch returns a batch with these chunks of rows, in the JSON of the contract.
 func (host *Fake) Batch(views []View, rows ...string) *Batch {
-	host.rows, host.pulled = rows, 0
+	host.views, host.rows, host.pulled = views, rows, 0
 	return &Batch{views: views}
 }
 
@@ -49,6 +53,10 @@ func next(int32, uint32) (*Chunk, error) {
 }
 
 func origin(_ int32, view uint32) string { return fmt.Sprint("origin-", view) }
+
+func isResync(_ int32, view uint32) bool {
+	return int(view) < len(fake.views) && slices.Contains(fake.ResyncOf, fake.views[view].Name)
+}
 
 func rewind(int32) { fake.pulled = 0 }
 

@@ -22,6 +22,9 @@ func hostHashLines(batch int32, lines string, result area)
 //go:wasmimport materialize:sink/changes@0.1.1 [method]batch.origin
 func hostOrigin(batch int32, view uint32, result area)
 
+//go:wasmimport materialize:sink/changes@0.1.2 [method]batch.is-resync
+func hostIsResync(batch int32, view uint32) uint32
+
 //go:wasmimport materialize:sink/changes@0.1.0 [method]batch.rewind
 func rewind(batch int32)
 
@@ -124,6 +127,8 @@ func origin(batch int32, view uint32) (name string) {
 	})
 	return
 }
+
+func isResync(batch int32, view uint32) bool { return hostIsResync(batch, view) != 0 }
 
 func reject(batch int32, position uint64, category, message string) (err error) {
 	outside(func(result area) {

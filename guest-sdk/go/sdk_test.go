@@ -91,3 +91,15 @@ func TestAServerSaysHowLongToWait(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyResyncedViewsAreReported(t *testing.T) {
+	views := []View{{Name: "items"}, {Name: "notes"}}
+	host := &Fake{ResyncOf: []string{"notes"}}
+	host.Install()
+	batch := host.Batch(views)
+	for name, want := range map[string]bool{"items": false, "notes": true, "other": false} {
+		if got := IsResync(batch, &View{Name: name}); got != want {
+			t.Error(name, got)
+		}
+	}
+}

@@ -62,6 +62,10 @@ void mz_host_batch_origin(int32_t handle, uint32_t view, optional_text *origin) 
   CHECK(handle == 7);
   *origin = (optional_text){view == 0, given("u1")};
 }
+int32_t mz_host_batch_is_resync(int32_t handle, uint32_t view) {
+  CHECK(handle == 7);
+  return view == 1;
+}
 void mz_host_batch_rewind(int32_t handle) { CHECK(handle == 7); pulls = 0; }
 void mz_host_batch_reject(int32_t handle, uint64_t row, const char *category, size_t category_size,
                           const char *message, size_t message_size, rejected *result) {
@@ -312,6 +316,12 @@ static void test_origin(void) {
   CHECK(mz_origin(&batch, 1).data == NULL);
 }
 
+static void test_resync(void) {
+  mz_batch batch = {.handle = 7};
+  CHECK(!mz_is_resync(&batch, 0));
+  CHECK(mz_is_resync(&batch, 1));
+}
+
 #include "optional_test.c"
 #include "postgres_test.c"
 #include "redis_test.c"
@@ -323,6 +333,7 @@ int main(void) {
   test_the_host();
   test_broken_json();
   test_origin();
+  test_resync();
   test_array_items();
   test_optional_results();
   test_postgres_transactions();
