@@ -15,6 +15,9 @@ use redis_fence::{Action, KEY_PREFIX, Operation, Store, Write, acl_pattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+#[cfg(test)]
+mod tests;
+
 const PULL_BYTES: u32 = 1 << 20;
 
 /// Settings of the Redis Streams sink.
@@ -128,6 +131,7 @@ impl<H: Redis> Sink for StreamsSink<H> {
         } = &self.context;
         let snapshots = batch.info().snapshot_of;
         let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
+        let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
         let trim = settings
             .max_length
             .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
@@ -172,6 +176,7 @@ impl<H: Redis> Sink for StreamsSink<H> {
                 ];
                 let fields = fields
                     .into_iter()
+                    .chain(resyncs[row.view].then(|| ("resync", "true".into())))
                     .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
                 let arguments = trim
                     .iter()

@@ -16,6 +16,7 @@ pub(crate) struct Change<'a> {
     pub time: u64,
     pub op: Op,
     pub is_snapshot: bool,
+    pub is_resync: bool,
     pub idempotency_key: String,
     /// The same for all changes of a key, and for all changes of a view without a key.
     pub correlation_key: Rc<str>,
@@ -26,7 +27,13 @@ pub(crate) struct Change<'a> {
 
 impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
-    pub fn new(row: &JsonRow, sink_id: &str, view: &'a View, is_snapshot: bool) -> Result<Self> {
+    pub fn new(
+        row: &JsonRow,
+        sink_id: &str,
+        view: &'a View,
+        is_snapshot: bool,
+        is_resync: bool,
+    ) -> Result<Self> {
         let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
         Ok(Self {
             view,
@@ -34,6 +41,7 @@ impl<'a> Change<'a> {
             time: row.timestamp,
             op: row.op,
             is_snapshot,
+            is_resync,
             idempotency_key: row.idempotency_key(sink_id, view, is_snapshot)?,
             correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
             count: row.count,
@@ -42,13 +50,14 @@ impl<'a> Change<'a> {
     }
 
     /// A change to test templates with, together with [`example_row`].
-    pub fn example(view: &'a View, op: Op) -> Self {
+    pub fn example(view: &'a View, op: Op, is_resync: bool) -> Self {
         Self {
             view,
             position: 0,
             time: 0,
             op,
             is_snapshot: false,
+            is_resync,
             idempotency_key: "0".repeat(64),
             correlation_key: "0".repeat(64).into(),
             count: 1,
@@ -58,11 +67,16 @@ impl<'a> Change<'a> {
 
     pub fn default_event(&self) -> String {
         format!(
-            r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},"idempotency_key":"{}","correlation_key":"{}","row":{}}}"#,
+            r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}","row":{}}}"#,
             quoted(&self.view.name),
             self.op_name(),
             self.timestamp(),
             self.count,
+            if self.is_resync {
+                r#""resync":true,"#
+            } else {
+                ""
+            },
             self.idempotency_key,
             self.correlation_key,
             self.json
@@ -76,6 +90,7 @@ impl<'a> Change<'a> {
             ("op", self.op_name().into()),
             ("timestamp", self.timestamp().into()),
             ("count", Value::Number(self.count as f64)),
+            ("resync", Value::Bool(self.is_resync)),
             ("idempotency_key", self.idempotency_key.as_str().into()),
             (
                 "correlation_key",

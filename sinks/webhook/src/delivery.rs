@@ -49,10 +49,11 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         host: &'a H,
         config: &'a Config,
         batch: &'a mut dyn Batch,
+        resyncs: &[bool],
         progress: &'a mut Progress,
     ) -> Self {
         let info = batch.info();
-        progress.begin(&info);
+        progress.begin(&info, resyncs);
         Self {
             host,
             config,

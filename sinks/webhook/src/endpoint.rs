@@ -102,8 +102,15 @@ impl Endpoint {
         key_only: bool,
         clock: &dyn Clock,
     ) -> Result {
-        let (change, row) = (Change::example(view, op), example_row(view, key_only));
-        let variables = self.head_variables(&change, &row);
+        let row = example_row(view, key_only);
+        // A branch on `resync` would otherwise first run after an outage.
+        [false, true].into_iter().try_for_each(|is_resync| {
+            self.check_example(&Change::example(view, op, is_resync), &row, clock)
+        })
+    }
+
+    fn check_example(&self, change: &Change, row: &Rc<Object>, clock: &dyn Clock) -> Result {
+        let variables = self.head_variables(change, row);
         if !url::is_absolute(&self.url.render_example(&variables, clock)?) {
             return Err(wrong_template(format!(
                 "{} does not make a URL",
@@ -116,7 +123,7 @@ impl Endpoint {
         let Some(body) = &self.body else {
             return Ok(());
         };
-        let text = body.render_example(&change.variables(&row), clock)?;
+        let text = body.render_example(&change.variables(row), clock)?;
         let (setting, length) = (&body.setting, text.chars().count());
         if length > self.max_bytes {
             return Err(wrong_template(format!(
@@ -135,7 +142,7 @@ impl Endpoint {
 
     /// Refuses a URL that needs more than the key, which is all that a deletion has.
     pub fn check_deletion_url(&self, view: &View, clock: &dyn Clock) -> Result {
-        let change = Change::example(view, Op::Delete);
+        let change = Change::example(view, Op::Delete, false);
         let (whole, deleted) = (example_row(view, false), example_row(view, true));
         let intended = self.url.render_example(&change.variables(&whole), clock)?;
         let key = key_names(view);
@@ -243,7 +250,11 @@ impl Endpoint {
         if self.head_uses_rows() {
             change.variables(row)
         } else {
-            Object::new([("view", change.view.name.as_str().into())])
+            // These are the same for all events of a group.
+            Object::new([
+                ("view", change.view.name.as_str().into()),
+                ("resync", Value::Bool(change.is_resync)),
+            ])
         }
     }
 

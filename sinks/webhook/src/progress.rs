@@ -22,16 +22,19 @@ impl Rejection {
 #[derive(Default)]
 pub(crate) struct Progress {
     batch: [u64; 4],
+    /// By view. A resync can replace a failed batch with other rows in the same interval.
+    resyncs: Vec<bool>,
     /// By position in the batch.
     settled: Vec<bool>,
 }
 
 impl Progress {
-    pub fn begin(&mut self, info: &Info) {
+    pub fn begin(&mut self, info: &Info, resyncs: &[bool]) {
         let batch = [info.generation, info.lower, info.upper, info.rows];
-        if batch != self.batch {
+        if batch != self.batch || resyncs != self.resyncs {
             *self = Self {
                 batch,
+                resyncs: resyncs.into(),
                 settled: vec![false; info.rows as usize],
             };
         }

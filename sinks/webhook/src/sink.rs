@@ -83,11 +83,13 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             views,
         } = &self.context;
         let snapshots = batch.info().snapshot_of;
+        let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
         let change_of = |row: &JsonRow| {
             let view = views
                 .get(row.view)
                 .ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))?;
-            Change::new(row, sink_id, view, snapshots.contains(&(row.view as u32)))
+            let is_snapshot = snapshots.contains(&(row.view as u32));
+            Change::new(row, sink_id, view, is_snapshot, resyncs[row.view])
         };
         let is_ignored = |change: &Change| {
             (change.is_snapshot && config.snapshot == Selection::Ignore)
@@ -95,7 +97,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         };
         let per_key = config.request_per == RequestPer::Key;
         let pull_bytes = if per_key { WINDOW_BYTES } else { PULL_BYTES };
-        let mut delivery = Delivery::new(&self.host, config, batch, &mut self.progress);
+        let mut delivery = Delivery::new(&self.host, config, batch, &resyncs, &mut self.progress);
         let mut grouper = Grouper::default();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
             let mut changes = json_rows(&rows)?

@@ -4,3 +4,4 @@
 mod golden;
 mod host;
 mod limits;
+mod resync;
