@@ -93,5 +93,7 @@ class DependenciesTest(unittest.TestCase):
         self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
 
     def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:
-        warning = self.check("newer", f"{SINK}    list = print", "", WORLD.replace("0.1.0", "0.1.2"))
+        warning = self.check(
+            "newer", f"{SINK}    list = print", "", WORLD.replace("0.1.0", "0.1.2")
+        )
         self.assertIn("add `export materialize:sink/read-back@0.1.2;`", warning)
