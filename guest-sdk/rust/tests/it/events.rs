@@ -27,8 +27,8 @@ fn send(mut batch: impl Batch) -> Value {
         sent.replace(serde_json::from_slice(&request.body).expect("JSON"));
         Ok(::http::Response::new(Vec::new()).into())
     };
-    let (mut sink, _) = EventSink::<_, Hook>::open(server, context(json!({}))).unwrap();
-    sink.write(&mut batch, None, "next").unwrap();
+    let (mut sink, _) = EventSink::<_, Hook>::open(server, context(json!({}))).expect("a sink");
+    sink.write(&mut batch, None, "next").expect("a write");
     sent.take()
 }
 
