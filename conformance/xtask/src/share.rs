@@ -20,7 +20,7 @@ pub struct Share {
 pub const DEFAULT: Share = Share {
     is_full: false,
     seeds: "400",
-    sweep_step: "11",
+    sweep_step: "19",
     soak_cycles: "4",
     serve_cycles: "2",
     batches: "500",

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use mz_sink_core::ledger::Gap;
 use mz_sink_driver::Distribution;
 use mz_sink_health::{Activity, StuckReason, stuck};
 use mz_sink_sandbox::Limit;
@@ -79,7 +80,7 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 28] = [
+const FAMILIES: [Family; 32] = [
     each(("state", "state"), false, "What the sink does: 1 for its present state, and nothing for others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
     each(("stuck", "reason"), false, "1 if the sink does not deliver and will not by itself or not soon, and why; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("lag_seconds", "How far the committed frontier is behind the clock", |s| s.lag),
@@ -87,6 +88,10 @@ const FAMILIES: [Family; 28] = [
     gauge("snapshot_progress_ratio", "Share of a streamed snapshot that the sink has pulled; absent without one", |s| s.snapshot_unread.map(|unread| 1.0 - unread)),
     gauge("snapshot_remaining_seconds", "Estimated time left for a streamed snapshot; absent without one", |s| s.snapshot_remaining),
     gauge("hold_age_seconds", "Age of the oldest read transaction that holds history for the sink; absent without one", |s| s.hold_age),
+    counter("gaps", "Gaps in the changes that this process has closed with a resync or a snapshot", |s| Some(s.gaps)),
+    gauge("last_gap_timestamp_seconds", "End of the last gap, as Unix time; absent without one", |s| s.last_gap.as_ref().map(|gap| gap.upper as f64 / 1000.0)),
+    gauge("last_gap_duration_seconds", "Length of the last gap; absent without one", |s| s.last_gap.as_ref().map(|gap| gap.upper.saturating_sub(gap.lower) as f64 / 1000.0)),
+    gauge("last_gap_rows", "Rows that were written to close the last gap; absent without one", |s| s.last_gap.as_ref().map(|gap| gap.rows as f64)),
     gauge("checkpoint_age_seconds", "Time since the last commit of this process", |s| s.since_commit),
     counter("commits", "Commits, also of empty batches", |s| Some(s.commits)),
     Family { name: "commit_seconds", is_counter: false, help: "Time that the sink has taken for a commit", values: Values::Times },
@@ -139,6 +144,8 @@ struct Sample {
     lag: Option<f64>,
     history_left: Option<f64>,
     hold_age: Option<f64>,
+    gaps: f64,
+    last_gap: Option<Gap>,
     snapshot_unread: Option<f64>,
     snapshot_remaining: Option<f64>,
     since_commit: Option<f64>,
@@ -212,6 +219,8 @@ impl Sample {
                 .loading()
                 .and_then(|loading| Some(loading.remaining()?.as_secs_f64())),
             hold_age: progress.hold_age().map(|age| age.as_secs_f64()),
+            gaps: progress.gaps() as f64,
+            last_gap: progress.last_gap(),
             since_commit: worker.since_commit.map(|time| time.as_secs_f64()),
             commits: worker.batches as f64,
             times: progress.commits(),
@@ -253,6 +262,12 @@ impl Sample {
             snapshot_unread: largest(self.snapshot_unread, other.snapshot_unread),
             snapshot_remaining: largest(self.snapshot_remaining, other.snapshot_remaining),
             hold_age: largest(self.hold_age, other.hold_age),
+            gaps: self.gaps + other.gaps,
+            last_gap: [&self.last_gap, &other.last_gap]
+                .into_iter()
+                .flatten()
+                .max_by_key(|gap| gap.upper)
+                .cloned(),
             since_commit: largest(self.since_commit, other.since_commit),
             commits: self.commits + other.commits,
             changes_read: self.changes_read + other.changes_read,

@@ -136,6 +136,23 @@ pub(crate) struct StatusResponse {
     snapshot_ratio: Option<f64>,
     /// The estimated milliseconds left for it.
     snapshot_left_ms: Option<u64>,
+    /// The last interval whose individual changes the sink did not get.
+    last_gap: Option<GapResponse>,
+}
+
+/// A gap in the changes, and how it was closed.
+#[derive(Serialize, ToSchema)]
+struct GapResponse {
+    /// The committed frontier before it. Milliseconds since 1970.
+    lower: u64,
+    /// The committed frontier after it.
+    upper: u64,
+    /// `history-lost`, `swap`, `view-error` or `interrupted-resync`.
+    cause: String,
+    /// Whether only the difference was sent, and not a snapshot.
+    resync: bool,
+    /// The rows that were written to close it.
+    rows: u64,
 }
 
 impl StatusResponse {
@@ -145,6 +162,13 @@ impl StatusResponse {
             status: Status::of(record),
             snapshot_ratio: loading.map(|loading| loading.ratio()),
             snapshot_left_ms: loading.and_then(|loading| loading.remaining()).map(millis),
+            last_gap: record.progress.last_gap().map(|gap| GapResponse {
+                lower: gap.lower,
+                upper: gap.upper,
+                cause: gap.cause,
+                resync: gap.resync,
+                rows: gap.rows,
+            }),
         }
     }
 }

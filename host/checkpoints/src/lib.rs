@@ -9,11 +9,15 @@
 //! worker may go on, is decided by `mz-sink-core`.
 //!
 //! [`DeadLetterTable`] keeps dead letters in PostgreSQL, for processes without a durable disk.
+//! `ledger` has the stores of what a sink has delivered.
 
+mod connection;
 mod dead_letters;
 mod disk;
 mod file;
 mod format;
+#[doc(hidden)]
+pub mod ledger;
 mod postgres;
 mod table;
 

@@ -56,6 +56,12 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
         let message = format!("names a connection that does not exist; add [postgres.{name}]");
         return wrong("checkpoint.store", message);
     }
+    if let Some(name) = file.ledger.connection()
+        && !file.postgres.contains_key(name)
+    {
+        let message = format!("names a connection that does not exist; add [postgres.{name}]");
+        return wrong("ledger.store", message);
+    }
     if let Some(store) = &file.dead_letter.store {
         let name = &store.connection;
         if file.dead_letter.path.is_some() {

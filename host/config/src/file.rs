@@ -14,6 +14,7 @@ use super::checkpoint::Checkpoint;
 use super::component::ComponentSection;
 use super::dead_letter::DeadLetterSection;
 use super::grants::Grants;
+use super::ledger::LedgerSettings;
 use super::limits::Limits;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
@@ -58,6 +59,8 @@ pub(super) struct File {
     pub(super) registries: BTreeMap<String, Registry>,
     #[serde(default)]
     pub(super) checkpoint: Checkpoint,
+    #[serde(default)]
+    pub(super) ledger: LedgerSettings,
     #[serde(default)]
     pub(super) limits: Limits,
     #[serde(default)]

@@ -19,6 +19,7 @@ mod file;
 mod grants;
 mod host_secrets;
 mod json_schema;
+mod ledger;
 mod limits;
 mod parse;
 mod postgres;
@@ -47,6 +48,8 @@ pub use dead_letter::DeadLetterStore;
 pub use error::ConfigError;
 pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
+#[doc(hidden)]
+pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
@@ -72,7 +75,7 @@ pub fn check_schema(schema_json: &str) -> Result<(), ConfigError> {
 }
 
 /// The sections of what only an operator may decide.
-const GRANTED: [&str; 10] = [
+const GRANTED: [&str; 11] = [
     "capabilities",
     "materialize",
     "grants",
@@ -82,6 +85,7 @@ const GRANTED: [&str; 10] = [
     "registries",
     "checkpoint",
     "dead_letter.store",
+    "ledger",
     "limits",
 ];
 
@@ -116,6 +120,9 @@ pub struct Config {
     pub registries: BTreeMap<String, Registry>,
     /// Where the host keeps the checkpoint, if the sink cannot.
     pub checkpoint: Checkpoint,
+    /// Where the host keeps the ledger. Internal.
+    #[doc(hidden)]
+    pub ledger: LedgerSettings,
     /// The limits of the sandbox.
     pub limits: Limits,
     /// How operators reach the process.
@@ -250,6 +257,7 @@ impl Config {
             postgres: file.postgres,
             registries: file.registries,
             checkpoint: file.checkpoint,
+            ledger: file.ledger,
             limits: file.limits,
             admin: file.admin,
             named_component: file
@@ -407,7 +415,11 @@ impl Config {
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
     pub fn postgres_for_sink(&self) -> impl Iterator<Item = (&String, &PostgresConnection)> {
         let of_letters = self.dead_letter_store.as_ref().map(|it| &it.connection);
-        let of_host = [self.checkpoint.connection(), of_letters];
+        let of_host = [
+            self.checkpoint.connection(),
+            self.ledger.connection(),
+            of_letters,
+        ];
         let connections = self.postgres.iter();
         connections.filter(move |(name, _)| !of_host.contains(&Some(*name)))
     }
@@ -529,11 +541,15 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
         Some(CheckpointStore::File(path)) => Some(path),
         _ => None,
     };
+    let ledger = match &mut file.ledger.store {
+        Some(LedgerStore::File(path)) => Some(path),
+        _ => None,
+    };
     let secrets = file.secrets.values_mut().map(|secret| &mut secret.file);
     let registries = file.registries.values_mut().flat_map(Registry::files);
     let paths = paths.into_iter().chain(secrets).chain(registries);
     let paths = paths.chain(file.grants.files());
-    for path in paths.flatten().chain(checkpoint) {
+    for path in paths.flatten().chain(checkpoint).chain(ledger) {
         *path = directory.join(&*path);
     }
 }

@@ -86,6 +86,21 @@ pub enum HistoryLoss {
     SkipToNow,
 }
 
+/// What to do when the history since the last commit is gone.
+// `HistoryLoss` is exhaustive and released, so it cannot gain a variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum HistoryLossSetting {
+    /// Send only the difference from what was delivered.
+    Resync,
+    /// Stop.
+    Stall,
+    /// Take a new snapshot of the object.
+    Resnapshot,
+    /// Continue from now, without the changes that are gone.
+    SkipToNow,
+}
+
 /// What to do when several rows have the same key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -131,7 +146,7 @@ pub(crate) struct SourceSection {
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
     /// What to do when the history since the last commit is gone.
-    on_history_loss: Option<HistoryLoss>,
+    on_history_loss: Option<HistoryLossSetting>,
     /// How to treat a key that Materialize has not proved.
     #[schemars(schema_with = "variants::<KeyCheck>")]
     key_check: KeyCheck,
@@ -166,7 +181,13 @@ impl From<SourceSection> for Source {
             envelope: section.envelope,
             up_to: section.up_to,
             allow_short_retention: section.allow_short_retention.unwrap_or_default(),
-            on_history_loss: section.on_history_loss.unwrap_or_default(),
+            on_history_loss: match section.on_history_loss {
+                Some(HistoryLossSetting::Resnapshot) => HistoryLoss::Resnapshot,
+                Some(HistoryLossSetting::SkipToNow) => HistoryLoss::SkipToNow,
+                None | Some(HistoryLossSetting::Resync | HistoryLossSetting::Stall) => {
+                    HistoryLoss::Stall
+                }
+            },
             on_key_violation: section.on_key_violation,
             on_new_columns: section.on_new_columns,
             refollow: section.refollow,
@@ -178,14 +199,25 @@ impl From<SourceSection> for Source {
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
+    /// Whether `source.on_history_loss = "resync"` is written, so that any sink gets a ledger. Internal.
+    #[doc(hidden)]
+    pub fn asks_for_resync(&self) -> bool {
+        self.source_section.on_history_loss == Some(HistoryLossSetting::Resync)
+    }
+
     /// How a sink with this guarantee deals with short history, keys and view errors.
     pub fn source_policy(&self, guarantee: Guarantee) -> SourcePolicy {
         let section = &self.source_section;
         let mut policy = SourcePolicy::default();
+        let sends_events = guarantee == Guarantee::AtLeastOnce;
+        policy.resyncs = section.on_history_loss.is_none() || self.asks_for_resync();
+        // A transactional sink replaces its rows atomically, so a snapshot is as good as a resync.
+        policy.keeps_ledger = self.asks_for_resync()
+            || (policy.resyncs && guarantee != Guarantee::Transactional)
+            || (sends_events && section.on_schema_change == OnSchemaChange::Follow);
         // A snapshot would repeat every row to an event sink's receiver, and lose the deletes.
-        policy.resnapshots_held =
-            guarantee != Guarantee::AtLeastOnce && section.on_history_loss.is_none();
-        let holds_by_default = policy.resnapshots_held && section.allow_short_retention.is_none();
+        policy.resnapshots_held = policy.resyncs && !sends_events;
+        let holds_by_default = policy.resyncs && section.allow_short_retention.is_none();
         policy.hold_limit = section
             .hold_limit
             .or(holds_by_default.then_some(DEFAULT_HOLD_LIMIT));
@@ -202,6 +234,14 @@ impl Config {
 mod tests {
     use super::*;
 
+    fn policy(guarantee: Guarantee, settings: &str) -> SourcePolicy {
+        let text = format!(
+            "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
+        );
+        let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
+        config.source_policy(guarantee)
+    }
+
     #[test]
     fn holds_are_the_default_only_where_no_history_setting_is_written() {
         use Guarantee::{AtLeastOnce, Convergent, Transactional};
@@ -216,18 +256,40 @@ mod tests {
                 "on_history_loss = 'stall'\nhold_limit = '1m'",
                 Some((60, false)),
             ),
-            (AtLeastOnce, "", None),
+            (AtLeastOnce, "", Some((900, false))),
+            (
+                AtLeastOnce,
+                "on_history_loss = 'resync'",
+                Some((900, false)),
+            ),
             (AtLeastOnce, "hold_limit = '1m'", Some((60, false))),
         ] {
-            let text = format!(
-                "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
-            );
-            let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
-            let policy = config.source_policy(guarantee);
+            let policy = policy(guarantee, settings);
             let found = policy
                 .hold_limit
                 .map(|limit| (limit.as_secs(), policy.resnapshots_held));
             assert_eq!(found, expected, "{guarantee:?} {settings}");
+        }
+    }
+
+    #[test]
+    fn resync_is_the_default_and_explicit_settings_keep_their_meaning() {
+        use Guarantee::{AtLeastOnce, Convergent, Transactional};
+        let follows = "on_history_loss = 'stall'\non_schema_change = 'follow'";
+        for (guarantee, settings, resyncs, keeps_ledger) in [
+            (AtLeastOnce, "", true, true),
+            (AtLeastOnce, "hold_limit = '15min'", true, true),
+            (AtLeastOnce, "on_history_loss = 'skip-to-now'", false, false),
+            (AtLeastOnce, follows, false, true),
+            (Convergent, "", true, true),
+            (Convergent, follows, false, false),
+            (Convergent, "on_history_loss = 'resnapshot'", false, false),
+            (Transactional, "", true, false),
+            (Transactional, "on_history_loss = 'resync'", true, true),
+        ] {
+            let policy = policy(guarantee, settings);
+            let found = (policy.resyncs, policy.keeps_ledger);
+            assert_eq!(found, (resyncs, keeps_ledger), "{guarantee:?} {settings}");
         }
     }
 }

@@ -320,7 +320,7 @@ fn one_view(
     let name = seen.object.name();
     let told = |level, text: &dyn ToString| Finding::bad("resume", &name, level, text.to_string());
     let view = seen.view.clone();
-    let reconciled = match policy.schema.reconcile(stored, &seen.object, view, config) {
+    let reconciled = match policy.reconcile(stored, &seen.object, view, config) {
         Ok(reconciled) => reconciled,
         Err(error) => return (told(Level::Error, &error), false),
     };
@@ -332,6 +332,13 @@ fn one_view(
             _ => "it is another object than the checkpoint was written for".into(),
         };
         let text = format!("{reason}, so a run takes a new snapshot of it");
+        return (told(Level::Warning, &text), false);
+    }
+    if let Some(Change::Swapped { difference }) = reconciled.changes.last() {
+        let text = format!(
+            "it has changed ({difference}), so a run {}",
+            policy.recovery()
+        );
         return (told(Level::Warning, &text), false);
     }
     let Some(frontier) = stored.frontier else {
@@ -348,7 +355,9 @@ fn one_view(
     match read {
         Some(read) if as_of < read && frontier != CLOSED => {
             let found = ResolvedObject::new(seen.object.clone(), seen.kind.clone());
+            let recovers = format!("; a run {}", policy.recovery());
             let (level, then) = match policy.on_history_loss(&found, config) {
+                _ if policy.resyncs => (Level::Warning, recovers.as_str()),
                 OnHistoryLoss::Stall => (
                     Level::Error,
                     "; set source.on_history_loss, or run `mz-wasm-sink resnapshot`",
@@ -377,6 +386,7 @@ fn one_view(
                         "; it has changed, and events continue without a snapshot"
                     }
                     Change::Refollowed { .. }
+                    | Change::Swapped { .. }
                     | Change::SnapshotAsked
                     | Change::Added
                     | Change::Removed => "",

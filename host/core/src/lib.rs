@@ -25,6 +25,8 @@ pub mod evolution;
 pub mod hold;
 pub mod json;
 pub mod keys;
+#[doc(hidden)]
+pub mod ledger;
 pub mod live;
 pub mod netting;
 pub mod planted;

@@ -54,14 +54,51 @@ pub enum Planted {
     SnapshotsApart,
 }
 
+/// A broken rule of the ledger. Internal; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LedgerBug {
+    /// The keys of a batch in flight are not in doubt.
+    NoMark,
+    /// A commit clears doubts beyond its frontier.
+    MarkClearedEarly,
+    /// A replaced worker can still add to the ledger and send its batch.
+    NoFence,
+    /// A ledger is rebuilt before the commits have passed what a predecessor may have sent.
+    RebuiltTooEarly,
+    /// The checkpoint is not read again between recording a batch and its first effect.
+    NoSecondRead,
+    /// A pending resync is not recorded in the checkpoint.
+    ResyncNotRecorded,
+}
+
+/// Whether the simulator has planted this bug on this thread.
+#[doc(hidden)]
+#[inline]
+pub fn has_ledger_bug(bug: LedgerBug) -> bool {
+    #[cfg(feature = "planted-bugs")]
+    let planted = switch::LEDGER.get();
+    #[cfg(not(feature = "planted-bugs"))]
+    let planted = None;
+    planted == Some(bug)
+}
+
 #[cfg(feature = "planted-bugs")]
 mod switch {
     use std::cell::Cell;
 
-    use super::Planted;
+    use super::{LedgerBug, Planted};
 
     thread_local! {
         static NOW: Cell<Option<Planted>> = const { Cell::new(None) };
+        pub(super) static LEDGER: Cell<Option<LedgerBug>> = const { Cell::new(None) };
+    }
+
+    /// Plants a ledger bug on this thread, or none.
+    #[doc(hidden)]
+    pub fn plant_in_ledger(bug: Option<LedgerBug>) {
+        LEDGER.set(bug);
     }
 
     /// Plants a mistake on this thread, or none.
@@ -78,7 +115,7 @@ mod switch {
 #[cfg(feature = "planted-bugs")]
 pub(crate) use switch::is;
 #[cfg(feature = "planted-bugs")]
-pub use switch::plant;
+pub use switch::{plant, plant_in_ledger};
 
 /// Whether it is planted: never.
 #[cfg(not(feature = "planted-bugs"))]

@@ -287,6 +287,25 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     )
 }
 
+/// Opens a cursor over the catalog ids of the objects that have these names (recording `watch_names`).
+#[doc(hidden)]
+pub fn subscribe_names<'a>(names: impl IntoIterator<Item = &'a [String; 3]>) -> [String; 2] {
+    let tuple = |name: &[String; 3]| format!("({})", literals(name.iter().map(String::as_str)));
+    let tuples: Vec<_> = names.into_iter().map(tuple).collect();
+    subscribe_live(&LiveSubscribe {
+        of: format!(
+            "(SELECT id, database_name, schema_name, name \
+             FROM mz_internal.mz_object_fully_qualified_names \
+             WHERE (database_name, schema_name, name) IN ({}))",
+            tuples.join(", ")
+        ),
+        key: &[],
+        with_snapshot: true,
+        as_of: None,
+        up_to: None,
+    })
+}
+
 /// Asks whether the times of an object come from a source with `ENVELOPE MATERIALIZE`: a row
 /// when they do.
 pub fn own_timeline(id: &str) -> String {

@@ -167,6 +167,13 @@ pub fn import(
     for view in &mut given.views {
         view.needs_snapshot |= counts_rows && repeats && view.envelope == Envelope::Diff;
     }
+    // The ledger describes the target as the stored checkpoint left it, and a resync that has begun
+    // there must still be completed.
+    let mut annotations = Annotations::of(&given);
+    annotations.ledger = None;
+    let pending = stored.map(Annotations::of_text).unwrap_or_default().resync;
+    annotations.resync.extend(pending);
+    given.nonce = annotations.append_to(String::new());
     Ok(operator.sign(Checkpoint {
         epoch: epoch.max(given.epoch) + 1,
         generation: generation.max(given.generation),

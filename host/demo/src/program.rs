@@ -43,7 +43,15 @@ impl Program<'_> {
             .current_dir(self.folder)
             // The user's credentials and trace collector are not for the demo.
             .env_clear()
-            .envs(["XDG_CACHE_HOME", "XDG_RUNTIME_DIR", "TMPDIR"].map(|name| (name, self.folder)))
+            .envs(
+                [
+                    "XDG_CACHE_HOME",
+                    "XDG_RUNTIME_DIR",
+                    "XDG_STATE_HOME",
+                    "TMPDIR",
+                ]
+                .map(|name| (name, self.folder)),
+            )
             .env("MATERIALIZE_URL", &self.materialize_url)
             .env("TURBOPUFFER_API_KEY", API_KEY)
             .stdin(Stdio::null())

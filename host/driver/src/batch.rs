@@ -32,7 +32,11 @@ pub(crate) struct Prepare {
 
 enum Part {
     Memory(Arc<Chunk>),
-    Spilled { id: SegmentId, rows: usize },
+    Spilled {
+        id: SegmentId,
+        view: u32,
+        rows: usize,
+    },
 }
 
 impl Part {
@@ -41,6 +45,7 @@ impl Part {
             Some(chunk) => Self::Memory(chunk.clone()),
             None => Self::Spilled {
                 id: segment.id,
+                view: segment.view,
                 rows: segment.rows,
             },
         }
@@ -48,6 +53,13 @@ impl Part {
 
     fn is_streamed(&self) -> bool {
         matches!(self, Self::Spilled { id: STREAMED, .. })
+    }
+
+    fn view(&self) -> u32 {
+        match self {
+            Self::Memory(chunk) => chunk.view,
+            Self::Spilled { view, .. } => *view,
+        }
     }
 
     fn rows(&self) -> usize {
@@ -84,6 +96,7 @@ impl Prepare {
             info,
             parts: parts.into_iter().map(place).collect(),
             position: 0,
+            resync_of: Vec::new(),
             pulls: Loaded::default(),
             rejects: Loaded::default(),
             views: write.views.clone(),
@@ -169,7 +182,7 @@ fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> {
     }
 }
 
-fn lost(error: PullError) -> SinkError {
+pub(crate) fn lost(error: PullError) -> SinkError {
     SinkError::Retryable(Failure {
         code: "source-lost".into(),
         message: error.to_string(),
@@ -197,6 +210,7 @@ pub struct BatchReader {
     parts: Vec<Placed>,
     /// The next row to pull.
     position: u64,
+    resync_of: Vec<u32>,
     pulls: Loaded,
     rejects: Loaded,
     views: Arc<[View]>,
@@ -204,6 +218,34 @@ pub struct BatchReader {
 }
 
 impl BatchReader {
+    /// Moves to the first row of a view.
+    pub(crate) fn seek_view(&mut self, view: u32) {
+        let first = self.parts.iter().find(|placed| placed.part.view() >= view);
+        self.position = first.map_or(self.info.rows, |placed| placed.first);
+    }
+
+    /// Whether the next row belongs to this view.
+    pub(crate) fn is_in_view(&mut self, view: u32) -> bool {
+        self.locate(Access::Next(0))
+            .is_some_and(|(placed, ..)| placed.part.view() == view)
+    }
+
+    /// Leaves out the streamed snapshots that the ledger has replaced with other rows.
+    pub(crate) fn replace_snapshots(
+        &mut self,
+        is_replaced: impl Fn(&u32) -> bool,
+        resync_of: Vec<u32>,
+    ) {
+        self.parts
+            .retain(|placed| !(placed.part.is_streamed() && is_replaced(&placed.part.view())));
+        self.info.rows = 0;
+        for placed in &mut self.parts {
+            placed.first = self.info.rows;
+            self.info.rows += placed.part.rows() as u64;
+        }
+        self.resync_of = resync_of;
+    }
+
     /// The part that an access needs and the row's index in it; `None` beyond the end.
     fn locate(&mut self, access: Access) -> Option<(&Placed, u64, &mut Loaded, &Prepare)> {
         let (row, loaded) = match access {
@@ -262,6 +304,10 @@ impl BatchReader {
 impl BatchRows for BatchReader {
     fn info(&self) -> &BatchInfo {
         &self.info
+    }
+
+    fn resync_of(&self) -> &[u32] {
+        &self.resync_of
     }
 
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {

@@ -137,6 +137,10 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         store.replace(expected.as_deref(), &next).await
     }
 
+    fn checks_checkpoint_first(&self) -> bool {
+        matches!(self.keeper, Keeper::Host(_) | Keeper::HostIfNeeded(_))
+    }
+
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
         self.sink.maintain(committed).await
     }

@@ -20,8 +20,11 @@ mod dead_letter;
 mod disk;
 mod holds;
 mod lease;
+#[doc(hidden)]
+pub mod ledger;
 mod live;
 pub mod look_up;
+mod names;
 mod open;
 mod progress;
 mod replay;
@@ -42,6 +45,8 @@ pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError,
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;
 pub use live::{LiveFailure, tail};
+#[doc(hidden)]
+pub use names::NameWatch;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 pub use replay::{ReplayFailure, replay};
 pub use retire::{Belongings, Retire, belongings, retire};

@@ -17,6 +17,8 @@ use crate::batch::Prepare;
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
 use crate::holds::HoldLease;
+use crate::ledger::{Ledger, LedgerOptions};
+use crate::names::NameWatch;
 use crate::progress::Progress;
 use crate::shared_catalog::SharedCatalog;
 use crate::sink::{self, Sink};
@@ -58,6 +60,12 @@ pub struct SourceOptions {
     pub lease: Option<Arc<HoldLease>>,
     /// Reads the catalog. Without it, the run does so over its own connections.
     pub catalog: Option<SharedCatalog>,
+    /// Notices swaps at once. Without it, the catalog poll does so within a minute. Internal.
+    #[doc(hidden)]
+    pub names: Option<NameWatch>,
+    /// Without it, [`SourcePolicy::keeps_ledger`] is ignored. Internal.
+    #[doc(hidden)]
+    pub ledger: Option<LedgerOptions>,
 }
 
 impl SourceOptions {
@@ -92,7 +100,14 @@ pub async fn run_with<S: Source>(
         mut policy,
         lease,
         catalog,
+        names,
+        ledger,
     } = source_options;
+    policy.watches_names = names.is_some();
+    policy.keeps_ledger &= ledger.is_some();
+    let ledger = ledger
+        .filter(|_| policy.keeps_ledger)
+        .map(|ledger| Ledger::new(ledger, &options.session, options.seed));
     policy.shares_catalog = catalog.is_some();
     policy.hold_limit = policy.hold_limit.filter(|_| lease.is_some());
     let hold_limit = policy.hold_limit.unwrap_or_default();
@@ -125,7 +140,13 @@ pub async fn run_with<S: Source>(
             progress: options.progress.clone(),
         }),
     };
-    let mut sink = sink::spawn(sink, prepare.clone(), options.sink_threads, sink_id.clone());
+    let mut sink = sink::spawn(
+        sink,
+        prepare.clone(),
+        ledger,
+        options.sink_threads,
+        sink_id.clone(),
+    );
     // The span from the subscription to the first commit.
     let mut snapshot = None::<tracing::Span>;
     let mut disk = Disk::spawn();
@@ -186,6 +207,13 @@ pub async fn run_with<S: Source>(
                         .is_some_and(|catalog| catalog.send(id, request, reply_to.clone()))
                     {
                         return lost("catalog");
+                    }
+                }
+                Command::WatchNames(watched) => {
+                    if !names.as_ref().is_some_and(|names| {
+                        names.watch(watched, reply_to.clone(), progress.clone())
+                    }) {
+                        return lost("names");
                     }
                 }
                 Command::Tell(notice) => {

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, SinkError};
+use mz_sink_core::ledger::Report;
 use mz_sink_core::session::{Command, Event, Write};
 use mz_sink_core::types::{Frontier, View};
 use tokio::runtime::Handle;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::batch::Prepare;
+use crate::ledger::Ledger;
 
 /// A sink: a component in the sandbox, or native code in a test.
 pub trait Sink: Send + 'static {
@@ -32,6 +34,12 @@ pub trait Sink: Send + 'static {
         expected: Option<String>,
         next: String,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Whether [`Self::write`] is known to read the checkpoint before its first effect. Internal.
+    #[doc(hidden)]
+    fn checks_checkpoint_first(&self) -> bool {
+        false
+    }
 
     /// Runs the sink's maintenance, if it has any.
     fn maintain(
@@ -79,7 +87,10 @@ impl SinkTask {
     /// The result of the call; `None` when the task has ended.
     pub(crate) async fn answer(&mut self) -> Option<Event> {
         let event = self.events.recv().await;
-        self.is_busy = false;
+        self.is_busy = matches!(
+            event,
+            Some(Event::Ledger(Report::Opened(_) | Report::Prepared { .. }))
+        );
         event
     }
 
@@ -111,13 +122,7 @@ impl Drop for SinkTask {
     }
 }
 
-/// Writes a batch, as one span of a trace.
-async fn write(
-    sink: &mut impl Sink,
-    prepare: &Prepare,
-    sink_id: &str,
-    batch: Write,
-) -> Result<(), SinkError> {
+fn commit_span(sink_id: &str, batch: &Write) -> tracing::Span {
     let BatchInfo {
         lower,
         upper,
@@ -125,19 +130,32 @@ async fn write(
         rows,
         ..
     } = batch.info;
-    let commit = tracing::info_span!("commit", sink_id, epoch, lower, upper, rows);
-    async {
-        let rows = prepare.batch(&batch)?;
-        let writing = sink.write(Box::new(rows), batch.expected, batch.next);
-        writing.instrument(tracing::info_span!("write")).await
+    tracing::info_span!("commit", sink_id, epoch, lower, upper, rows)
+}
+
+async fn write(sink: &mut impl Sink, prepare: &Prepare, batch: Write) -> Result<(), SinkError> {
+    let rows = prepare.batch(&batch)?;
+    let writing = sink.write(Box::new(rows), batch.expected, batch.next);
+    writing.instrument(tracing::info_span!("write")).await
+}
+
+async fn open(
+    sink: &mut impl Sink,
+    ledger: Option<&mut Ledger>,
+    views: &[View],
+    report: impl FnOnce(Report),
+) -> Result<Option<String>, SinkError> {
+    let mut stored = open_to_write(sink, views).await?;
+    if let Some(ledger) = ledger {
+        report(Report::Opened(ledger.inspect(sink, &mut stored).await?));
     }
-    .instrument(commit)
-    .await
+    Ok(stored)
 }
 
 pub(crate) fn spawn<S: Sink>(
     mut sink: S,
     prepare: Prepare,
+    mut ledger: Option<Ledger>,
     threads: Option<Handle>,
     sink_id: String,
 ) -> SinkTask {
@@ -146,15 +164,26 @@ pub(crate) fn spawn<S: Sink>(
     let threads = threads.unwrap_or_else(Handle::current);
     let task = threads.spawn(async move {
         while let Some(command) = inbox.recv().await {
-            let event = match command {
-                Command::OpenSink { views } => {
-                    Event::SinkOpened(open_to_write(&mut sink, &views).await)
+            // If the run loop has ended, the result of the call notices it.
+            let report = |report| drop(outbox.send(Event::Ledger(report)));
+            let event = match (command, &mut ledger) {
+                (Command::OpenSink { views }, ledger) => {
+                    Event::SinkOpened(open(&mut sink, ledger.as_mut(), &views, report).await)
                 }
-                Command::ReadCheckpoint => Event::CheckpointRead(sink.checkpoint().await),
-                Command::Write(batch) => {
-                    Event::Written(write(&mut sink, &prepare, &sink_id, *batch).await)
+                (Command::ReadCheckpoint, _) => Event::CheckpointRead(sink.checkpoint().await),
+                (Command::Write(batch), ledger) => {
+                    if let Some(ledger) = ledger {
+                        ledger.observe(batch.expected.as_deref()).await;
+                    }
+                    let span = commit_span(&sink_id, &batch);
+                    Event::Written(write(&mut sink, &prepare, *batch).instrument(span).await)
                 }
-                Command::Maintain { committed } => {
+                (Command::WriteWithLedger(batch, plan), Some(ledger)) => {
+                    let span = commit_span(&sink_id, &batch);
+                    let written = ledger.write(&mut sink, &prepare, *batch, &plan, report);
+                    written.instrument(span).await
+                }
+                (Command::Maintain { committed }, _) => {
                     Event::Maintained(sink.maintain(committed).await)
                 }
                 _ => continue,

@@ -40,6 +40,8 @@ fn tenant_definition() -> Value {
         "`postgres:NAME` or `materialize:SCHEMA.TABLE`.".into();
     properties["dead_letter"]["description"] =
         "Where dead letters are kept. Default: beside the checkpoints in PostgreSQL.".into();
+    properties["ledger"]["description"] =
+        "Where the ledgers of delivered rows are kept. Default: beside the dead letters in PostgreSQL.".into();
     properties["materialize"]["properties"]["url"]["description"] = "A PostgreSQL URL.".into();
     let status = generator().into_root_schema_for::<TenantStatus>();
     let columns = [

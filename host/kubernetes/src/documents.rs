@@ -159,8 +159,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Refuses the default stores, which are files of one pod. Dead letters go to a PostgreSQL
-/// checkpoint store by default.
+/// Refuses the default stores, which are files of one pod. By default, dead letters go to a
+/// PostgreSQL checkpoint store, and ledgers go where the dead letters are.
 fn require_shared_stores(spec: &mut Map<String, Value>) -> Result<(), Rejection> {
     let store = |section: &str| spec.get(section)?.get("store")?.as_str();
     let refused = |message: &str| Err(Rejection::new(Reason::StateNotShared, message));
@@ -170,18 +170,18 @@ fn require_shared_stores(spec: &mut Map<String, Value>) -> Result<(), Rejection>
              pod; set it to postgres:NAME, with a connection in spec.postgres",
         );
     };
-    if store("dead_letter").is_some() {
-        return Ok(());
-    }
-    if !checkpoints.starts_with("postgres:") {
+    let in_postgres = Some(checkpoints).filter(|it| it.starts_with("postgres:"));
+    let Some(shared) = store("dead_letter").or(in_postgres) else {
         return refused(
             "spec.dead_letter.store: dead letters in files would be lost with the pod; set it to \
              postgres:NAME, with a connection in spec.postgres",
         );
-    }
-    let checkpoints = json!(checkpoints);
-    if let Value::Object(section) = spec.entry("dead_letter").or_insert(json!({})) {
-        section.insert("store".into(), checkpoints);
+    };
+    let shared = json!(shared);
+    for name in ["dead_letter", "ledger"] {
+        if let Value::Object(section) = spec.entry(name).or_insert(json!({})) {
+            section.entry("store").or_insert(shared.clone());
+        }
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::{Operator, SteerError, accept_changes};
-use mz_sink_core::types::Guarantee;
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{CommandFailure, SteerFailure};
 use mz_sink_driver::{Source as _, look_up};
 
@@ -57,6 +57,13 @@ pub async fn update(
 /// What a new snapshot means for the target.
 pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     match deployment.inspection.guarantee {
+        Guarantee::AtLeastOnce
+            if deployment.source_policy().keeps_ledger
+                && deployment.session().envelope == Envelope::Upsert =>
+        {
+            "This sink sends events: it sends every row again as it is now, and a delete for each \
+             other key in its ledger."
+        }
         Guarantee::AtLeastOnce => {
             "This sink sends events: it sends every row again as it is now, and never what was \
              deleted since the last commit."

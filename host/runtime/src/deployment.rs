@@ -101,6 +101,8 @@ impl Deployment {
         // Events that were lost with a checkpoint may have been consumed already.
         policy.is_target_volatile =
             schema["mz:volatile"] == true && self.inspection.guarantee != Guarantee::AtLeastOnce;
+        // A cache can lose rows at any time, which only a snapshot restores.
+        policy.keeps_ledger &= !policy.is_target_volatile || self.config.asks_for_resync();
         policy.schema = schema_policy(&self.config, &self.inspection);
         policy
     }

@@ -24,6 +24,8 @@ pub mod deployment;
 pub mod escape;
 mod failure;
 pub mod fetch;
+#[doc(hidden)]
+pub mod ledger;
 pub mod live;
 pub mod load;
 pub mod machine;

@@ -5,17 +5,24 @@ use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::Change;
 use mz_sink_core::check::unproved_key;
+use mz_sink_core::ledger::Status;
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError};
+use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError, SourcePolicy};
 
 use crate::escape::one_line;
+use crate::ledger::Locator;
 
 /// The most lines about retries in [`PERIOD`]. A tenant can set waits of a millisecond.
 const RETRIES: usize = 10;
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Puts notices into the log.
-pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
+pub fn logger(
+    sink_id: String,
+    policy: &SourcePolicy,
+    locator: Option<Locator>,
+) -> impl FnMut(&Notice) + Send + use<> {
+    let resyncs = policy.resyncs && policy.keeps_ledger;
     let mut retries = VecDeque::new();
     let mut untold = 0_u32;
     move |notice| match notice {
@@ -33,6 +40,7 @@ pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
             "the object retains too little history, so this process holds it while it runs; after a \
              stop, {}",
             match policy {
+                _ if resyncs => "only the difference is sent",
                 OnHistoryLoss::Resnapshot => "the object is read again",
                 OnHistoryLoss::SkipToNow => "the changes in between are skipped",
                 OnHistoryLoss::Stall => "the sink may need `mz-wasm-sink resnapshot`",
@@ -44,7 +52,7 @@ pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
         Notice::ViewFailed { object } => tracing::warn!(
             %sink_id,
             %object,
-            "the object computed an error: waiting until it is healthy, then taking a new snapshot"
+            "the object computed an error: waiting until it is healthy, then reading it again"
         ),
         Notice::Claimed { epoch, frontier } => {
             tracing::info!(%sink_id, epoch, frontier, "claimed the sink");
@@ -102,6 +110,54 @@ pub fn logger(sink_id: String) -> impl FnMut(&Notice) + Send {
                 OnHistoryLoss::SkipToNow => "what changed in between never reaches the target",
                 OnHistoryLoss::Stall => "stopping",
             }
+        ),
+        Notice::Resyncing { object } => tracing::warn!(
+            %sink_id,
+            %object,
+            "the history since the last commit is gone: resyncing"
+        ),
+        Notice::SnapshotInstead { object } => tracing::warn!(
+            %sink_id,
+            %object,
+            "a resync needs a valid ledger and a readable time after the last commit: taking a new \
+             snapshot instead"
+        ),
+        Notice::GapClosed(gap) => tracing::info!(
+            %sink_id,
+            cause = %gap.cause,
+            lower = gap.lower,
+            upper = gap.upper,
+            rows = gap.rows,
+            "{}; changes that were made and undone during the gap were not sent",
+            if gap.resync {
+                "resynced: the rows that differ are committed"
+            } else {
+                "closed a gap with a snapshot"
+            }
+        ),
+        Notice::LedgerInvalid(Status::Unavailable(why)) => tracing::warn!(
+            %sink_id,
+            code = "ledger",
+            "running without a ledger, so a gap cannot be resynced: {}",
+            one_line(why)
+        ),
+        Notice::LedgerInvalid(status) => tracing::warn!(
+            %sink_id,
+            "the ledger {}; a gap cannot be resynced until it is rebuilt",
+            if *status == Status::Missing {
+                "is missing"
+            } else {
+                "does not match the checkpoint"
+            }
+        ),
+        Notice::RebuildingLedger => {
+            tracing::info!(%sink_id, "rebuilding the ledger; changes wait meanwhile");
+        }
+        Notice::LedgerRebuilt => tracing::info!(%sink_id, "the ledger is rebuilt"),
+        Notice::StartingAfresh => tracing::warn!(
+            %sink_id,
+            "there is no checkpoint, so this sink is starting afresh with all current rows{}",
+            locator.as_ref().map(Locator::earlier_sinks).unwrap_or_default()
         ),
         Notice::Margin {
             object,
@@ -248,9 +304,14 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
             if *takes_snapshot {
                 ""
             } else {
-                ": events came from the old object until now, and earlier changes that only the new one has \
-                 are not sent. source.refollow = true sends the whole view after a swap"
+                ": events continue with the new columns"
             }
+        ),
+        Change::Swapped { difference } => tracing::warn!(
+            %sink_id,
+            %object,
+            ?difference,
+            "following a schema change: resyncing with the new object"
         ),
         Change::NewColumns { names } => tracing::warn!(
             %sink_id,

@@ -232,17 +232,14 @@ impl Scaffold {
             Value::from(self.object.as_str()),
             Value::from(self.key.clone()),
         );
-        let mut source =
-            format!("[source]\nobject = {object}\nkey = {key}\non_schema_change = \"follow\"\n");
+        let mut source = format!(
+            "[source]\nobject = {object}\nkey = {key}\non_schema_change = \"follow\"\non_view_error = \"wait\"\n"
+        );
         if self.watches_key {
             source += "key_check = \"watch\"\n";
         }
         if self.preset.receiver.is_some() {
             top += &format!("checkpoint.store = \"file:{sink_id}.checkpoint\"\n");
-        }
-        if self.preset.sends_events {
-            source += "# Without RETAIN HISTORY, a restart stops with history-lost instead of dropping events.\n\
-                       hold_limit = \"15min\"\n";
         }
         format!("{top}\n{source}\n{}", self.preset.tables)
     }

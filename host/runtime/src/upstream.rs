@@ -1,9 +1,9 @@
-//! The connections to Materialize that workers share: history holds and the catalog.
+//! The connections to Materialize that workers share: history holds, the catalog and its names.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use mz_sink_driver::{HistoryHolds, HoldLease, SharedCatalog, SourceOptions};
+use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions};
 
 use crate::deployment::Deployment;
 use crate::random::random_seed;
@@ -15,6 +15,7 @@ struct Upstream {
     /// Workers share connections only if they would log in identically.
     login: mz_sink_config::Materialize,
     holds: HistoryHolds,
+    names: NameWatch,
     catalog: Option<SharedCatalog>,
 }
 
@@ -47,6 +48,7 @@ impl UpstreamSlot {
         let lease = upstream.holds.lease();
         let mut options = SourceOptions::new(deployment.source_policy());
         options.lease = Some(lease.clone());
+        options.names = Some(upstream.names.clone());
         options.catalog = upstream.catalog.clone();
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, previous)) = current.replace((upstream, lease)) {
@@ -74,6 +76,7 @@ impl UpstreamSlot {
             || SharedCatalog::spawn(source.unconnected(), login.cluster.clone(), random_seed());
         let upstream = Arc::new(Upstream {
             catalog: self.shares_catalog.then(catalog),
+            names: NameWatch::spawn(source.unconnected()),
             holds: HistoryHolds::spawn(move || source.unconnected(), login.cluster.clone()),
             login: login.clone(),
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::session::{Outcome, SessionConfig};
+use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters, Options, Progress, SpillFiles};
 use mz_sink_http::{HttpClient, RateLimiter};
@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use crate::checkpoints;
 use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
 use crate::failure::Failure;
+use crate::ledger::SinkLedger;
 use crate::machine;
 use crate::notices;
 use crate::random::random_seed;
@@ -49,6 +50,7 @@ pub struct Worker {
     deployment: Deployment,
     context: WorkerContext,
     sink: DeployedSink,
+    ledger: Option<SinkLedger>,
     spill: SpillFiles,
     dead_letters: Arc<dyn DeadLetters>,
     progress: Arc<Progress>,
@@ -82,7 +84,11 @@ impl Worker {
             let text = format!("{} cannot be written: {error}", folder.display());
             Failure::usage("config", config.wrong("buffer.dir", text))
         })?;
+        let keeps_ledger = deployment.source_policy().keeps_ledger;
         Ok(Self {
+            ledger: keeps_ledger
+                .then(|| SinkLedger::locate(&deployment))
+                .transpose()?,
             dead_letters: dead_letters(config)?,
             progress: context.progress.take().unwrap_or_default(),
             observer: None,
@@ -159,11 +165,23 @@ impl Worker {
             digest = %inspection.digest,
             guarantee = guarantee(inspection),
             checkpoint = %checkpoints::location(config, inspection),
+            ledger = self.ledger.as_ref().map(|it| tracing::field::display(it.location())),
             "starting: {}",
             promise(inspection)
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
+        let mut upstream = self.context.upstream.attach(&self.deployment);
+        let (ledger, locator) = self.ledger.map(SinkLedger::into_options).unzip();
+        upstream.ledger = ledger;
+        let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, locator.clone());
+        let claimed = locator.clone();
+        let tell = move |notice: &Notice| {
+            if let (Notice::Claimed { .. }, Some(locator)) = (notice, &claimed) {
+                locator.register();
+            }
+            log(notice);
+        };
         let options = Options {
             session: SessionConfig {
                 take_over_after: self.context.take_over_after,
@@ -173,11 +191,10 @@ impl Worker {
             spill: Arc::new(self.spill),
             dead_letters: self.dead_letters,
             progress: self.progress.clone(),
-            tell: Box::new(notices::logger(config.sink_id.clone())),
+            tell: Box::new(tell),
             shutdown,
             sink_threads: self.context.sink_threads,
         };
-        let mut upstream = self.context.upstream.attach(&self.deployment);
         upstream.policy.has_connected = first.epoch.is_some();
         let connections = upstream.policy.peak_connections(&options.session);
         let sources = (0..connections).map(|_| self.deployment.source());
@@ -206,6 +223,13 @@ impl Worker {
         );
         match outcome {
             Outcome::Finished | Outcome::ShutDown => Ok(()),
+            Outcome::Failed(error @ SessionError::CheckpointMissing) => {
+                let earlier = locator.map(|it| it.earlier_sinks()).unwrap_or_default();
+                Err(Failure::needs_operator(
+                    error.code(),
+                    format!("{error}{earlier}"),
+                ))
+            }
             Outcome::Failed(error) if error.needs_operator() => {
                 Err(Failure::needs_operator(error.code(), error))
             }

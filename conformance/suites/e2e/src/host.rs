@@ -123,6 +123,7 @@ impl Host {
             .env("XDG_CACHE_HOME", programs::user_cache()?)
             // Each test sees only its own processes.
             .env("XDG_RUNTIME_DIR", folder)
+            .env("XDG_STATE_HOME", folder.join("user-state"))
             .env_remove("MATERIALIZE_URL")
             .env_remove("RUST_LOG")
             .envs(variables.iter().copied())

@@ -1,7 +1,7 @@
 //! Deliberate bugs, which show that the simulator finds real ones.
 
 #[cfg(feature = "planted-bugs")]
-use mz_sink_core::planted::Planted;
+use mz_sink_core::planted::{LedgerBug, Planted};
 
 /// A bug in a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ enum Place {
     Model(ModelBug),
     #[cfg(feature = "planted-bugs")]
     Core(Planted),
+    #[cfg(feature = "planted-bugs")]
+    Ledger(LedgerBug),
 }
 
 /// A deliberate bug.
@@ -63,7 +65,19 @@ const fn core(name: &'static str, bug: Planted) -> Bug {
 }
 
 #[cfg(feature = "planted-bugs")]
-const CORE_BUGS: [Bug; 21] = [
+const fn ledger(name: &'static str, bug: LedgerBug) -> Bug {
+    let place = Place::Ledger(bug);
+    Bug { name, place }
+}
+
+#[cfg(feature = "planted-bugs")]
+const CORE_BUGS: [Bug; 27] = [
+    ledger("no-mark", LedgerBug::NoMark),
+    ledger("mark-cleared-early", LedgerBug::MarkClearedEarly),
+    ledger("no-ledger-fence", LedgerBug::NoFence),
+    ledger("rebuilt-too-early", LedgerBug::RebuiltTooEarly),
+    ledger("no-second-read", LedgerBug::NoSecondRead),
+    ledger("resync-not-recorded", LedgerBug::ResyncNotRecorded),
     core("commit-at-first-progress", Planted::CommitAtFirstProgress),
     core("resume-at-frontier", Planted::ResumeAtFrontier),
     core("resume-too-early", Planted::ResumeTooEarly),
@@ -106,7 +120,7 @@ impl Bug {
         match self.place {
             Place::Model(bug) => Some(bug),
             #[cfg(feature = "planted-bugs")]
-            Place::Core(_) => None,
+            Place::Core(_) | Place::Ledger(_) => None,
         }
     }
 }
@@ -116,6 +130,10 @@ impl Bug {
 pub(crate) fn plant(bug: Option<Bug>) {
     mz_sink_core::planted::plant(match bug.map(|bug| bug.place) {
         Some(Place::Core(bug)) => Some(bug),
+        _ => None,
+    });
+    mz_sink_core::planted::plant_in_ledger(match bug.map(|bug| bug.place) {
+        Some(Place::Ledger(bug)) => Some(bug),
         _ => None,
     });
 }

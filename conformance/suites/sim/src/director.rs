@@ -93,9 +93,11 @@ impl Director {
     /// Swaps the first view. The server restarts too, so that workers notice at once.
     fn swap(&self) {
         let (view, now) = (view_name(0), self.sim.millis());
-        self.sim.note(format_args!("{view} has other columns now"));
+        self.sim.note(format_args!("{view} is another object now"));
         let state = &mut *self.sim.state();
-        state.world.swap(&view, true, &mut state.dice);
+        state
+            .world
+            .swap(&view, state.profile.swaps_columns, &mut state.dice);
         state.world.restart(now);
     }
 

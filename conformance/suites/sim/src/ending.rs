@@ -1,6 +1,6 @@
 //! Checks that a worker ends only for a valid reason.
 
-use mz_sink_core::session::{OnHistoryLoss, OnKeyViolation, OnViewError, Outcome};
+use mz_sink_core::session::{OnHistoryLoss, OnKeyViolation, OnViewError, Outcome, SessionError};
 use mz_sink_core::types::CLOSED;
 
 use crate::ids::WorkerId;
@@ -31,6 +31,11 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "connection" => spent || (!has(Mark::Connected) && worker.source_failures > 0),
         "fell-behind" => has(Mark::FellBehind) && spent,
         "credentials-expired" => worker.expirations > 1 || (has(Mark::CredentialsExpired) && spent),
+        "history-lost" if matches!(error, SessionError::NoLedger { .. }) => {
+            state.profile.may_lose_ledger()
+        }
+        "history-lost" if state.profile.ledgers.is_some() => spent || !has(Mark::Resumed),
+        "ledger" => matches!(error, SessionError::RetriesSpent { .. }),
         "history-lost" => {
             let stalls = state.profile.on_history_loss == OnHistoryLoss::Stall;
             has(Mark::HistoryLost) && (stalls || spent || !has(Mark::Resumed))

@@ -17,13 +17,13 @@ use tokio::sync::watch;
 
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};
-use crate::options;
 use crate::profile::Kind;
 use crate::sink::{ModelSink, ModelStore, decoded};
 use crate::source::ModelSource;
 use crate::state::Shared;
 use crate::target::Letter;
 use crate::worker::{Mark, Worker};
+use crate::{ledger, options};
 
 /// A worker or a command that is about to start.
 pub(crate) struct Starting {
@@ -106,7 +106,9 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     let mut starting = Starting::new(sim, target);
     let id = starting.id;
     sim.note(format_args!("worker {id} starts for target {target}"));
-    let upstream = starting.source_options(sim);
+    let mut upstream = starting.source_options(sim);
+    let dice = Dice::new((sim.state().profile.seed << 16) ^ id as u64);
+    upstream.ledger = ledger::options(sim, id, target, dice);
     let connections = upstream.policy.peak_connections(&starting.config);
     let sources: Vec<_> = (0..connections).map(|_| starting.source(sim)).collect();
     let told = sim.clone();
@@ -203,6 +205,9 @@ fn hear(sim: &Shared, id: WorkerId, target: TargetId, notice: &Notice) {
             Notice::ClaimLost { .. } => state.workers[id].claims_lost += 1,
             Notice::ViewFailed { .. } => state.count("waiting for a healthy view"),
             Notice::HoldingHistory { .. } => state.count("holding history"),
+            Notice::GapClosed(gap) if gap.resync => state.count("a resync"),
+            Notice::SnapshotInstead { .. } => state.count("a snapshot instead of a resync"),
+            Notice::LedgerRebuilt => state.count("a ledger rebuilt"),
             Notice::NotAwaited => {
                 state.workers[id].mark(Mark::NotAwaited);
                 state.count("a last write not awaited");

@@ -20,6 +20,7 @@ mod director;
 mod ending;
 mod ids;
 mod launch;
+mod ledger;
 mod options;
 mod point;
 mod profile;

@@ -12,6 +12,8 @@ use mz_sink_core::types::Envelope;
 
 use crate::dice::Dice;
 
+mod ledger;
+
 /// The kind of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -21,6 +23,15 @@ pub(crate) enum Kind {
     Convergent,
     /// Effects that cannot be undone, then the compare-and-set.
     AtLeastOnce,
+}
+
+/// Where the workers of a run keep their ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ledgers {
+    /// In one store.
+    Shared,
+    /// In a file on one of two machines.
+    PerMachine,
 }
 
 macro_rules! faults {
@@ -104,6 +115,14 @@ faults! {
     LostHold = "lost-hold",
     /// An object computes an error for a while. No subscription can cross that time.
     ViewError = "view-error",
+    /// The ledger is deleted.
+    LostLedger = "lost-ledger",
+    /// The ledger is restored from a backup.
+    OldLedger = "old-ledger",
+    /// The ledger is replaced by that of another checkpoint.
+    ForeignLedger = "foreign-ledger",
+    /// The target is restored from a backup, together with its checkpoint.
+    RestoredTarget = "restored-target",
 }
 
 /// A fault that is injected once, at a chosen point.
@@ -214,8 +233,11 @@ pub(crate) struct Profile {
     pub(crate) keys: u64,
     /// The number of views that never change. These are the first ones.
     pub(crate) constant: usize,
-    /// The steps at which the first view is swapped with one that has other columns, or back.
+    /// The steps at which the first view is swapped with another object, or back.
     pub(crate) swaps: &'static [u64],
+    /// Whether swaps change the columns.
+    pub(crate) swaps_columns: bool,
+    pub(crate) ledgers: Option<Ledgers>,
     /// A single fault at a chosen point.
     pub(crate) strike: Option<Strike>,
     /// How much history every object retains, in milliseconds.
@@ -236,8 +258,8 @@ pub(crate) struct Profile {
     pub(crate) result_limit: Option<u64>,
 }
 
-/// The number of combinations of target, envelope and keeper of the checkpoint in short runs.
-pub(crate) const KINDS: u64 = 5;
+/// The number of combinations of target, envelope, checkpoint store and ledger in short runs.
+pub(crate) const KINDS: u64 = 7;
 
 /// The maximum number of views in a run.
 pub(crate) const MAX_VIEWS: u64 = 3;
@@ -245,6 +267,16 @@ pub(crate) const MAX_VIEWS: u64 = 3;
 impl Profile {
     /// Draws the parameters for `seed`.
     pub(crate) fn draw(seed: u64) -> Self {
+        let mut dice = Dice::new(seed ^ 0x6c_65_64_67);
+        let profile = Self::without_ledger(seed);
+        if dice.chance(400) {
+            profile.with_ledger(&mut dice)
+        } else {
+            profile
+        }
+    }
+
+    fn without_ledger(seed: u64) -> Self {
         let mut dice = Dice::new(seed ^ 0x70_72_6f_66);
         let kind = dice.pick(&[
             Kind::Transactional,
@@ -265,7 +297,7 @@ impl Profile {
         // another.
         let share = dice.pick(&[0, 150, 400, 700, 1000]);
         let mut faults = Faults::default();
-        for fault in Fault::ALL {
+        for fault in Fault::WITHOUT_LEDGER {
             if dice.chance(share) {
                 faults = faults.with(*fault);
             }
@@ -289,6 +321,8 @@ impl Profile {
             },
             strike: None,
             swaps: &[],
+            swaps_columns: false,
+            ledgers: None,
             kind,
             envelope: if upsert {
                 Envelope::Upsert
@@ -379,37 +413,43 @@ impl Profile {
         // The judge expects a snapshot of each new object, which event sinks get only with `refollow`.
         if dice.chance(350) && (self.kind != Kind::AtLeastOnce || self.identity.refollow) {
             self.policy.schema = SchemaPolicy::following();
+            self.swaps_columns = true;
         }
         self
     }
 
     /// A short run without faults except `strike`. The seed selects the kind of target.
     pub(crate) fn quiet(seed: u64, strike: Option<Strike>) -> Self {
-        let mut quiet = Self::draw(seed);
+        let mut quiet = Self::without_ledger(seed);
         quiet.kind = match seed % KINDS {
             0 | 1 => Kind::Transactional,
-            2 => Kind::Convergent,
+            2 | 5 => Kind::Convergent,
             _ => Kind::AtLeastOnce,
         };
-        quiet.stored = seed % KINDS == 4;
-        let upsert = matches!(seed % KINDS, 0 | 2);
+        quiet.stored = matches!(seed % KINDS, 4 | 6);
+        let upsert = matches!(seed % KINDS, 0 | 2 | 5 | 6);
         quiet.envelope = if upsert {
             Envelope::Upsert
         } else {
             Envelope::Diff
         };
         quiet.netted = upsert;
+        if seed % KINDS >= 5 {
+            quiet.enable_ledger(Ledgers::Shared);
+            quiet.result_limit = None;
+        }
         // Each sliced snapshot would add thousands of points to the sweep.
         if upsert && quiet.result_limit.is_none() {
             quiet.policy.schema = SchemaPolicy::following();
             // A deployment, its rollback, and another deployment right after that.
             quiet.swaps = &[5, 11, 12];
+            quiet.swaps_columns = quiet.ledgers.is_none();
         }
         quiet.steps = 16;
         quiet.constant = 0;
         quiet.fat_value = 0;
         quiet.keeps_holds = false;
-        if !quiet.policy.resnapshots_held {
+        if !quiet.policy.resnapshots_held && quiet.ledgers.is_none() {
             quiet.history = 3_600_000;
         }
         quiet.faults = Faults::default().with(Fault::Rejects);
@@ -420,9 +460,10 @@ impl Profile {
     /// Describes the parameters in one line.
     pub(crate) fn describe(&self) -> String {
         format!(
-            "{:?} target{}, {:?} envelope{}, {} view(s), {} steps, faults: {}",
+            "{:?} target{}, ledgers: {:?}, {:?} envelope{}, {} view(s), {} steps, faults: {}",
             self.kind,
             if self.stored { " with a store" } else { "" },
+            self.ledgers,
             self.envelope,
             if self.netted { " netted" } else { "" },
             self.views,

@@ -31,12 +31,7 @@ const ROWS: usize = 3;
 pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, VerifyFailure> {
     let mut starting = Starting::new(&sim, target);
     let (mut source, mut side) = (starting.source(&sim), starting.source(&sim));
-    let rejected = || {
-        let state = sim.state();
-        let target = &state.targets[target];
-        let letters = target.letters.iter();
-        letters.filter_map(|l| entry(&target.sink_id, l)).collect()
-    };
+    let rejected = || dead_letters(&sim, target);
     let options = VerifyOptions {
         view: None,
         sample: 1.0,
@@ -68,6 +63,13 @@ pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, Veri
         counts.add(view.counts);
     }
     Ok(counts)
+}
+
+pub(crate) fn dead_letters(sim: &Shared, target: TargetId) -> Vec<Entry> {
+    let state = sim.state();
+    let target = &state.targets[target];
+    let letters = target.letters.iter();
+    letters.filter_map(|l| entry(&target.sink_id, l)).collect()
 }
 
 fn entry(sink_id: &str, letter: &Letter) -> Option<Entry> {

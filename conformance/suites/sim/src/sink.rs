@@ -128,8 +128,9 @@ impl ModelSink {
         expected: Option<String>,
         next: String,
     ) -> Answer<()> {
-        self.check_call(rows.info(), &next);
-        self.check_schema(rows.info(), expected.as_deref(), &next);
+        let resync_of = rows.resync_of().to_vec();
+        self.check_call(rows.info(), &resync_of, &next);
+        self.check_schema(rows.info(), &resync_of, expected.as_deref(), &next);
         point(&self.link.sim, self.link.worker, "write").await;
         let faults = [
             Fault::Retryable,
@@ -153,6 +154,7 @@ impl ModelSink {
         }
         let commit = Commit {
             info: rows.info().clone(),
+            resync_of,
             expected,
             next,
         };
@@ -184,7 +186,13 @@ impl ModelSink {
 
     /// A snapshot must be announced, so that it survives a crash and a rollback. Only a snapshot may
     /// change the stored columns, and rows must have those that the sink was opened with.
-    fn check_schema(&self, info: &BatchInfo, expected: Option<&str>, next: &str) {
+    fn check_schema(
+        &self,
+        info: &BatchInfo,
+        resync_of: &[u32],
+        expected: Option<&str>,
+        next: &str,
+    ) {
         let sim = &self.link.sim;
         let sink_id = sim.state().targets[self.link.target].sink_id.clone();
         let parse = |text: &str| Checkpoint::parse(text, &sink_id).ok();
@@ -199,6 +207,8 @@ impl ModelSink {
             .zip(0..)
         {
             let is_snapshot = info.snapshot_of.contains(&at);
+            let is_event_resync =
+                resync_of.contains(&at) && sim.state().profile.kind == Kind::AtLeastOnce;
             let is_opened = view
                 .columns
                 .iter()
@@ -208,7 +218,7 @@ impl ModelSink {
                 "a snapshot was not announced"
             } else if !is_snapshot && then.needs_snapshot && !now.needs_snapshot {
                 "an announced snapshot was forgotten"
-            } else if !is_snapshot && then.columns != now.columns {
+            } else if !is_snapshot && !is_event_resync && then.columns != now.columns {
                 "the columns changed without a snapshot"
             } else if (is_snapshot || info.rows > 0) && !is_opened {
                 "the sink was opened with other columns"
@@ -223,10 +233,10 @@ impl ModelSink {
     }
 
     /// Checks the rules that the host must follow in every write.
-    fn check_call(&mut self, info: &BatchInfo, next: &str) {
+    fn check_call(&mut self, info: &BatchInfo, resync_of: &[u32], next: &str) {
         self.needs_instance("write");
         self.link.sim.note(format_args!(
-            "worker {} writes [{}, {}) {} row(s), epoch {}, generation {}, snapshot of {:?}",
+            "worker {} writes [{}, {}) {} row(s), epoch {}, generation {}, snapshot of {:?}, resync of {resync_of:?}",
             self.link.worker,
             info.lower,
             info.upper,
@@ -246,7 +256,7 @@ impl ModelSink {
             .sim
             .state()
             .texts
-            .insert(next.into(), info.clone());
+            .insert(next.into(), (info.clone(), resync_of.to_vec()));
         if before.is_some() {
             self.link
                 .sim

@@ -39,8 +39,8 @@ pub(crate) struct State {
     pub(crate) dice: Dice,
     pub(crate) targets: Vec<Target>,
     pub(crate) workers: Vec<Worker>,
-    /// Every checkpoint text that a worker gave to a sink, with its batch.
-    pub(crate) texts: BTreeMap<String, BatchInfo>,
+    /// Every checkpoint text that a worker gave to a sink, with its batch and the views that it resyncs.
+    pub(crate) texts: BTreeMap<String, (BatchInfo, Vec<u32>)>,
     /// The number of points in commands and of requests before the calm phase.
     pub(crate) points: u64,
     pub(crate) requests: u64,

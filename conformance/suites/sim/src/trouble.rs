@@ -1,11 +1,11 @@
 //! Injects faults around the workers, and ends them again.
 
 use crate::dice::Dice;
-use crate::launch;
 use crate::profile::Fault;
 use crate::state::{Shared, State};
 use crate::target::Target;
 use crate::world::view_name;
+use crate::{launch, ledger};
 
 /// Injects a random fault, or none.
 pub(crate) fn cause(sim: &Shared) {
@@ -14,7 +14,7 @@ pub(crate) fn cause(sim: &Shared) {
     let (fault, done, mut dice) = {
         let mut state = sim.state();
         let state = &mut *state;
-        let fault = state.dice.pick(Fault::ALL);
+        let fault = state.dice.pick(state.profile.possible_faults());
         let mut dice = state.dice.fork();
         if !state.may(fault) || !dice.chance(600) {
             return;
@@ -124,7 +124,7 @@ fn happen(state: &mut State, fault: Fault, now: u64, dice: &mut Dice) -> Option<
             Some(format!("a replacement of {view}: it is u{id} now"))
         }
         Fault::Swap => {
-            world.swap(&view, state.profile.policy.schema.follows(), dice)?;
+            world.swap(&view, state.profile.swaps_columns, dice)?;
             Some(format!("{view} is another object now"))
         }
         Fault::Drop => {
@@ -135,6 +135,9 @@ fn happen(state: &mut State, fault: Fault, now: u64, dice: &mut Dice) -> Option<
             let history = Some(state.profile.history);
             world.recreate(&view, history);
             Some(format!("{view} is created again"))
+        }
+        Fault::LostLedger | Fault::OldLedger | Fault::ForeignLedger | Fault::RestoredTarget => {
+            ledger::tamper(state, fault, dice)
         }
         Fault::Command => Some("an operator starts a command".into()),
         // The other faults are injected elsewhere: into requests, sinks, a FETCH, or the changes of

@@ -20,6 +20,7 @@ use crate::expand::Notes;
 use crate::file::Materialize;
 use crate::grants::Grants;
 use crate::json_schema::AnyTable;
+use crate::ledger::{LedgerSettings, LedgerStore};
 use crate::limits::Limits;
 use crate::parse;
 use crate::postgres::PostgresConnection;
@@ -156,6 +157,9 @@ pub struct Tenant {
     /// Where dead letters are kept.
     #[serde(default)]
     pub(super) dead_letter: TenantDeadLetter,
+    /// Where the ledgers of delivered rows are kept. Default: a file in the folder of each sink.
+    #[serde(default)]
+    pub(super) ledger: LedgerSettings,
     /// Where changes wait until their timestamp is complete.
     #[serde(default)]
     pub buffer: TenantBuffer,
@@ -241,6 +245,12 @@ impl Tenant {
             return Err(file.refused(
                 "checkpoint.store would be one file for all sinks; remove it, and each sink has a \
                  file of its own",
+            ));
+        }
+        if let Some(LedgerStore::File(_)) = tenant.ledger.store {
+            return Err(file.refused(
+                "ledger.store would be one file for all sinks; remove it, and each sink has a file \
+                 of its own",
             ));
         }
         tenant.fits_places(file)?;

@@ -7,7 +7,7 @@ use super::files::File;
 use crate::{ComponentPlace, Config};
 
 /// The sections whose settings have defaults in the example of a configuration.
-const SECTIONS: [&str; 4] = ["commit.", "buffer.", "retry.", "limits."];
+const SECTIONS: [&str; 5] = ["commit.", "buffer.", "retry.", "ledger.", "limits."];
 
 /// The defaults of `source` that are the same for every sink.
 const SOURCE: [&str; 6] = [

@@ -23,6 +23,7 @@ use crate::dead_letter::DeadLetterSection;
 use crate::error::ConfigError;
 use crate::file::{self, Buffer, Commit, Retry};
 use crate::json_schema::AnyTable;
+use crate::ledger::LedgerStore;
 use crate::source::{Source, SourceSection};
 use crate::{ComponentPlace, Config, HttpRate, Image, Test, parse, registry};
 
@@ -94,6 +95,9 @@ pub(super) struct SinkFile {
     #[serde(default, rename = "dead_letter")]
     #[schemars(skip)]
     _dead_letter: OfOperator,
+    #[serde(default, rename = "ledger")]
+    #[schemars(skip)]
+    _ledger: OfOperator,
     #[serde(default, rename = "limits")]
     #[schemars(skip)]
     _limits: OfOperator,
@@ -217,6 +221,10 @@ impl SinkFile {
         let folder = serve.state_dir.join(&name.tenant).join(&name.sink);
         let tenant = tenant.clone();
         let (checkpoint, letters) = (tenant.checkpoint.store, tenant.dead_letter.store);
+        let mut ledger = tenant.ledger;
+        ledger
+            .store
+            .get_or_insert_with(|| LedgerStore::File(folder.join("ledger")));
         let file = file::File {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
@@ -244,6 +252,7 @@ impl SinkFile {
                 store: checkpoint.or(Some(CheckpointStore::File(folder.join("checkpoint")))),
                 is_offered: true,
             },
+            ledger,
             limits: tenant.limits,
             admin: Admin::default(),
             component: ComponentSection {

@@ -23,6 +23,13 @@ pub enum CatalogError {
          an empty target"
     )]
     Dropped(String),
+    /// An object that a following sink waits for.
+    #[doc(hidden)]
+    #[error(
+        "{0} was dropped or renamed; waiting for another object to take its name. The target keeps \
+         its rows until then"
+    )]
+    Awaited(String),
     /// A short name that several objects have.
     #[error(
         "source.object: {name:?} is the name of several objects ({found}); write it as database.schema.object, or put its schema on the role's search_path"

@@ -45,6 +45,12 @@ pub enum Change {
         /// False for an event sink that continues with the changes of the new object.
         takes_snapshot: bool,
     },
+    /// Another object has the name, and the sink gets the difference from the old one.
+    #[doc(hidden)]
+    Swapped {
+        /// What changed.
+        difference: String,
+    },
     /// Columns were added that the target does not have.
     NewColumns {
         /// Their names.

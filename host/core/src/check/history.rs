@@ -93,6 +93,7 @@ fn short_retention(
     let remedy = if is_held {
         message += ". The sink holds history while it runs, and after a stop it ";
         message += match policy.on_history_loss(found, config) {
+            _ if policy.resyncs => policy.recovery(),
             OnHistoryLoss::Resnapshot => "takes a new snapshot",
             OnHistoryLoss::SkipToNow => "skips the changes in between",
             OnHistoryLoss::Stall => "may need `mz-wasm-sink resnapshot`",
@@ -103,6 +104,9 @@ fn short_retention(
     } else {
         format!("set source.hold_limit = \"15m\" to hold history while the sink runs, or {retain}")
     };
+    if is_held && policy.resyncs && policy.keeps_ledger {
+        return Finding::ok("retention", &found.object.name(), message);
+    }
     let starts = is_held || config.allow_short_retention || kept >= config.commit_lag();
     Finding {
         level: if starts { Level::Warning } else { Level::Error },

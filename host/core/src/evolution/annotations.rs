@@ -1,15 +1,16 @@
-//! What a checkpoint records about settings and accepted changes.
+//! What a checkpoint records about settings, accepted changes, the ledger and gaps.
 //!
 //! It is JSON after a space at the end of the nonce. Releases refuse unknown fields but ignore that part of the
 //! nonce, so they can still resume from such a checkpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::settings::{Digests, StoredSettings, changed, digest};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::ledger::Gap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +24,16 @@ pub(crate) struct Annotations {
     /// By view, the digest of the identity that an operator has accepted for its next snapshot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, String>,
+    /// The tag of the last batch that the [ledger](crate::ledger) has recorded. Releases without a
+    /// ledger drop it, which makes the ledger invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ledger: Option<String>,
+    /// The views whose resync may have begun.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) resync: BTreeSet<String>,
+    /// The last gap, for `status`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gap: Option<Gap>,
 }
 
 fn fingerprint(view: &ViewIdentity) -> String {
@@ -42,6 +53,10 @@ impl Annotations {
             .split_once(' ')
             .map_or("", |(_, json)| json);
         serde_json::from_str(json).unwrap_or_default()
+    }
+
+    pub(crate) fn of_text(checkpoint: &str) -> Self {
+        serde_json::from_str(checkpoint).map_or_else(|_| Self::default(), |found| Self::of(&found))
     }
 
     pub(crate) fn append_to(&self, nonce: String) -> String {
@@ -67,6 +82,7 @@ impl Annotations {
             paths: settings.paths_digest(),
             settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
             accepted,
+            ..self.clone()
         }
     }
 

@@ -9,6 +9,7 @@ use crate::batch::{BatchInfo, SinkError};
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
 use crate::chunk::Chunk;
 use crate::hold::HoldTarget;
+use crate::ledger::{self, Gap};
 use crate::release::{Segment, SegmentId, Start};
 use crate::server_error::ServerError;
 use crate::types::{Frontier, Timestamp, View};
@@ -53,6 +54,13 @@ pub enum Event {
     SpillFailed(String),
     /// Answers [`Command::DeadLetter`]. After an error, no later frontier may be committed.
     DeadLettered(Result<(), String>),
+    /// What the driver has found in the ledger. Internal.
+    #[doc(hidden)]
+    Ledger(ledger::Report),
+    /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
+    /// names now. Internal.
+    #[doc(hidden)]
+    Names(Arc<Names>),
     /// The time given by `Session::poll_timeout` has come.
     Timeout,
     /// An operator asks for a clean end.
@@ -109,6 +117,12 @@ pub enum Command {
     },
     /// Sink: write a batch and replace the checkpoint.
     Write(Box<Write>),
+    /// [`Command::Write`] of a batch that the ledger records. Internal.
+    #[doc(hidden)]
+    WriteWithLedger(Box<Write>, ledger::Plan),
+    /// Watch exactly these names. Internal.
+    #[doc(hidden)]
+    WatchNames(Vec<[String; 3]>),
     /// The response to [`Event::RowsWanted`].
     Rows(StreamedRows),
     /// Sink: read the checkpoint back.
@@ -137,6 +151,12 @@ pub enum Command {
     Tell(Notice),
     /// The end: close the sink if it is open. Nothing follows.
     Stop(Outcome),
+}
+
+impl Command {
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, Self::Write(_) | Self::WriteWithLedger(..))
+    }
 }
 
 /// Consecutive segments, each with the position of its first row, or why they cannot be read.
@@ -260,7 +280,7 @@ pub enum Notice {
         /// The time of that refresh.
         frontier: Frontier,
     },
-    /// The object computes an error. It gets a new snapshot once it is healthy.
+    /// The object computes an error. It is read again once it is healthy.
     ViewFailed {
         /// The object.
         object: String,
@@ -279,6 +299,36 @@ pub enum Notice {
         /// What is done about it.
         policy: OnHistoryLoss,
     },
+    /// The history since the last commit is gone, and the sink gets the difference. Internal.
+    #[doc(hidden)]
+    Resyncing {
+        /// The object.
+        object: String,
+    },
+    /// A resync is impossible, so the object gets a snapshot. Internal.
+    #[doc(hidden)]
+    SnapshotInstead {
+        /// The object.
+        object: String,
+    },
+    /// A gap was closed. Internal.
+    #[doc(hidden)]
+    GapClosed(Gap),
+    /// The last gap, as the claimed checkpoint records it. Internal.
+    #[doc(hidden)]
+    EarlierGap(Gap),
+    /// The ledger does not describe the target. Internal.
+    #[doc(hidden)]
+    LedgerInvalid(ledger::Status),
+    /// All views are read to rebuild the ledger. Internal.
+    #[doc(hidden)]
+    RebuildingLedger,
+    /// The ledger describes the target again. Internal.
+    #[doc(hidden)]
+    LedgerRebuilt,
+    /// An event sink has found no checkpoint. Internal.
+    #[doc(hidden)]
+    StartingAfresh,
     /// How long the sink could stop now and still go on from its last commit.
     Margin {
         /// The object.

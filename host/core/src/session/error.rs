@@ -4,6 +4,7 @@ use crate::batch::{Failure, SinkError};
 use crate::catalog::CatalogError;
 use crate::checkpoint::CheckpointError;
 use crate::classify::ErrorClass;
+use crate::ledger::GapCause;
 use crate::release::StreamError;
 use crate::server_error::ServerError;
 use crate::types::Frontier;
@@ -161,6 +162,39 @@ pub enum SessionError {
     /// A streamed snapshot has fewer rows than were announced to the sink.
     #[error("{0} has duplicate keys, so its snapshot starts again and counts them first")]
     Recount(String),
+    /// An event sink has a gap, and nothing to compute the difference from.
+    #[doc(hidden)]
+    #[error(
+        "{object} {}, and this sink has no valid ledger to compute the difference from. If it ran on \
+         another machine, start it there or move its ledger here. Otherwise, run `mz-wasm-sink \
+         resnapshot` to send every row again, which can miss deletes, or set source.on_history_loss = \
+         \"skip-to-now\" to continue without the changes in between",
+        match .cause {
+            GapCause::HistoryLost => "has lost its history since the last commit",
+            GapCause::Swap => "is another object now",
+            GapCause::ViewError => "computed an error",
+            GapCause::Interrupted => "has an unfinished resync",
+        }
+    )]
+    NoLedger {
+        /// The object.
+        object: String,
+        /// Why there is a gap.
+        cause: GapCause,
+    },
+    /// The ledger cannot be used. The message says what to do.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Ledger(String),
+    /// An event sink has no checkpoint, although its ledger shows that it has sent events.
+    #[doc(hidden)]
+    #[error(
+        "this sink has no checkpoint, but its ledger shows that it has sent events before. Starting \
+         afresh would repeat every row and miss the deletes. Point checkpoint.store at the previous \
+         checkpoint, or run `mz-wasm-sink checkpoint reset` to send every row and the missed deletes, \
+         or `mz-wasm-sink retire` to forget the sink"
+    )]
+    CheckpointMissing,
     /// The driver broke the rules of this crate.
     #[error("internal error: {event} is unexpected while {state}")]
     Unexpected {
@@ -189,7 +223,7 @@ impl SessionError {
             Self::Unreachable(_) => "connection",
             Self::Catalog(error) => match error {
                 CatalogError::Unknown(_) => "unknown-object",
-                CatalogError::Dropped(_) => "object-dropped",
+                CatalogError::Dropped(_) | CatalogError::Awaited(_) => "object-dropped",
                 CatalogError::NotDurable { .. } => "not-durable",
                 CatalogError::NoKey { .. } | CatalogError::NoKeyColumn { .. } => "no-key",
                 CatalogError::Indexed { .. } => "indexed-target",
@@ -215,7 +249,9 @@ impl SessionError {
             Self::Stream { .. } => "stream-broken",
             Self::Checkpoint(_) => "checkpoint-unusable",
             Self::CheckpointStore(_) => "checkpoint-store",
-            Self::CheckpointLost => "checkpoint-lost",
+            Self::CheckpointLost | Self::CheckpointMissing => "checkpoint-lost",
+            Self::NoLedger { .. } => "history-lost",
+            Self::Ledger(_) => "ledger",
             Self::CheckpointWentBack { .. } => "checkpoint-went-back",
             Self::Fenced { .. } => "fenced",
             Self::SinkRetryable(_) => "sink-retryable",
@@ -264,6 +300,9 @@ impl SessionError {
         matches!(
             self,
             Self::Fenced { .. }
+                | Self::NoLedger { .. }
+                | Self::Ledger(_)
+                | Self::CheckpointMissing
                 | Self::KeyViolation { .. }
                 | Self::TooManyDuplicates(_)
                 | Self::SinkRetryable(_)
@@ -303,8 +342,8 @@ fn advice(class: ErrorClass) -> &'static str {
         }
         ErrorClass::HistoryLost => {
             "; the history since the last commit is gone. Run `mz-wasm-sink resnapshot` to read the \
-             object again into the same target, or set source.on_history_loss = \"resnapshot\" to \
-             do so automatically. A longer RETAIN HISTORY, where the server offers it, avoids this"
+             object again into the same target, or remove source.on_history_loss to recover \
+             automatically. A longer RETAIN HISTORY, where the server offers it, avoids this"
         }
         ErrorClass::ObjectDropped => "; create again what was dropped, or name another",
         ErrorClass::StreamPoisoned => {

@@ -6,6 +6,8 @@ use super::command::{Command, Notice, Outcome};
 use super::{Session, SessionError};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::evolution::Annotations;
+use crate::ledger::GapCause;
 use crate::types::Frontier;
 
 impl Session {
@@ -65,23 +67,35 @@ impl Session {
         let names: Vec<_> = seen.iter().map(|seen| seen.view.name.as_str()).collect();
         let removed = self.schema.removed(stored, &names)?;
         let objects = self.reader.objects().iter().zip(seen);
-        let now = objects.map(|(found, seen)| {
-            self.schema
-                .reconcile(stored, &found.object, seen.view, &self.config)
-        });
+        let policy = self.reader.policy();
+        let now = objects
+            .map(|(found, seen)| policy.reconcile(stored, &found.object, seen.view, &self.config));
         let now = now.collect::<Result<Vec<_>, _>>()?;
         for view in removed {
             self.report(view, Change::Removed);
         }
         self.apply(&stored.views, &now);
+        let pending = Annotations::of(stored).resync;
+        for (index, now) in now.iter().enumerate() {
+            if pending.contains(&now.view.name) {
+                self.reader.expired.add_gap(index, GapCause::Interrupted);
+            }
+        }
         Ok(now)
     }
 
     /// Schedules the snapshots that changes need, and reports the changes.
     fn apply(&mut self, then: &[ViewIdentity], now: &[Reconciled]) {
         for (index, now) in now.iter().enumerate() {
+            let is_swap = |change: &Change| matches!(change, Change::Swapped { .. });
+            let is_swapped = now.changes.iter().any(is_swap);
+            if is_swapped {
+                self.reader.expired.add_gap(index, GapCause::Swap);
+            }
             if now.needs_snapshot() {
-                self.reader.expire([index]);
+                self.reader.expired.add_snapshot(index);
+            }
+            if is_swapped || now.needs_snapshot() {
                 let then = then.iter().find(|then| then.name == now.view.name);
                 self.writer.keep_identity(index, then.cloned());
             }
@@ -158,14 +172,17 @@ impl Session {
                     self.writer.forget_opened();
                     return Ok(());
                 }
-                if frontier >= self.config.end() && self.reader.expired().is_empty() {
+                if frontier >= self.config.end() && self.reader.expired.is_empty() {
                     self.writer.nothing_left(frontier);
                     self.end(Outcome::Finished);
                     return Ok(());
                 }
             }
         }
-        self.writer.claim(found, &self.config, &mut self.commands)
+        let (config, out) = (&self.config, &mut self.commands);
+        self.writer.adopt_ledger(config, out)?;
+        let snapshots = self.reader.expired.snapshots();
+        self.writer.claim(found, snapshots, config, out)
     }
 
     /// Whether the objects have reached a frontier that was committed. Another worker may have

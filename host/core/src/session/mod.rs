@@ -28,6 +28,7 @@ mod key_watch;
 mod load;
 mod policy;
 mod reader;
+mod recover;
 mod schedule;
 mod side;
 #[cfg(test)]
@@ -50,8 +51,9 @@ use crate::catalog::Change;
 use crate::decode::Fields;
 use crate::evolution::SchemaPolicy;
 use crate::hold::ResumePoint;
+use crate::ledger::GapCause;
 use crate::planted::{self, Planted};
-use crate::types::{Frontier, Timestamp};
+use crate::types::{Frontier, Guarantee, Timestamp};
 use reader::Reader;
 use writer::Writer;
 
@@ -93,7 +95,9 @@ impl Session {
     }
 
     /// The same with source-side settings.
-    pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
+    pub fn with_policy(config: SessionConfig, mut policy: SourcePolicy, seed: u64) -> Self {
+        // A snapshot in place of a resync would repeat every event, and lose the deletes.
+        policy.resyncs &= policy.keeps_ledger || config.guarantee != Guarantee::AtLeastOnce;
         Self {
             writer: Writer::new(
                 seed,
@@ -127,7 +131,7 @@ impl Session {
     /// The next command. A write waits until earlier dead letters are durable, because its commit
     /// also covers their rows.
     pub fn poll_command(&mut self) -> Option<Command> {
-        let is_ready = |c: &Command| self.letters == 0 || !matches!(c, Command::Write(_));
+        let is_ready = |c: &Command| self.letters == 0 || !c.is_write();
         let next = self.commands.iter().position(is_ready)?;
         let command = self.commands.remove(next)?;
         self.letters += usize::from(matches!(command, Command::DeadLetter(_)));
@@ -255,6 +259,11 @@ impl Session {
                 let outcome = self.writer.abandon();
                 self.after_writing(outcome);
             }
+            Event::Ledger(report) => {
+                let outcome = self.writer.handle_ledger(now, report, config, out);
+                self.after_writing(outcome);
+            }
+            Event::Names(names) => self.reader.set_names(names),
             Event::Written(result) => {
                 let outcome = self.writer.handle_written(now, result, config, out);
                 self.after_writing(outcome);
@@ -280,7 +289,7 @@ impl Session {
             Event::DeadLettered(Err(message)) => {
                 // A write that was to follow would commit past the rows.
                 let writes = self.commands.len();
-                self.commands.retain(|c| !matches!(c, Command::Write(_)));
+                self.commands.retain(|c| !c.is_write());
                 if self.commands.len() < writes {
                     self.writer.stop();
                 }
@@ -321,8 +330,13 @@ impl Session {
             writer::Outcome::Rewound { .. } if self.ending.is_some() => {}
             writer::Outcome::Rewound { snapshot_of } => {
                 if self.writer.committed().is_some() {
-                    let views = snapshot_of.into_iter().map(|view| view as usize);
-                    self.reader.expire(views);
+                    for view in snapshot_of.into_iter().map(|view| view as usize) {
+                        if self.writer.is_resyncing(view) {
+                            self.reader.expired.add_gap(view, GapCause::Interrupted);
+                        } else {
+                            self.reader.expired.add_snapshot(view);
+                        }
+                    }
                 }
                 self.reader.reconnect(&mut self.commands);
             }
@@ -376,6 +390,7 @@ impl Session {
             }
             return;
         }
+        self.reader.check_names(&mut self.commands);
         if self.must_reopen && self.writer.is_ready() {
             self.writer.reclaim();
             self.reader.begin_again(&mut self.commands);
@@ -387,6 +402,7 @@ impl Session {
                 self.begin();
             }
         }
+        self.rebuild_if_due();
         self.maintain_if_due();
         self.write_if_due();
         self.reader
@@ -429,25 +445,19 @@ impl Session {
             self.pump();
             return;
         }
-        if from.is_some() && !self.reader.expired().is_empty() {
-            // The generation of a new snapshot must be durable before its first row is written.
-            if !self.writer.is_ready() {
-                return;
-            }
-            if !self.writer.has_announced(self.reader.expired()) {
-                let raised = self.writer.raise_generation(
-                    self.reader.expired(),
-                    &self.config,
-                    &mut self.commands,
-                );
-                if let Err(error) = raised {
+        if from.is_some() && !self.reader.expired.is_empty() {
+            match self.announce() {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => {
                     self.writer.stop();
                     self.fail(error);
                     self.pump();
+                    return;
                 }
-                return;
             }
         }
+        self.reader.recorded_until = self.writer.ledger_latest();
         let Some(views) = self.writer.views() else {
             return;
         };

@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{OnHistoryLoss, SessionConfig};
-use crate::catalog::{CatalogError, ResolvedObject};
-use crate::evolution::SchemaPolicy;
-use crate::types::Envelope;
+use crate::catalog::{CatalogError, Change, Object, Reconciled, ResolvedObject};
+use crate::checkpoint::Checkpoint;
+use crate::evolution::{Annotations, SchemaPolicy};
+use crate::types::{Envelope, Guarantee, View};
 
 /// What to do about a key that Materialize has not proved unique.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -31,7 +32,7 @@ pub enum OnViewError {
     /// Stop.
     #[default]
     Stall,
-    /// Wait until the view is healthy, and take a new snapshot of it.
+    /// Wait until the view is healthy, and read it again.
     Wait,
 }
 
@@ -69,6 +70,16 @@ pub struct SourcePolicy {
     pub stream_above: Option<u64>,
     /// What to do about changed columns, views and sink settings.
     pub schema: SchemaPolicy,
+    /// Whether lost history leads to a resync, whatever [`SessionConfig::on_history_loss`] says.
+    /// Without a valid ledger, keyed sinks take a snapshot and event sinks stop. Internal.
+    #[doc(hidden)]
+    pub resyncs: bool,
+    /// Whether the driver keeps a [ledger](crate::ledger). Internal.
+    #[doc(hidden)]
+    pub keeps_ledger: bool,
+    /// Whether the driver executes [`Command::WatchNames`](super::Command::WatchNames). Internal.
+    #[doc(hidden)]
+    pub watches_names: bool,
 }
 
 impl SourcePolicy {
@@ -100,6 +111,45 @@ impl SourcePolicy {
         } else {
             config.on_history_loss
         }
+    }
+
+    /// What a sink that [resyncs](Self::resyncs) does after a gap, for messages.
+    pub(crate) fn recovery(&self) -> &'static str {
+        if self.keeps_ledger {
+            "sends only the difference"
+        } else {
+            "takes a new snapshot"
+        }
+    }
+
+    /// Compares one view with `stored`. With a ledger, a swap needs no snapshot unless a keyed target
+    /// has to change its shape.
+    pub(crate) fn reconcile(
+        &self,
+        stored: &Checkpoint,
+        object: &Object,
+        view: View,
+        config: &SessionConfig,
+    ) -> Result<Reconciled, CatalogError> {
+        let mut now = self.schema.reconcile(stored, object, view, config)?;
+        let then = stored.views.iter().find(|then| then.name == now.view.name);
+        let resyncs = then.is_some_and(|then| {
+            let keeps_shape = then.columns == now.identity.columns
+                && Annotations::of(stored)
+                    .changed_settings(&self.schema.settings, then)
+                    .is_empty();
+            then.shard != now.identity.shard
+                && (keeps_shape || config.guarantee == Guarantee::AtLeastOnce)
+        });
+        if resyncs && self.keeps_ledger && stored.frontier.is_some() && !config.identity.refollow {
+            for change in &mut now.changes {
+                if let Change::Followed { difference, .. } = change {
+                    let difference = std::mem::take(difference);
+                    *change = Change::Swapped { difference };
+                }
+            }
+        }
+        Ok(now)
     }
 
     /// Refuses an object that a session could not resume.

@@ -8,6 +8,9 @@
 //! Any view's failure ends all of them, and all start again at the common frontier.
 
 mod failure;
+mod gaps;
+mod names;
+mod rebuild;
 mod resolve;
 mod snapshot;
 mod start;
@@ -20,12 +23,16 @@ use std::time::Duration;
 use super::command::{Command, Notice, SourceEvent};
 use super::load::Load;
 use super::side::{Side, SideResponse};
+use super::writer::Reload;
 use super::{Now, SessionConfig, SessionError, SourcePolicy};
 use crate::catalog::ResolvedObject;
 use crate::cut::{self, Taken};
 use crate::release::{Held, STREAMED, Segment, SegmentId};
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, Timestamp, View};
+use gaps::Expired;
+use names::NameWatch;
+use rebuild::Rebuild;
 use resolve::Resolving;
 use stream::ViewStream;
 pub(super) use stream::{key_violation, stream_error};
@@ -62,6 +69,8 @@ struct Plan {
     snapshots: BTreeSet<usize>,
     /// Views that continue from now.
     skips: BTreeSet<usize>,
+    /// The time of the snapshots, if it is held already.
+    read_at: Option<Timestamp>,
     sizes: snapshot::Sizes,
     is_streamed: bool,
 }
@@ -88,8 +97,14 @@ pub(super) struct Reader {
     catalog_request: u64,
     /// Notices that a later lookup does not repeat.
     reported: Vec<Notice>,
-    /// How often in a row a view has computed an error.
+    /// How often in a row a view has computed an error or was missing.
     view_errors: u32,
+    /// Whether another object has taken a name, and has not been read yet.
+    has_new_object: bool,
+    names: NameWatch,
+    rebuild: Rebuild,
+    /// If the ledger is valid, the latest time of its entries.
+    pub(super) recorded_until: Option<Timestamp>,
     side: Side,
     views: Arc<[View]>,
     /// One for each view, once there is a stream.
@@ -99,8 +114,7 @@ pub(super) struct Reader {
     was_connected: bool,
     renewed_credentials: bool,
     looked_up_again: bool,
-    /// Views whose contents must be read again although there is a checkpoint.
-    expired: BTreeSet<usize>,
+    pub(super) expired: Expired,
     /// Views that continue from now, because their history is gone.
     skipping: BTreeSet<usize>,
     /// The first time that was held readable since the epoch was claimed, if a snapshot of events has
@@ -134,6 +148,10 @@ impl Reader {
             catalog_request: 0,
             reported: Vec::new(),
             view_errors: 0,
+            has_new_object: false,
+            names: NameWatch::default(),
+            rebuild: Rebuild::default(),
+            recorded_until: None,
             side: Side::new(views),
             views: Arc::from([]),
             held: Vec::new(),
@@ -141,7 +159,7 @@ impl Reader {
             entropy: Entropy::new(seed),
             renewed_credentials: false,
             looked_up_again: false,
-            expired: BTreeSet::new(),
+            expired: Expired::default(),
             skipping: BTreeSet::new(),
             first_held: None,
             lower: None,
@@ -158,6 +176,10 @@ impl Reader {
 
     pub(super) fn connect(&mut self, out: &mut VecDeque<Command>) {
         self.phase = Phase::Resolving(Resolving::Connecting);
+        // The lookup may find other objects than those whose rows were read for the ledger.
+        if std::mem::take(&mut self.rebuild.is_reading) {
+            self.drop_held(out);
+        }
         for stream in &mut self.streams {
             stream.connection.connect(out);
         }
@@ -251,6 +273,11 @@ impl Reader {
             self.side.disconnect(out);
         }
         self.catalog_request += 1;
+        self.rebuild.held = None;
+    }
+
+    pub(super) fn policy(&self) -> &SourcePolicy {
+        &self.policy
     }
 
     pub(super) fn lower(&self) -> Option<Frontier> {
@@ -331,10 +358,8 @@ impl Reader {
         &mut self,
         max_bytes: usize,
         out: &mut VecDeque<Command>,
-    ) -> Option<(Taken, Frontier)> {
-        if self.held.is_empty() {
-            return None;
-        }
+    ) -> Option<(Taken, Frontier, Reload)> {
+        self.closed()?;
         let mut taken = cut::take(&mut self.held, self.lower, max_bytes)?;
         if let Some(load) = &self.load {
             taken.segments.extend(load.placeholders());
@@ -350,25 +375,21 @@ impl Reader {
             None => self.lower.unwrap_or(0),
         };
         self.lower = Some(taken.upper);
-        for view in &taken.snapshot_of {
-            self.expired.remove(&(*view as usize));
-        }
-        Some((taken, lower))
-    }
-
-    /// Marks views whose contents must be read again.
-    pub(super) fn expire(&mut self, views: impl IntoIterator<Item = usize>) {
-        self.expired.extend(views);
+        let reload = if std::mem::take(&mut self.rebuild.is_reading) {
+            Reload {
+                is_rebuild: true,
+                ..Reload::default()
+            }
+        } else {
+            self.expired.take(&taken.snapshot_of)
+        };
+        Some((taken, lower, reload))
     }
 
     /// Forgets the expired views, because the session continues from another checkpoint.
     pub(super) fn forget_expired(&mut self) {
-        self.expired.clear();
+        self.expired = Expired::default();
         self.first_held = None;
-    }
-
-    pub(super) fn expired(&self) -> &BTreeSet<usize> {
-        &self.expired
     }
 
     /// Segments are committed or given up.
@@ -440,6 +461,10 @@ impl Reader {
         }
         match self.side.handle(now, event, config, out) {
             Ok(SideResponse::Pending) => Outcome::Nothing,
+            Ok(SideResponse::Held(time)) if matches!(self.phase, Phase::Streaming { .. }) => {
+                self.rebuild.held = Some(time);
+                Outcome::Nothing
+            }
             Ok(SideResponse::Held(as_of)) => self.held_at(now, as_of, config, out),
             Ok(SideResponse::Polled(frontiers, names)) => {
                 self.polled(&frontiers, &names, committed, config, out);

@@ -14,6 +14,9 @@ impl Session {
         if !self.writer.is_ready() {
             return None;
         }
+        if self.writer.has_unrecorded_gap() {
+            return Some(self.writer.last_commit());
+        }
         let closed = self.reader.closed()?;
         // A snapshot replaces rows even if it does not advance the frontier.
         let has_snapshot = self.reader.has_snapshot();
@@ -36,7 +39,11 @@ impl Session {
             });
         let interval = if at_once {
             Duration::ZERO
-        } else if self.reader.has_closed_rows() || reaches_hold || self.reader.is_scheduled() {
+        } else if self.reader.has_closed_rows()
+            || reaches_hold
+            || self.reader.unblocks_rebuild(closed)
+            || self.reader.is_scheduled()
+        {
             self.config.commit_interval
         } else {
             self.config.idle_interval()
@@ -58,10 +65,17 @@ impl Session {
             return;
         }
         let (config, out) = (&self.config, &mut self.commands);
-        let written = match self.reader.take(config.max_commit_bytes, out) {
-            Some((taken, lower)) => self.writer.write(taken, lower, config, out),
-            None if self.reader.awaits_refresh() => self.writer.heartbeat(config, out),
-            None => return,
+        let has_effects = (self.reader.has_closed_rows() || self.reader.has_snapshot())
+            && !self.reader.is_rebuilding();
+        let written = if has_effects && self.writer.has_foreign_tag() {
+            self.writer.drop_tag(config, out)
+        } else if let Some((taken, lower, reload)) = self.reader.take(config.max_commit_bytes, out)
+        {
+            self.writer.write(taken, lower, reload, config, out)
+        } else if self.reader.awaits_refresh() || self.writer.has_unrecorded_gap() {
+            self.writer.heartbeat(config, out)
+        } else {
+            return;
         };
         if let Err(error) = written {
             self.writer.stop();

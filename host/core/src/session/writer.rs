@@ -2,6 +2,7 @@
 //! the checkpoint back.
 
 mod attempt;
+mod ledger;
 mod maintain;
 mod retry;
 mod settle;
@@ -18,10 +19,13 @@ use crate::batch::{BatchInfo, Failure, SinkError};
 use crate::catalog::Reconciled;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::{Annotations, StoredSettings};
+use crate::ledger::{Gap, Plan};
 use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, View};
+use ledger::LedgerState;
+pub(super) use ledger::Reload;
 
 /// A write that is not known to be done.
 #[derive(Debug)]
@@ -35,6 +39,13 @@ struct InFlight {
     give_up: Option<SessionError>,
     /// What the sink reported, if the outcome of the last attempt is unknown.
     unknown: Option<Failure>,
+    /// The ledger tag in the next checkpoint.
+    tag: Option<String>,
+    plan: Option<Plan>,
+    /// The rows and bytes that the sink got, if the ledger has changed them.
+    prepared: Option<(u64, u64)>,
+    /// The gap that it closes.
+    gap: Option<Gap>,
 }
 
 /// What a write is for.
@@ -44,7 +55,8 @@ enum Purpose {
     Claim,
     /// To store the generation of the snapshot that follows.
     Generation,
-    /// To notice commands and successors, and to show a standby that this worker is alive.
+    /// To change annotations, to notice commands and successors, and to show a standby that this
+    /// worker is alive.
     Heartbeat,
     Batch,
     /// To continue after a batch that was skipped.
@@ -111,6 +123,7 @@ pub(super) struct Writer {
     announced: BTreeSet<usize>,
     settings: StoredSettings,
     annotations: Annotations,
+    ledger: LedgerState,
     epoch: u64,
     generation: u64,
     /// Whether the generation was raised for a snapshot that is not committed yet.
@@ -151,6 +164,7 @@ impl Writer {
             announced: BTreeSet::new(),
             settings,
             annotations: Annotations::default(),
+            ledger: LedgerState::default(),
             epoch: 0,
             generation: 0,
             has_raised_generation: false,
@@ -270,11 +284,6 @@ impl Writer {
         self.expected
             .as_ref()
             .is_some_and(|text| text.contains(&self.worker))
-    }
-
-    /// Whether the stored checkpoint is ready for a snapshot of these views.
-    pub(super) fn has_announced(&self, views: &BTreeSet<usize>) -> bool {
-        self.has_raised_generation && views.is_subset(&self.announced)
     }
 
     pub(super) fn open(&mut self, out: &mut VecDeque<Command>) {

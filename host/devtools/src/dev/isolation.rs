@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_config::{CheckpointStore, Config, LedgerStore};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::Operator;
@@ -25,6 +25,10 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
     if let Some(store) = config.dead_letter_store.take() {
         config.postgres.remove(&store.connection);
         config.dead_letter.path.get_or_insert_default();
+    }
+    let ledger = LedgerStore::File(folder.join("ledger"));
+    if let Some(LedgerStore::Postgres(connection)) = config.ledger.store.replace(ledger) {
+        config.postgres.remove(&connection);
     }
     if let Some(store) = &mut config.checkpoint.store {
         *store = CheckpointStore::File(folder.join("checkpoint"));

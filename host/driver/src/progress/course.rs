@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mz_sink_core::ledger::Gap;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::Notice;
 use mz_sink_core::types::CLOSED;
@@ -47,6 +48,10 @@ pub(super) struct Course {
     pub(super) failures: u32,
     /// The first of them.
     pub(super) failing_since: Option<Instant>,
+    /// Since when the names of the views cannot be watched. Commits do not end that.
+    pub(super) names_unchecked_since: Option<Instant>,
+    pub(super) last_gap: Option<Gap>,
+    pub(super) gaps: u64,
     last_error: Option<Failed>,
     margins: BTreeMap<String, Margin>,
 }
@@ -59,6 +64,9 @@ impl Course {
             epoch: None,
             failures: 0,
             failing_since: None,
+            names_unchecked_since: None,
+            last_gap: None,
+            gaps: 0,
             last_error: None,
             margins: BTreeMap::new(),
         }
@@ -124,6 +132,11 @@ impl Course {
                 self.failures = *failures;
                 self.failed(error.code(), error.to_string(), now);
             }
+            Notice::GapClosed(gap) => {
+                self.last_gap = Some(gap.clone());
+                self.gaps += 1;
+            }
+            Notice::EarlierGap(gap) => self.last_gap = Some(gap.clone()),
             Notice::HoldingHistory { object, .. } => drop(self.margins.remove(object)),
             Notice::Margin {
                 object,

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use mz_sink_core::ledger::Gap;
 use mz_sink_core::session::{Notice, Outcome};
 use mz_sink_health::{Activity, Observation};
 use tokio::time::Instant;
@@ -148,7 +149,10 @@ impl Progress {
             seen: Observation {
                 activity: course.activity,
                 since: since(course.since),
-                failing: course.failing_since.map(since),
+                failing: course
+                    .failing_since
+                    .map(since)
+                    .max(course.names_unchecked_since.map(since)),
                 silent: self.ago(&self.last_news, now).unwrap_or(since(self.began)),
                 unwritten: self.ago(&self.unwritten_since, now),
                 margin_ms,
@@ -177,6 +181,29 @@ impl Progress {
             Some(opened) => self.note(&self.hold_opened, opened),
             None => self.hold_opened.store(0, Relaxed),
         }
+    }
+
+    /// Sets since when and why the names cannot be watched. Returns whether they could be before.
+    pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &str)>) -> bool {
+        let mut course = lock(&self.course);
+        // An error of the worker itself says more.
+        if let Some((_, message)) = failure.filter(|_| course.failing_since.is_none()) {
+            course.tell("names-unchecked", message.to_owned(), Instant::now());
+        }
+        let since = failure.map(|(since, _)| since);
+        std::mem::replace(&mut course.names_unchecked_since, since).is_none()
+    }
+
+    /// The last gap in the changes that the sink got. Internal.
+    #[doc(hidden)]
+    pub fn last_gap(&self) -> Option<Gap> {
+        lock(&self.course).last_gap.clone()
+    }
+
+    /// How many gaps were closed. Internal.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> u64 {
+        lock(&self.course).gaps
     }
 
     /// The progress of a streamed snapshot, while there is one.
@@ -237,6 +264,7 @@ impl Progress {
         self.memory.store(0, Relaxed);
         self.spilled.store(0, Relaxed);
         self.unwritten_since.store(0, Relaxed);
+        self.set_names_unchecked(None);
         if let Outcome::Failed(error) = outcome {
             lock(&self.course).failed(error.code(), error.to_string(), Instant::now());
         }

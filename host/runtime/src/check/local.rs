@@ -9,6 +9,7 @@ use super::report::Report;
 use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
+use crate::ledger::SinkLedger;
 use crate::machine;
 
 pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), Failure> {
@@ -58,6 +59,16 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     let spill = deployment.config.buffer.dir.clone();
     let spill = spill.unwrap_or_else(std::env::temp_dir);
     report.add(folder("buffer", &spill))
+}
+
+/// Whether the store of the ledger can be reached.
+pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> {
+    let mut ledger = SinkLedger::locate(deployment)?;
+    Ok(match ledger.exists().await {
+        Ok(true) => Finding::ok("ledger", &ledger.location(), "can be read"),
+        Ok(false) => Finding::ok("ledger", &ledger.location(), "is created by the first run"),
+        Err(failure) => Finding::bad("ledger", "", Level::Warning, failure.text()),
+    })
 }
 
 /// Checks a file without changing it. If the file does not exist yet, its folder is checked.

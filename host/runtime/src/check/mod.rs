@@ -30,6 +30,9 @@ pub async fn run(
     report: &mut Report,
 ) -> Result<(), Failure> {
     local::check(deployment, report)?;
+    if deployment.source_policy().keeps_ledger {
+        report.add(local::ledger(deployment).await?)?;
+    }
     for finding in CAPABILITIES.preflight(&deployment.config).await {
         report.add(finding)?;
     }

@@ -59,6 +59,16 @@ impl Link {
         self.change_control(&commit, active).await
     }
 
+    /// Sends events to a receiver that keeps the newest state of each key.
+    pub(super) async fn send_states(&mut self, changes: &[Change]) -> Answer<()> {
+        let active = vec![None; self.sim.state().profile.views];
+        for request in self.requests(changes, &active, &[]) {
+            point(&self.sim, self.worker, "events").await;
+            self.upsert(request).await?;
+        }
+        Ok(())
+    }
+
     /// Keeps the last change of each key, and splits these changes into a few requests. A new
     /// namespace gets at least one request, because readers must find it.
     fn requests(

@@ -3,6 +3,7 @@
 //! more.
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::types::Envelope;
 
 use super::link::{Answer, Link, failure, replace};
 use crate::bug::ModelBug;
@@ -28,14 +29,19 @@ impl Link {
         if early {
             self.store(&commit).await?;
         }
+        let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
+        if is_by_key {
+            self.send_states(&changes).await?;
+        }
         let effects: Vec<_> = changes
             .iter()
-            .filter(|change| !change.refused)
+            .filter(|change| !change.refused && !is_by_key)
             .map(|change| {
                 let of_snapshot = commit.info.snapshot_of.contains(&(change.view as u32));
                 Effect {
                     key: change.idempotency_key.clone(),
                     subject: Subject::of(change, of_snapshot),
+                    of_resync: commit.resync_of.contains(&(change.view as u32)),
                 }
             })
             .collect();
@@ -63,7 +69,11 @@ impl Link {
                         return;
                     };
                     let delivered = log.deliver(effect);
-                    delivered.and_then(|()| target.check_subject(&state.world, &effect.subject))
+                    if effect.of_resync {
+                        delivered
+                    } else {
+                        delivered.and_then(|()| target.check_subject(&state.world, &effect.subject))
+                    }
                 };
                 if let Err(broken) = verdict {
                     sim.broken(broken);

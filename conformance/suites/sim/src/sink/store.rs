@@ -29,13 +29,14 @@ impl ModelStore {
     async fn try_replace(&mut self, expected: Option<&str>, next: &str) -> Answer<()> {
         point(&self.link.sim, self.link.worker, "replace").await;
         let info = self.link.sim.state().texts.get(next).cloned();
-        let Some(info) = info else {
+        let Some((info, resync_of)) = info else {
             let text = format!("{next} was stored, and its batch was not written");
             self.link.sim.broken(text);
             return Ok(());
         };
         let commit = Commit {
             info,
+            resync_of,
             expected: expected.map(Into::into),
             next: next.into(),
         };

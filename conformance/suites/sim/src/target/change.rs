@@ -31,6 +31,7 @@ pub(crate) struct Letter {
 #[derive(Clone, Debug)]
 pub(crate) struct Commit {
     pub(crate) info: BatchInfo,
+    pub(crate) resync_of: Vec<u32>,
     pub(crate) expected: Option<String>,
     pub(crate) next: String,
 }

@@ -16,7 +16,7 @@ pub(crate) struct Doc {
 }
 
 /// The namespaces, and those that readers use.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Documents {
     pub(crate) namespaces: BTreeMap<(usize, String), BTreeMap<Key, Doc>>,
     pub(crate) active: Vec<Option<String>>,
@@ -27,6 +27,15 @@ impl Documents {
         Self {
             namespaces: BTreeMap::new(),
             active: vec![None; views],
+        }
+    }
+
+    /// One namespace for each view, which snapshots do not replace.
+    pub(crate) fn receiver(views: usize) -> Self {
+        let empty = |view| ((view, String::new()), BTreeMap::new());
+        Self {
+            namespaces: (0..views).map(empty).collect(),
+            active: vec![Some(String::new()); views],
         }
     }
 

@@ -38,10 +38,12 @@ impl Subject {
 pub(crate) struct Effect {
     pub(crate) key: Text,
     pub(crate) subject: Subject,
+    /// Whether it may be a net difference that never happened as one change.
+    pub(crate) of_resync: bool,
 }
 
 /// All deliveries, by idempotency key and by subject.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Effects {
     pub(crate) by_key: BTreeMap<Text, Subject>,
     pub(crate) by_subject: BTreeMap<Subject, Text>,

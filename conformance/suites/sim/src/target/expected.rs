@@ -16,7 +16,10 @@ pub(crate) type Left = Vec<(u64, Key)>;
 #[derive(Clone, Debug)]
 pub(crate) struct Expected {
     pub(crate) shard: usize,
+    /// The time of the last snapshot or resync.
     pub(crate) snapshot: u64,
+    /// The time of the last snapshot.
+    pub(crate) last_snapshot: u64,
     /// Every change before this time is included.
     pub(crate) upto: u64,
     pub(crate) keyed: Keyed,
@@ -39,6 +42,7 @@ impl Expected {
         let mut new = Self {
             shard: index,
             snapshot,
+            last_snapshot: snapshot,
             upto: snapshot + 1,
             keyed: Keyed::new(),
             bag: Bag::new(),

@@ -7,6 +7,7 @@ use super::change::{Commit, Letter};
 use super::documents::Doc;
 use super::effects::Subject;
 use super::expected::Expected;
+use super::resync;
 use super::store::{Store, Target};
 use super::tables::Table;
 use crate::ids::WorkerId;
@@ -86,19 +87,23 @@ impl Target {
         frontier: u64,
     ) -> Verdict {
         let mut left = Vec::new();
-        if commit.info.snapshot_of.contains(&(view as u32)) {
+        let is_resync = commit.resync_of.contains(&(view as u32));
+        if is_resync || commit.info.snapshot_of.contains(&(view as u32)) {
             // The snapshot has a single timestamp, just before the end of the batch.
             let time = commit.info.upper.saturating_sub(1);
             if !world.snapshots.contains(&(shard, time)) {
                 return Err(format!("nobody read a snapshot at {time}"));
             }
-            let (expected, violated) = Expected::new(
+            let (mut expected, violated) = Expected::new(
                 shard,
                 &world.shards[shard],
                 time,
                 self.upsert,
                 self.is_watched,
             );
+            if let Some(before) = self.expected[view].as_ref().filter(|_| is_resync) {
+                expected.last_snapshot = before.last_snapshot;
+            }
             left.extend(violated);
             self.expected[view] = Some(expected);
         }
@@ -140,6 +145,9 @@ impl Target {
                     self.check_doc(world, view, expected, key, visible.get(key), false)?;
                 }
                 Ok(())
+            }
+            Store::Effects(effects) if self.has_ledger => {
+                resync::check_sums(effects, view, expected)
             }
             Store::Effects(_) => self.check_effects(world, view, expected, before),
         }
@@ -199,6 +207,9 @@ impl Target {
         if let Some(doc) = doc
             && (doc.time >= expected.upto)
         {
+            if self.has_ledger && !strictly && resync::is_some_state(world, key, doc) {
+                return Ok(());
+            }
             let shard = &world.shards[expected.shard];
             let must = expected.truth(shard, key, doc.time);
             let shown = match &must {
@@ -225,7 +236,11 @@ impl Target {
                 wrong(&None::<()>)
             };
         }
-        if shown.as_ref() == must {
+        // A resync leaves rows that have not changed as they are.
+        let is_unchanged = shown.as_ref().zip(must).is_some_and(|(shown, must)| {
+            self.has_ledger && must.0 == expected.snapshot && shown.1 == must.1
+        });
+        if is_unchanged || shown.as_ref() == must {
             Ok(())
         } else {
             wrong(&must)
@@ -321,7 +336,7 @@ impl Target {
     }
 }
 
-fn same<K: Ord + std::fmt::Debug, V: PartialEq + std::fmt::Debug>(
+pub(super) fn same<K: Ord + std::fmt::Debug, V: PartialEq + std::fmt::Debug>(
     found: &std::collections::BTreeMap<K, V>,
     must: &std::collections::BTreeMap<K, V>,
 ) -> Verdict {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_core::session::KeyCheck;
 use mz_sink_core::types::Envelope;
+use mz_sink_driver::ledger::MemoryLedger;
 
 use super::change::Letter;
 use super::documents::Documents;
@@ -14,7 +15,7 @@ use crate::ids::{TargetId, WorkerId};
 use crate::profile::{Kind, Profile};
 
 /// The contents of a target. They depend on its kind.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Store {
     Tables(Tables),
     Documents(Documents),
@@ -22,7 +23,7 @@ pub(crate) enum Store {
 }
 
 /// The target of one deployment.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) sink_id: String,
     pub(crate) checkpoint: Option<String>,
@@ -45,6 +46,11 @@ pub(crate) struct Target {
     pub(crate) given_up: BTreeSet<(WorkerId, u64, u64)>,
     /// Requests that have not been applied yet.
     pub(crate) in_flight: u64,
+    /// The ledger on each of two machines.
+    pub(crate) ledgers: [MemoryLedger; 2],
+    pub(crate) ledger_backup: Option<MemoryLedger>,
+    pub(crate) backup: Option<Box<Target>>,
+    pub(super) has_ledger: bool,
     pub(super) upsert: bool,
     /// Whether workers watch keys for duplicates.
     pub(super) is_watched: bool,
@@ -59,6 +65,8 @@ impl Target {
             store: match profile.kind {
                 Kind::Transactional => Store::Tables(Tables::new(profile.views, upsert)),
                 Kind::Convergent => Store::Documents(Documents::new(profile.views)),
+                // A receiver that ignores events older than the last one for their key.
+                Kind::AtLeastOnce if upsert => Store::Documents(Documents::receiver(profile.views)),
                 Kind::AtLeastOnce => Store::Effects(Effects::default()),
             },
             expected: (0..profile.views).map(|_| None).collect(),
@@ -71,6 +79,10 @@ impl Target {
             letters: BTreeSet::new(),
             given_up: BTreeSet::new(),
             in_flight: 0,
+            ledgers: Default::default(),
+            ledger_backup: None,
+            backup: None,
+            has_ledger: profile.ledgers.is_some(),
             upsert,
             is_watched: profile.policy.key_check == KeyCheck::Watch,
         }

@@ -8,11 +8,11 @@ use super::change::Change;
 use crate::world::{Bag, Key, Text, add};
 
 /// The tables, one for each view.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Tables(pub(crate) Vec<Table>);
 
 /// One table.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Table {
     /// Rows by key.
     Keyed(BTreeMap<Key, Option<Text>>),

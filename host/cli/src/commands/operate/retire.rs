@@ -1,6 +1,7 @@
 //! `mz-wasm-sink retire`.
 
 use mz_sink_driver::{Belongings, SteerFailure};
+use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 
 use crate::commands::chosen::ChosenSink;
@@ -56,6 +57,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let in_table = config.dead_letter_store.is_some()
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
         found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
+        let mut ledger = SinkLedger::locate(&deployment)?;
+        let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
+        found.extend(has_ledger.then(|| format!("the ledger in {}", ledger.location())));
         if found.is_empty() {
             let id = &deployment.config.sink_id;
             return output::print(&format!("there is nothing of the sink `{id}`\n"));
@@ -70,6 +74,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         if is_in_target {
             remove(&deployment, arguments.keep_data).await?;
+        }
+        if has_ledger {
+            ledger.remove().await?;
         }
         if in_table {
             dead_letters::discard_ids(config, &[])?;

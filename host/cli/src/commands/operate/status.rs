@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::Gap;
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
@@ -90,6 +91,8 @@ struct Status {
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
     history_left_ms: Option<i128>,
+    /// Whether lost history is recovered with a ledger.
+    resyncs: bool,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
     /// The rows in the target by view, if they were counted.
@@ -123,6 +126,7 @@ impl Status {
         let margin = committed.zip(readable).map(|(committed, readable)| {
             i128::from(resume_as_of(committed)) - i128::from(readable)
         });
+        let policy = deployment.source_policy();
         Ok(Self {
             sink_id: sink_id.clone(),
             is_same_component: found
@@ -133,6 +137,7 @@ impl Status {
             lag,
             is_lag_exact: false,
             history_left_ms: None,
+            resyncs: policy.resyncs && policy.keeps_ledger,
             letters: dead_letters::list(&deployment.config)?,
             rows: Vec::new(),
             worker: None,
@@ -167,6 +172,19 @@ impl Status {
             ));
         }
         rows.push(("history", self.margin()));
+        if let Some(gap) = Gap::last(found) {
+            let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
+            let text = format!(
+                "{} until {} ({}); a {} wrote {} {}",
+                duration(length, DurationStyle::Column),
+                time(gap.upper),
+                gap.cause,
+                if gap.resync { "resync" } else { "snapshot" },
+                gap.rows,
+                if gap.rows == 1 { "row" } else { "rows" },
+            );
+            rows.push(("last gap", one_line(&text)));
+        }
         rows.push(("epoch", found.epoch.to_string()));
         rows.push(("generation", found.generation.to_string()));
         rows.push((
@@ -219,6 +237,7 @@ impl Status {
         match self.history_left_ms {
             None if self.margin_ms.is_some() => "held only while a worker runs".into(),
             None => "not needed".into(),
+            Some(..0) if self.resyncs => "lost: the next start resyncs".into(),
             Some(..0) => {
                 "LOST: the next start needs a new snapshot; if it stalls, run `resnapshot`".into()
             }
@@ -240,6 +259,7 @@ impl Status {
             "lag_ms": self.lag.map(|lag| lag.as_millis() as u64),
             "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
             "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
+            "last_gap": found.and_then(Gap::last),
             "epoch": found.map(|f| f.epoch),
             "generation": found.map(|f| f.generation),
             "component": found.map(|f| &f.component),

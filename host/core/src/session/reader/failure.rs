@@ -4,11 +4,18 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
+use crate::catalog::CatalogError;
 use crate::classify::{self, ErrorClass, classify, is_login_rejected};
+use crate::ledger::GapCause;
 use crate::server_error::ServerError;
 use crate::session::command::{Command, Notice};
 use crate::session::connection::SourceError;
 use crate::session::{Now, OnHistoryLoss, OnViewError, SessionConfig, SessionError};
+
+/// The longest wait between two lookups of a dropped view. A name watch ends it earlier.
+const MAX_AWAIT: Duration = Duration::from_secs(10);
+
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 impl Reader {
     /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
@@ -17,6 +24,7 @@ impl Reader {
         self.renewed_credentials = false;
         self.looked_up_again = false;
         self.view_errors = 0;
+        self.has_new_object = false;
     }
 
     pub(super) fn failed(
@@ -29,6 +37,11 @@ impl Reader {
     ) -> Outcome {
         let (phase, mut error) = match failure {
             SourceError::Server(phase, error) => (phase, error),
+            SourceError::Temporary(error @ SessionError::Catalog(CatalogError::Awaited(_))) => {
+                let wait = self.backoff(config).min(MAX_AWAIT);
+                self.wait(now, wait, error, out);
+                return Outcome::Nothing;
+            }
             SourceError::Temporary(error) => return self.again(now, true, error, config, out),
             SourceError::Final(error) => return Outcome::Failed(error),
         };
@@ -43,10 +56,8 @@ impl Reader {
         }
         let again = match class {
             ErrorClass::StreamPoisoned if self.policy.on_view_error == OnViewError::Wait => {
-                if let Some(found) = self.objects.get(view)
-                    && self.expired.insert(view)
-                {
-                    let object = found.object.name();
+                if view < self.objects.len() && self.expire(view, GapCause::ViewError) {
+                    let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
                 }
                 return self.wait_until_healthy(now, error, config, out);
@@ -57,6 +68,10 @@ impl Reader {
                     return Outcome::Nothing;
                 }
                 true
+            }
+            ErrorClass::HistoryLost if self.looked_up_again && self.policy.resyncs => {
+                self.expire_history(view, out);
+                self.lower.is_some()
             }
             ErrorClass::HistoryLost if self.looked_up_again => self.history_lost(view, config, out),
             class => self.may_pass(class, phase, &error),
@@ -76,38 +91,66 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let wait = config.retry.backoff(self.view_errors, self.entropy.unit());
-        self.view_errors = self.view_errors.saturating_add(1);
-        // The server has responded, so earlier connection failures are over.
-        self.retries.reset();
+        let wait = self.backoff(config);
         let class = ErrorClass::StreamPoisoned;
         self.wait(now, wait, SessionError::Server { class, error }, out);
         Outcome::Nothing
     }
 
+    fn backoff(&mut self, config: &SessionConfig) -> Duration {
+        let wait = config.retry.backoff(self.view_errors, self.entropy.unit());
+        self.view_errors = self.view_errors.saturating_add(1);
+        // The server has responded, so earlier connection failures are over.
+        self.retries.reset();
+        wait
+    }
+
     fn resnapshots_held(&self, view: usize, config: &SessionConfig) -> bool {
         self.objects.get(view).is_some_and(|found| {
             self.policy.holds(found, config)
-                && self.policy.on_history_loss(found, config) == OnHistoryLoss::Resnapshot
+                && (self.policy.resyncs
+                    || self.policy.on_history_loss(found, config) == OnHistoryLoss::Resnapshot)
         })
     }
 
-    /// Held views lose their history together, so all get a snapshot at once. Returns false if they
-    /// were already going to.
+    /// Held views lose their history together, so all are read again at once. Returns false if they
+    /// were already going to be.
     fn expire_held(&mut self, config: &SessionConfig, out: &mut VecDeque<Command>) -> bool {
-        let before = self.expired.len();
-        for (view, found) in self.objects.iter().enumerate() {
-            if self.lower.is_some()
-                && self.resnapshots_held(view, config)
-                && self.expired.insert(view)
-            {
-                out.push_back(Command::Tell(Notice::HistoryLost {
-                    object: found.object.name(),
-                    policy: OnHistoryLoss::Resnapshot,
-                }));
-            }
+        let mut is_new = false;
+        for view in 0..self.objects.len() {
+            is_new |= self.resnapshots_held(view, config) && self.expire_history(view, out);
         }
-        self.expired.len() > before
+        is_new
+    }
+
+    /// Returns whether the view was not expired before.
+    fn expire_history(&mut self, view: usize, out: &mut VecDeque<Command>) -> bool {
+        let is_new = self.lower.is_some() && self.expire(view, GapCause::HistoryLost);
+        if is_new {
+            let object = self.objects[view].object.name();
+            out.push_back(Command::Tell(if self.expired.snapshots().contains(&view) {
+                let policy = OnHistoryLoss::Resnapshot;
+                Notice::HistoryLost { object, policy }
+            } else {
+                Notice::Resyncing { object }
+            }));
+        }
+        is_new
+    }
+
+    /// Schedules a resync of a view, or a snapshot if the settings ask for one. Returns whether the view
+    /// was not expired before.
+    fn expire(&mut self, view: usize, cause: GapCause) -> bool {
+        let is_new = !self.expired.contains(view);
+        let resyncs = self.policy.resyncs || cause == GapCause::ViewError;
+        if self.policy.resyncs || self.policy.keeps_ledger {
+            self.expired.add_gap(view, cause);
+        }
+        // Before the first commit, there is nothing to compare with.
+        if !(resyncs && self.policy.keeps_ledger) || self.lower.is_none() {
+            self.expired.add_snapshot(view);
+        }
+        is_new
     }
 
     /// Whether a new start from the beginning may succeed.
@@ -117,6 +160,13 @@ impl Reader {
             // once. A supervisor can restart the process.
             ErrorClass::Transient => self.was_connected,
             ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
+            // A deployment may grant privileges a moment after it has created the object.
+            ErrorClass::Fatal
+                if self.has_new_object && error.code.as_deref() == Some(INSUFFICIENT_PRIVILEGE) =>
+            {
+                true
+            }
+            ErrorClass::ObjectDropped if self.policy.schema.follows() => true,
             ErrorClass::FellBehind => true,
             ErrorClass::CredentialsExpired => {
                 !std::mem::replace(&mut self.renewed_credentials, true)
@@ -148,7 +198,7 @@ impl Reader {
         }
         match config.on_history_loss {
             OnHistoryLoss::SkipToNow => self.skipping.insert(view),
-            _ => self.expired.insert(view),
+            _ => self.expire(view, GapCause::HistoryLost),
         };
         let object = self.objects.get(view).map(|found| found.object.name());
         out.push_back(Command::Tell(Notice::HistoryLost {

@@ -108,6 +108,20 @@ impl Reader {
     ) -> Result<Outcome, SourceError> {
         let mut objects = Vec::new();
         for (view, result) in results.into_iter().enumerate() {
+            let known = self.objects.get(view).map(|known| &known.object);
+            // A short name may now match the object of the same name in a deployment's other schema.
+            let is_missing = match (&result, known) {
+                (Ok(found), Some(known)) => found.object.full_name != known.full_name,
+                (Err(CatalogError::Unknown(_) | CatalogError::Ambiguous { .. }), _) => true,
+                _ => false,
+            };
+            if let Some(known) = known
+                && is_missing
+                && (self.policy.schema.follows() || config.identity.refollow)
+            {
+                let error = CatalogError::Awaited(known.name());
+                return Err(SourceError::Temporary(error.into()));
+            }
             let found = result.map_err(|error| match (error, self.objects.get(view)) {
                 (CatalogError::Unknown(_), Some(known)) => {
                     CatalogError::Dropped(known.object.name()).into()
@@ -116,6 +130,7 @@ impl Reader {
                 (error, _) => error.into(),
             })?;
             self.policy.admit(&found, config)?;
+            self.has_new_object |= known.is_some_and(|known| known.id != found.object.id);
             out.push_back(Command::Tell(Notice::Resolved {
                 object: found.object.name(),
                 id: found.object.id.clone(),
@@ -123,6 +138,7 @@ impl Reader {
             objects.push(found);
         }
         self.objects = objects;
+        self.watch_names(out);
         self.phase = Phase::Resolving(Resolving::Keys);
         for (view, found) in self.objects.iter().enumerate() {
             let is_trusted =
@@ -270,10 +286,7 @@ impl Reader {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        // The object was swapped, renamed or replaced. The stream would continue with the old
-        // object, without an error.
-        let mut objects = self.objects.iter().map(|found| &found.object);
-        if objects.any(|object| names.get(&object.id) != Some(&object.full_name)) {
+        if self.is_renamed(names) {
             self.look_up_again(out);
             return;
         }

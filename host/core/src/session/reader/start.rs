@@ -34,7 +34,7 @@ impl Reader {
             // A snapshot is of the present, and needs none of the history before it.
             let frontiers = found.object.frontiers;
             let present = frontiers.map(|frontiers| frontiers.write);
-            let committed = from.filter(|_| !self.expired.contains(&view)).or(present);
+            let committed = from.filter(|_| !self.expired.contains(view)).or(present);
             self.report_margin(found, frontiers, committed, config, out);
         }
         self.views = views;
@@ -44,7 +44,7 @@ impl Reader {
             from,
             snapshots: match from {
                 None => all.collect(),
-                Some(_) => self.expired.clone(),
+                Some(_) => self.expired.all(),
             },
             skips: match from {
                 None => BTreeSet::new(),
@@ -52,6 +52,16 @@ impl Reader {
             },
             ..Plan::default()
         };
+        self.size_or_start(now, plan, config, out);
+    }
+
+    pub(super) fn size_or_start(
+        &mut self,
+        now: Now,
+        plan: Plan,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
         let can_hold = self
             .objects
             .iter()
@@ -77,7 +87,9 @@ impl Reader {
             && !plan.is_streamed
             && !self.watches_key(0, config);
         let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan, config);
-        if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
+        if let Some(read_at) = plan.read_at {
+            self.start_at(now, plan, read_at, config, out);
+        } else if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
             self.start(now, &plan, None, config, out);
         } else {
             // Changes from the earlier streams must not be committed any more, because the new
@@ -129,9 +141,10 @@ impl Reader {
             };
             return self.again(now, true, error.into(), config, out);
         }
-        if self.is_second_snapshot_of_events(&plan, config) {
+        if self.is_second_snapshot_of_events(&plan, config) || !self.expired.resyncs().is_empty() {
             let earliest = match plan.from {
-                Some(from) => from,
+                // The new rows must win over those that any worker may have sent.
+                Some(from) => from.max(self.recorded_until.map_or(0, |t| t.saturating_add(1))),
                 // An earlier worker has read at this time or before.
                 None => self.first_held.get_or_insert(as_of).saturating_add(1),
             };
@@ -147,12 +160,23 @@ impl Reader {
             }
             self.first_held = None;
         }
+        self.start_at(now, plan, as_of, config, out);
+        Outcome::Nothing
+    }
+
+    fn start_at(
+        &mut self,
+        now: Now,
+        plan: Plan,
+        as_of: Timestamp,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
         if plan.is_streamed {
             self.size(plan, Some(as_of), out);
         } else {
             self.start(now, &plan, Some(as_of), config, out);
         }
-        Outcome::Nothing
     }
 
     /// Whether events of another snapshot may have been sent. If the object is another one now, its
@@ -228,10 +252,12 @@ impl Reader {
         out: &mut VecDeque<Command>,
     ) {
         let object = &self.objects[view].object;
-        out.push_back(Command::Tell(Notice::Subscribing {
-            object: object.name(),
-            start,
-        }));
+        if !self.rebuild.is_reading {
+            out.push_back(Command::Tell(Notice::Subscribing {
+                object: object.name(),
+                start,
+            }));
+        }
         let key = self.views[view].key_names();
         let rows_from = match start {
             // The load reads the snapshot, which looks empty in this stream.
@@ -285,7 +311,8 @@ impl Reader {
             }
         }
         // All views have read the common time, so it need not be kept readable any longer.
-        if self.side.is_holding() && self.load.is_none() && self.closed().is_some() {
+        let is_needed = self.load.is_some() || self.rebuild.held.is_some();
+        if self.side.is_holding() && !is_needed && self.closed().is_some() {
             self.side.disconnect(out);
         }
     }

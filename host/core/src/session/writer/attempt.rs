@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{InFlight, Outcome, Purpose, State, Writer};
+use super::{InFlight, Outcome, Purpose, Reload, State, Writer};
 use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, FORMAT};
 use crate::cut::Taken;
 use crate::evolution::Annotations;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
-use crate::session::command::{Command, Write};
+use crate::session::command::{Command, Notice, Write};
 use crate::session::{SessionConfig, SessionError};
 use crate::types::{Envelope, Frontier};
 
@@ -19,6 +19,7 @@ impl Writer {
         &mut self,
         taken: Taken,
         lower: Frontier,
+        reload: Reload,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
@@ -28,22 +29,21 @@ impl Writer {
             snapshot_of: taken.snapshot_of,
             ..self.nothing(lower, taken.upper)
         };
-        let in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper), config);
-        let segments = taken.segments;
-        self.send(
-            Box::new(InFlight {
-                segments,
-                ..in_flight
-            }),
-            config,
-            out,
-        )
+        let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper), config);
+        in_flight.segments = taken.segments;
+        in_flight.gap = self.gap(&in_flight, &reload);
+        in_flight.plan = self.plan_ledger(&in_flight.info, reload);
+        if let Some(plan) = &in_flight.plan {
+            in_flight.tag = Some(plan.tag.clone());
+        }
+        self.send(Box::new(in_flight), config, out)
     }
 
     /// Continues from the stored checkpoint, and takes the next epoch with an empty write.
     pub(in crate::session) fn claim(
         &mut self,
         found: Option<Checkpoint>,
+        snapshots: &BTreeSet<usize>,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
@@ -51,9 +51,18 @@ impl Writer {
         self.generation = found.as_ref().map_or(0, |found| found.generation);
         self.annotations = found.as_ref().map(Annotations::of).unwrap_or_default();
         // The claim records the current settings, which only a snapshot makes true of these views.
-        for former in self.former.values_mut().flatten() {
-            former.needs_snapshot = true;
+        for view in snapshots {
+            if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {
+                former.needs_snapshot = true;
+            }
         }
+        let is_pending = |view: &usize| {
+            let name = &self.identities[*view].name;
+            self.annotations.resync.contains(name)
+        };
+        self.ledger.resyncing = (0..self.identities.len()).filter(is_pending).collect();
+        let gap = self.annotations.gap.clone();
+        out.extend(gap.map(|gap| Command::Tell(Notice::EarlierGap(gap))));
         self.committed = found.and_then(|found| found.frontier);
         if self.committed.is_none() && !planted::is(Planted::GenerationNotRaised) {
             // A snapshot will follow. Its generation is durable before its first row: a worker
@@ -63,16 +72,39 @@ impl Writer {
         self.write_nothing(Purpose::Claim, config, out)
     }
 
-    /// Raises the generation with an empty write, before the first row of another snapshot.
-    pub(in crate::session) fn raise_generation(
+    /// Returns whether the stored checkpoint records these snapshots and resyncs, with a new generation
+    /// for the snapshots. Otherwise it starts an empty write that does.
+    pub(in crate::session) fn announce(
         &mut self,
-        views: &BTreeSet<usize>,
+        snapshots: &BTreeSet<usize>,
+        resyncs: &BTreeSet<usize>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<bool, SessionError> {
+        let has_snapshots = snapshots.is_empty()
+            || (self.has_raised_generation && snapshots.is_subset(&self.announced));
+        if has_snapshots && resyncs.is_subset(&self.ledger.resyncing) {
+            return Ok(true);
+        }
+        self.ledger.resyncing.clone_from(resyncs);
+        if has_snapshots {
+            self.heartbeat(config, out)?;
+        } else {
+            self.announced.extend(snapshots);
+            self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
+            self.write_nothing(Purpose::Generation, config, out)?;
+        }
+        Ok(false)
+    }
+
+    /// Removes the ledger tag with an empty write, before effects that its ledger will not record.
+    pub(in crate::session) fn drop_tag(
+        &mut self,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        self.announced.extend(views);
-        self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
-        self.write_nothing(Purpose::Generation, config, out)
+        self.ledger.stored_tag = None;
+        self.heartbeat(config, out)
     }
 
     /// Rewrites the checkpoint with the same frontier.
@@ -146,6 +178,10 @@ impl Writer {
             purpose,
             give_up: None,
             unknown: None,
+            tag: self.ledger.stored_tag.clone(),
+            plan: None,
+            prepared: None,
+            gap: None,
         }
     }
 
@@ -162,6 +198,8 @@ impl Writer {
         self.attempt += 1;
         in_flight.unknown = None;
         self.annotations = self.annotations.next(&self.settings, &in_flight.next.views);
+        self.annotations.ledger.clone_from(&in_flight.tag);
+        self.annotations.resync = self.pending_resyncs(&in_flight.info);
         in_flight.next.nonce = self
             .annotations
             .append_to(format!("{}-{}", self.worker, self.attempt));
@@ -173,14 +211,18 @@ impl Writer {
         let nets = config.netted
             && config.envelope == Envelope::Upsert
             && spans_timestamps(&in_flight.segments);
-        out.push_back(Command::Write(Box::new(Write {
+        let write = Box::new(Write {
             info: in_flight.info.clone(),
             views: views.clone(),
             segments: in_flight.segments.clone(),
             net: nets,
             expected: self.expected.clone(),
             next: in_flight.next_text.clone(),
-        })));
+        });
+        out.push_back(match in_flight.plan.clone() {
+            Some(plan) => Command::WriteWithLedger(write, plan),
+            None => Command::Write(write),
+        });
         self.state = State::Writing(in_flight);
         Ok(())
     }

@@ -70,6 +70,7 @@ impl Writer {
                     });
                     return self.spent(SessionError::of_sink("write", error));
                 }
+                self.ledger.stored_tag = crate::ledger::tag(&text);
                 self.expected = Some(text);
                 if frontier == self.committed {
                     return self.send_again(in_flight, config, out);
@@ -220,7 +221,7 @@ impl Writer {
         &mut self,
         now: Now,
         text: String,
-        in_flight: Box<InFlight>,
+        mut in_flight: Box<InFlight>,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
@@ -230,6 +231,7 @@ impl Writer {
             true => self.retries.reset(),
             false => self.retries.reset_if_old(&config.retry, now),
         }
+        self.ledger_committed(&text, &mut in_flight, out);
         self.expected = Some(text);
         self.last_commit = now;
         self.done_segments.extend(in_flight.segments);

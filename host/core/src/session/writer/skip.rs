@@ -71,6 +71,9 @@ impl Writer {
         self.retries.reset();
         in_flight.info = self.nothing(info.lower, info.upper);
         in_flight.purpose = Purpose::Skip;
+        // The batch is never confirmed in the ledger, so its keys stay in doubt.
+        in_flight.tag.clone_from(&self.ledger.stored_tag);
+        (in_flight.plan, in_flight.prepared) = (None, None);
         self.send_again(in_flight, config, out)
     }
 }

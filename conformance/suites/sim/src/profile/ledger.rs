@@ -1,0 +1,106 @@
+//! The parameters of runs with a ledger. History is short, so that most faults lead to a resync.
+
+use std::time::Duration;
+
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
+use mz_sink_core::types::Envelope;
+
+use super::{Fault, Faults, Kind, Ledgers, Profile};
+use crate::dice::Dice;
+
+/// The faults at the end of [`Fault::ALL`], which need a ledger.
+const TAMPERING: [Fault; 4] = [
+    Fault::LostLedger,
+    Fault::OldLedger,
+    Fault::ForeignLedger,
+    Fault::RestoredTarget,
+];
+
+/// The faults that the ledger's rules are about. Some runs have only these, so that they meet often.
+const FOCUSED: [Fault; 7] = [
+    Fault::Kill,
+    Fault::Pause,
+    Fault::Rivals,
+    Fault::Restart,
+    Fault::Leap,
+    Fault::Swap,
+    Fault::LateWrite,
+];
+
+impl Fault {
+    pub(super) const WITHOUT_LEDGER: &[Fault] =
+        Self::ALL.split_at(Self::ALL.len() - TAMPERING.len()).0;
+}
+
+impl Profile {
+    /// The faults from which each step picks one.
+    pub(crate) fn possible_faults(&self) -> &'static [Fault] {
+        let is_focused = |fault: &Fault| !self.faults.has(*fault) || FOCUSED.contains(fault);
+        match self.ledgers {
+            Some(_) if Fault::ALL.iter().all(is_focused) => &FOCUSED,
+            Some(_) => Fault::ALL,
+            None => Fault::WITHOUT_LEDGER,
+        }
+    }
+
+    /// Whether a worker may find no valid ledger after the first commit.
+    pub(crate) fn may_lose_ledger(&self) -> bool {
+        // Under the diff envelope, a snapshot is recorded only after its commit.
+        self.ledgers == Some(Ledgers::PerMachine)
+            || self.envelope == Envelope::Diff
+            || TAMPERING.iter().any(|fault| self.faults.has(*fault))
+    }
+
+    pub(super) fn enable_ledger(&mut self, ledgers: Ledgers) {
+        self.ledgers = Some(ledgers);
+        self.policy.resyncs = true;
+        self.policy.keeps_ledger = true;
+        self.policy.resnapshots_held = self.kind != Kind::AtLeastOnce;
+        self.policy.schema = SchemaPolicy::following();
+        self.on_history_loss = OnHistoryLoss::Stall;
+        self.identity.refollow = false;
+        self.keeps_holds = false;
+        // Little enough for several passes over a ledger.
+        self.memory_bytes = self.memory_bytes.max(100);
+    }
+
+    pub(super) fn with_ledger(mut self, dice: &mut Dice) -> Self {
+        let sends_events = self.kind == Kind::AtLeastOnce;
+        if sends_events && dice.chance(600) {
+            self.envelope = Envelope::Upsert;
+        }
+        self.enable_ledger(dice.pick(&[Ledgers::Shared, Ledgers::PerMachine]));
+        let by_key = self.envelope == Envelope::Upsert;
+        // Under the diff envelope, the old rows cannot be retracted in new columns.
+        self.swaps_columns = (by_key || !sends_events) && dice.chance(200);
+        self.constant = 0;
+        if self.result_limit.is_none() && dice.chance(700) {
+            self.history = dice.pick(&[1_000, 3_000]);
+            self.policy.hold_limit = dice.pick(&[None, Some(60)]).map(Duration::from_secs);
+        }
+        self.policy.on_view_error = OnViewError::Wait;
+        if dice.chance(400) {
+            let faults = FOCUSED.into_iter().filter(|_| dice.chance(850));
+            self.faults = faults.fold(Faults::default(), Faults::with);
+            self.deadly = dice.pick(&[5, 20, 40]);
+        } else if dice.chance(600) {
+            // One kind at most: backups of both the target and the ledger can hide each other.
+            let tampering = &TAMPERING[..TAMPERING.len() - usize::from(!by_key)];
+            self.faults = self.faults.with(dice.pick(tampering));
+        }
+        if self.faults.has(Fault::KeyViolation) {
+            // Unwatched duplicates make the target differ from the view, which a rebuild cannot know.
+            self.policy.key_check = KeyCheck::Watch;
+        }
+        if !by_key {
+            // Dead letters count as delivered, and the judge would expect their rows.
+            self.on_failure = OnFailure::Stall;
+        }
+        if sends_events && self.may_lose_ledger() {
+            // A requested snapshot sends deletes only for what the ledger has.
+            self.faults = self.faults.without(Fault::Command);
+        }
+        self
+    }
+}

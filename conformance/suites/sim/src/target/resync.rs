@@ -1,0 +1,40 @@
+//! Checks of targets whose sink has a ledger. They compare states, because a resync sends no history.
+
+use super::documents::Doc;
+use super::effects::Effects;
+use super::expected::Expected;
+use crate::world::{Bag, Key, Upsert, World, add};
+
+/// Whether a document ahead of the frontier shows some object at its time. It may come from a resync
+/// that has not committed, which also deletes keys that did not change then.
+pub(super) fn is_some_state(world: &World, key: &Key, doc: &Doc) -> bool {
+    let Some(value) = &doc.value else {
+        return true;
+    };
+    let row = Upsert::Put(value.clone());
+    let mut shards = world.shards.iter();
+    shards.any(|shard| shard.keyed_at(doc.time).get(key) == Some(&row))
+}
+
+/// A receiver that ignores repeated idempotency keys and adds up the rest must have the view's rows.
+/// It starts again with each snapshot.
+pub(super) fn check_sums(
+    effects: &Effects,
+    view: usize,
+    expected: &Expected,
+) -> Result<(), String> {
+    let mut sums = Bag::new();
+    for subject in effects.by_key.values().filter(|it| it.view == view) {
+        let counts = if subject.of_snapshot {
+            subject.time == expected.last_snapshot
+        } else {
+            (expected.last_snapshot + 1..expected.upto).contains(&subject.time)
+        };
+        if counts {
+            add(&mut sums, &subject.row, subject.diff);
+        }
+    }
+    let mut rows = expected.bag.clone();
+    rows.retain(|row, _| !row.is_refused());
+    super::judge::same(&sums, &rows)
+}

@@ -1,0 +1,12 @@
+//! Stores of the [ledger](mz_sink_core::ledger). Internal to the host; not a stable API.
+
+mod postgres;
+mod sqlite;
+
+pub use postgres::PostgresLedger;
+pub use sqlite::FileLedger;
+
+/// Page ids are far below 2^63.
+fn signed(id: u64) -> i64 {
+    i64::try_from(id).unwrap_or(i64::MAX)
+}

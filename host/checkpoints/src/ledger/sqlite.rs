@@ -1,0 +1,271 @@
+//! A ledger in a SQLite database of its own.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use mz_sink_core::ledger::Manifest;
+use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, TransactionBehavior};
+
+use super::signed;
+
+/// `mzwl`, which marks the file as a ledger.
+const APPLICATION_ID: u32 = 0x6d7a_776c;
+
+/// Pages are read once and in order, so a cache would not help.
+const SETTINGS: &str = "PRAGMA cache_size = -256; PRAGMA journal_size_limit = 4194304";
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS manifest (version TEXT NOT NULL, json TEXT NOT NULL); \
+    CREATE TABLE IF NOT EXISTS pages (id INTEGER PRIMARY KEY, page BLOB NOT NULL)";
+
+/// How long to wait for another worker's update.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Sqlite(#[from] rusqlite::Error),
+    #[error("it is another program's database")]
+    Foreign,
+}
+
+#[derive(Debug)]
+struct Database {
+    path: PathBuf,
+    /// With the inode that it has opened.
+    open: Option<(Connection, u64)>,
+}
+
+impl Database {
+    fn new(path: PathBuf) -> Self {
+        Self { path, open: None }
+    }
+
+    fn folder(&self) -> io::Result<&Path> {
+        let parent = self.path.parent().filter(|it| !it.as_os_str().is_empty());
+        let folder = parent.unwrap_or(Path::new("."));
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
+        Ok(folder)
+    }
+
+    /// Follows the path, because updates to a deleted file would be lost without an error.
+    fn connection(&mut self) -> Result<Option<&mut Connection>, Error> {
+        let inode = match fs::metadata(&self.path) {
+            Ok(metadata) => metadata.ino(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.open = None;
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if self.open.as_ref().is_none_or(|(_, open)| *open != inode) {
+            self.open = None;
+            let connection =
+                Connection::open_with_flags(&self.path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+            connection.busy_timeout(BUSY_TIMEOUT)?;
+            let query = "SELECT application_id, EXISTS (SELECT 1 FROM sqlite_schema) FROM pragma_application_id";
+            let (id, is_used): (u32, bool) =
+                connection.query_row(query, [], |row| row.try_into())?;
+            if id != APPLICATION_ID && is_used {
+                return Err(Error::Foreign);
+            }
+            if !is_used {
+                connection.execute_batch(&format!(
+                    "PRAGMA journal_mode = WAL; BEGIN IMMEDIATE; \
+                     PRAGMA application_id = {APPLICATION_ID}; {CREATE}; COMMIT"
+                ))?;
+            }
+            connection.execute_batch(SETTINGS)?;
+            self.open = Some((connection, inode));
+        }
+        Ok(self.open.as_mut().map(|(connection, _)| connection))
+    }
+
+    fn create(&self) -> io::Result<()> {
+        let folder = self.folder()?;
+        // Keys are row values.
+        match OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.path)
+        {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => fs::File::open(folder)?.sync_all(),
+        }
+    }
+
+    fn load(&mut self) -> Result<Option<StoredManifest>, Error> {
+        let Some(connection) = self.connection()? else {
+            return Ok(None);
+        };
+        let manifest = connection.query_row("SELECT version, json FROM manifest", [], |row| {
+            let (version, json) = row.try_into()?;
+            Ok(StoredManifest { version, json })
+        });
+        Ok(manifest.optional()?)
+    }
+
+    fn lists(&mut self, tag: &str) -> bool {
+        let stored = self.load().ok().flatten();
+        stored.is_some_and(|it| Manifest::parse(&it.json).is_ok_and(|it| it.belongs_to(Some(tag))))
+    }
+
+    fn commit(&mut self, update: &Update) -> Result<bool, Error> {
+        if update.expected.is_none() {
+            self.create()?;
+        }
+        let Some(connection) = self.connection()? else {
+            return Ok(false);
+        };
+        let level = if update.is_durable { "FULL" } else { "NORMAL" };
+        connection.pragma_update(None, "synchronous", level)?;
+        let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        let StoredManifest { version, json } = &update.manifest;
+        let sql = match update.expected {
+            Some(_) => "UPDATE manifest SET version = ?1, json = ?2 WHERE version = ?3",
+            None => "INSERT INTO manifest SELECT ?1, ?2 WHERE (SELECT version FROM manifest) IS ?3",
+        };
+        if transaction.execute(sql, (version, json, &update.expected))? == 0 {
+            return Ok(false);
+        }
+        for ids in &update.delete {
+            let sql = "DELETE FROM pages WHERE id >= ?1 AND id < ?2";
+            transaction.execute(sql, (signed(ids.start), signed(ids.end)))?;
+        }
+        for (id, page) in &update.pages {
+            transaction.execute("REPLACE INTO pages VALUES (?1, ?2)", (signed(*id), page))?;
+        }
+        transaction.commit()?;
+        Ok(true)
+    }
+
+    /// A file that cannot be recognised as a ledger is only renamed.
+    fn remove(&mut self) -> Result<(), Error> {
+        let is_recognised = match self.connection() {
+            Err(Error::Foreign) => return Err(Error::Foreign),
+            opened => opened.is_ok(),
+        };
+        self.open = None;
+        let beside = |suffix: &str| {
+            let mut name = self.path.clone().into_os_string();
+            name.push(suffix);
+            PathBuf::from(name)
+        };
+        if !is_recognised {
+            fs::rename(&self.path, beside(".damaged"))?;
+        }
+        for suffix in ["", "-wal", "-shm"] {
+            match fs::remove_file(beside(suffix)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn explain(&self, error: &Error) -> StoreError {
+        let path = self.path.display();
+        let code = match error {
+            Error::Sqlite(error) => error.sqlite_error_code(),
+            Error::Io(_) | Error::Foreign => None,
+        };
+        match code {
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => StoreError::Corrupt,
+            Some(ErrorCode::DatabaseBusy | ErrorCode::FileLockingProtocolFailed) => {
+                StoreError::Transient(format!("another process has locked the ledger {path}"))
+            }
+            _ => StoreError::Unusable(format!(
+                "the ledger {path} cannot be used: {error}; make its folder writable and check its \
+                 free space, or set ledger.store to another file"
+            )),
+        }
+    }
+}
+
+/// The ledger of one sink in a file. Clones share it.
+#[derive(Clone, Debug)]
+pub struct FileLedger {
+    database: Arc<Mutex<Database>>,
+    alternatives: Arc<[PathBuf]>,
+}
+
+impl FileLedger {
+    /// Uses `path`, unless one of `alternatives` turns out to belong to the checkpoint.
+    pub fn new(path: PathBuf, alternatives: Vec<PathBuf>) -> Self {
+        Self {
+            database: Arc::new(Mutex::new(Database::new(path))),
+            alternatives: alternatives.into(),
+        }
+    }
+
+    /// The file in use. Blocks during an operation.
+    pub fn path(&self) -> PathBuf {
+        let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        database.path.clone()
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&mut Database) -> Result<T, Error> + Send + 'static,
+    ) -> StoreFuture<'static, T> {
+        let database = self.database.clone();
+        Box::pin(async move {
+            let done = tokio::task::spawn_blocking(move || {
+                let mut database = database.lock().unwrap_or_else(PoisonError::into_inner);
+                operation(&mut database).map_err(|error| database.explain(&error))
+            });
+            let cancelled = |_| StoreError::Transient("a ledger operation was cancelled".into());
+            done.await.map_err(cancelled)?
+        })
+    }
+}
+
+impl LedgerStore for FileLedger {
+    fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+        let (tag, alternatives) = (tag.map(str::to_owned), self.alternatives.clone());
+        self.run(move |database| {
+            if let Some(tag) = tag.filter(|tag| !alternatives.is_empty() && !database.lists(tag)) {
+                let mut others = alternatives.iter().cloned().map(Database::new);
+                if let Some(other) = others.find_map(|mut it| it.lists(&tag).then_some(it)) {
+                    *database = other;
+                }
+            }
+            let manifest = database.load()?;
+            if manifest.is_none() {
+                // A folder that cannot be written is reported before any rows are read.
+                tempfile::tempfile_in(database.folder()?)?;
+            }
+            Ok(manifest)
+        })
+    }
+
+    fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>> {
+        self.run(move |database| {
+            let Some(connection) = database.connection()? else {
+                return Ok(None);
+            };
+            let sql = "SELECT page FROM pages WHERE id = ?1";
+            Ok(connection
+                .query_row(sql, [signed(id)], |row| row.get(0))
+                .optional()?)
+        })
+    }
+
+    fn commit(&mut self, update: Update) -> StoreFuture<'_, bool> {
+        self.run(move |database| database.commit(&update))
+    }
+
+    fn remove(&mut self) -> StoreFuture<'_, ()> {
+        self.run(Database::remove)
+    }
+}

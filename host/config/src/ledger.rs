@@ -1,0 +1,80 @@
+//! Where the host keeps the ledger of what a sink has delivered.
+
+use std::path::PathBuf;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::Config;
+use crate::values::bytes;
+
+/// `[ledger]`. Internal; not a stable API.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+#[non_exhaustive]
+pub struct LedgerSettings {
+    /// `postgres:NAME`: tables, over that connection.
+    #[schemars(with = "Option<String>")]
+    pub store: Option<LedgerStore>,
+    /// The largest size of a sink's ledger.
+    #[serde(deserialize_with = "bytes")]
+    #[schemars(with = "String")]
+    pub max_size: u64,
+}
+
+impl Default for LedgerSettings {
+    fn default() -> Self {
+        Self {
+            store: None,
+            max_size: 16 << 30,
+        }
+    }
+}
+
+/// The value of `ledger.store`. Internal; not a stable API.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+#[non_exhaustive]
+pub enum LedgerStore {
+    /// A SQLite database.
+    File(PathBuf),
+    /// Tables, over this connection in `[postgres]`. The sink itself cannot use it.
+    Postgres(String),
+}
+
+impl TryFrom<String> for LedgerStore {
+    type Error = &'static str;
+
+    fn try_from(value: String) -> Result<Self, Self::Error> {
+        match value.split_once(':') {
+            Some(("file", path)) if !path.is_empty() => Ok(Self::File(path.into())),
+            Some(("postgres", name)) if !name.is_empty() => Ok(Self::Postgres(name.into())),
+            _ => Err("not a ledger store; write \"file:PATH\" or \"postgres:NAME\""),
+        }
+    }
+}
+
+impl LedgerSettings {
+    /// The connection that is used for the ledger.
+    pub fn connection(&self) -> Option<&String> {
+        match &self.store {
+            Some(LedgerStore::Postgres(name)) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+impl Config {
+    /// A string that differs between sinks with the same id and other servers or targets. It can
+    /// contain credentials, so only a digest of it may be stored. Internal.
+    #[doc(hidden)]
+    pub fn endpoints(&self) -> String {
+        let url = &self.materialize.url;
+        let server = url
+            .rsplit('@')
+            .next()
+            .and_then(|rest| rest.split('?').next());
+        let postgres: Vec<_> = self.postgres_for_sink().map(|(_, it)| &it.url).collect();
+        serde_json::json!([server, self.sink, postgres, self.capabilities.0]).to_string()
+    }
+}

@@ -1,0 +1,151 @@
+//! The ledger: what a sink has delivered, so that a gap in the history can be closed by sending only
+//! the difference. Internal to the host; not a stable API.
+//!
+//! ```text
+//!   batch ──> entries ──sort──> run (unconfirmed) ──sink commits──> run (confirmed) ──merge──> fewer runs
+//! ```
+//!
+//! The ledger is a log-structured table. Each batch adds a sorted [`Run`] of immutable pages before
+//! its first effect, and confirms it after the commit. **The target agrees with the ledger for every
+//! key that is not in doubt**, and a key is in doubt unless its newest entry is confirmed. The ledger
+//! errs towards doubt, so it need not commit atomically with the checkpoint.
+//!
+//! Each recorded batch has a random *tag*, which its checkpoint carries. A ledger belongs to a
+//! checkpoint if its [`Manifest`] lists the checkpoint's tag.
+
+mod entry;
+mod fingerprints;
+mod manifest;
+mod page;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+
+pub use entry::{State, Version, reduce};
+pub use fingerprints::Fingerprints;
+pub use manifest::{Manifest, Run, Table};
+pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
+pub use rows::{Layout, RowCodec};
+
+use crate::evolution::Annotations;
+pub use crate::planted::{LedgerBug, has_ledger_bug};
+use crate::types::{Frontier, Timestamp};
+
+/// The ledger tag in a checkpoint text.
+pub fn tag(checkpoint: &str) -> Option<String> {
+    Annotations::of_text(checkpoint).ledger
+}
+
+/// What the driver does with the ledger during one write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The tag of the next checkpoint. Retries of a batch have the same tag.
+    pub tag: String,
+    /// How the write relates to what the ledger holds.
+    pub mode: Mode,
+    /// Views in `snapshot_of` of which the sink gets only the difference.
+    pub resync_of: Vec<u32>,
+}
+
+/// How a write relates to what the ledger holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// The ledger is valid, and the batch is added to it.
+    Append,
+    /// The batch is a snapshot of all views, which makes the ledger valid.
+    Reset,
+    /// The rows are what the target already holds. They make the ledger valid, and the sink gets none.
+    Rebuild,
+}
+
+/// How a ledger relates to the stored checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// It describes the target.
+    Valid {
+        /// No recorded row is later.
+        latest: Timestamp,
+    },
+    /// There is none.
+    Missing,
+    /// It is older or newer than the checkpoint, or belongs to another one.
+    Mismatched,
+    /// The store cannot be used, for this reason.
+    Unavailable(String),
+}
+
+/// What the driver reports about the ledger.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Report {
+    /// Precedes a successful [`Event::SinkOpened`](crate::session::Event::SinkOpened).
+    Opened(Status),
+    /// Precedes the result of a write: what the sink got in place of the rows that were read.
+    Prepared {
+        /// Rows in the batch.
+        rows: u64,
+        /// Their size in memory.
+        bytes: u64,
+        /// Those of the resynced views.
+        differing: u64,
+    },
+    /// Replaces the result of a write that was not attempted. The session opens the sink again.
+    Restart(String),
+    /// Replaces the result of a write that was not attempted. The session ends.
+    Failed(String),
+}
+
+/// Why a view's changes could not be followed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GapCause {
+    /// The history since the last commit was compacted.
+    HistoryLost,
+    /// Another object has the view's name.
+    Swap,
+    /// The view computed an error.
+    ViewError,
+    /// An earlier worker began a resync and did not commit it.
+    Interrupted,
+}
+
+impl GapCause {
+    /// A stable name for scripts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::HistoryLost => "history-lost",
+            Self::Swap => "swap",
+            Self::ViewError => "view-error",
+            Self::Interrupted => "interrupted-resync",
+        }
+    }
+}
+
+/// An interval whose individual changes the sink did not get.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The committed frontier before it.
+    pub lower: Frontier,
+    /// The committed frontier after it.
+    pub upper: Frontier,
+    /// A [`GapCause::name`].
+    pub cause: String,
+    /// Whether a resync closed it, and not a snapshot.
+    pub resync: bool,
+    /// The rows that were written to close it.
+    pub rows: u64,
+}
+
+impl Gap {
+    /// The last gap that a checkpoint records.
+    pub fn last(checkpoint: &crate::checkpoint::Checkpoint) -> Option<Self> {
+        Annotations::of(checkpoint).gap
+    }
+}

@@ -1,0 +1,132 @@
+//! The manifest: the one mutable record of a ledger, stored as JSON.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::page::Corrupt;
+use super::rows::Layout;
+use crate::types::Timestamp;
+
+/// The format of manifests and pages.
+const FORMAT: u32 = 1;
+
+/// Runs of a similar size are merged when there are this many.
+const FAN_IN: usize = 8;
+
+/// Runs below this size count as similar, and a table below it is not worth a full merge.
+const SMALL_BYTES: u64 = 16 << 10;
+
+/// Consecutive pages with entries in key order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// Their ids.
+    pub pages: Range<u64>,
+    /// Their size.
+    pub bytes: u64,
+    /// The number of entries.
+    pub entries: u64,
+    /// Whether the batch that added it is known to be committed.
+    pub confirmed: bool,
+}
+
+/// The entries of one view.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Table {
+    /// How keys and digests were derived.
+    pub layout: Layout,
+    /// In any order.
+    pub runs: Vec<Run>,
+}
+
+impl Table {
+    /// Creates a table.
+    pub fn new(layout: Layout, runs: Vec<Run>) -> Self {
+        Self { layout, runs }
+    }
+
+    /// The runs to merge next. Merging all of them whenever the table has doubled bounds its size,
+    /// and merging similar ones in between bounds their number.
+    pub fn next_merge(&self) -> Option<Vec<Run>> {
+        let total: u64 = self.runs.iter().map(|run| run.bytes).sum();
+        let largest = self.runs.iter().map(|run| run.bytes).max()?;
+        if total > SMALL_BYTES && total > 2 * largest {
+            return Some(self.runs.clone());
+        }
+        let mut tiers = BTreeMap::<_, Vec<_>>::new();
+        for run in &self.runs {
+            let tier = (run.bytes / SMALL_BYTES).checked_ilog(FAN_IN as u64);
+            tiers.entry(tier).or_default().push(run.clone());
+        }
+        tiers.into_values().find(|runs| runs.len() >= FAN_IN)
+    }
+}
+
+/// Lists the pages of a ledger, and the checkpoints that it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Manifest {
+    format: u32,
+    /// Seeds digests and checksums, so that rows cannot be made to collide.
+    pub seed: u64,
+    /// The tags of the committed batch and of the one in flight.
+    pub tags: Vec<String>,
+    /// No recorded row is later.
+    pub latest: Timestamp,
+    /// The id of the next page.
+    pub next_page: u64,
+    /// By view name.
+    pub tables: BTreeMap<String, Table>,
+}
+
+impl Manifest {
+    /// An empty ledger.
+    pub fn new(seed: u64) -> Self {
+        Self {
+            format: FORMAT,
+            seed,
+            tags: Vec::new(),
+            latest: 0,
+            next_page: 0,
+            tables: BTreeMap::new(),
+        }
+    }
+
+    /// Parses a stored manifest.
+    ///
+    /// # Errors
+    /// Returns an error if it is damaged or has another format. The ledger is then rebuilt.
+    pub fn parse(json: &str) -> Result<Self, Corrupt> {
+        let manifest = serde_json::from_str::<Self>(json).ok();
+        manifest.filter(|it| it.format == FORMAT).ok_or(Corrupt)
+    }
+
+    /// The string to store.
+    pub fn encode(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    /// Whether it describes the target of a checkpoint with this tag.
+    pub fn belongs_to(&self, tag: Option<&str>) -> bool {
+        self.tags.iter().any(|own| Some(own.as_str()) == tag)
+    }
+
+    /// The runs of all tables.
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.tables.values().flat_map(|table| &table.runs)
+    }
+
+    /// The ids of all pages that no run uses.
+    pub fn unused_pages(&self) -> Vec<Range<u64>> {
+        let mut used: Vec<_> = self.runs().map(|run| run.pages.clone()).collect();
+        used.sort_unstable_by_key(|pages| pages.start);
+        let starts = [0].into_iter().chain(used.iter().map(|pages| pages.end));
+        // Stores keep ids as signed integers.
+        let ends = used.iter().map(|pages| pages.start).chain([u64::MAX >> 1]);
+        let gaps = starts.zip(ends).map(|(start, end)| start..end);
+        gaps.filter(|gap| !gap.is_empty()).collect()
+    }
+}

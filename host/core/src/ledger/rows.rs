@@ -1,0 +1,214 @@
+//! Converts rows to ledger keys and digests, and keys back to rows.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::entry::{State, Version};
+use super::page::{Corrupt, append};
+use crate::chunk::{Chunk, Value};
+use crate::text;
+use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
+
+/// The columns from which a table's keys and digests were derived, each with its text form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Layout {
+    /// The key, or all columns under the diff envelope.
+    key: BTreeMap<String, String>,
+    /// All columns; none under the diff envelope.
+    digested: BTreeMap<String, String>,
+}
+
+impl Layout {
+    /// The layout of a view.
+    pub fn of(view: &View, envelope: Envelope) -> Self {
+        let column = |at: usize| {
+            let column = &view.columns[at];
+            (column.name.clone(), text_form(&column.ty))
+        };
+        let all = (0..view.columns.len()).map(column).collect();
+        match envelope {
+            Envelope::Upsert => Self {
+                key: view.key.iter().copied().map(column).collect(),
+                digested: all,
+            },
+            Envelope::Diff => Self {
+                key: all,
+                digested: BTreeMap::new(),
+            },
+        }
+    }
+
+    /// Whether a key of one layout identifies the same row in the other.
+    pub fn has_key_of(&self, other: &Self) -> bool {
+        self.key == other.key && self.digested.is_empty() == other.digested.is_empty()
+    }
+
+    /// Whether digests in the `older` layout can be computed from rows in this one.
+    pub fn extends(&self, older: &Self) -> bool {
+        let mut columns = older.digested.iter();
+        self.has_key_of(older) && columns.all(|(name, form)| self.digested.get(name) == Some(form))
+    }
+}
+
+/// Types with the same name here write equal values as equal text. The names are stored.
+fn text_form(ty: &ColumnType) -> String {
+    use ColumnType as T;
+    match ty {
+        T::Int16 | T::Int32 | T::Int64 | T::Uint16 | T::Uint32 | T::Uint64 | T::Numeric(_) => {
+            "number"
+        }
+        T::Boolean => "boolean",
+        T::Float32 => "real",
+        T::Float64 => "double",
+        T::Text => "text",
+        T::Bytes => "bytea",
+        T::Uuid => "uuid",
+        T::Json => "jsonb",
+        T::Date => "date",
+        T::Time => "time",
+        T::Timestamp => "timestamp",
+        T::TimestampTz => "timestamptz",
+        T::Interval => "interval",
+        T::MzTimestamp => "mz_timestamp",
+        T::Other(name) => name,
+    }
+    .into()
+}
+
+/// Encodes the rows of one view.
+#[derive(Debug)]
+pub struct RowCodec {
+    types: Vec<ColumnType>,
+    key: Vec<usize>,
+    digested: Vec<usize>,
+    /// Depends on the layout, so that digests in different layouts never match.
+    seed: u64,
+    scratch: Vec<u8>,
+}
+
+impl RowCodec {
+    /// The view's own layout must [extend](Layout::extends) `layout`. `seed` is that of the manifest.
+    pub fn new(view: &View, layout: &Layout, seed: u64) -> Self {
+        let positions = |columns: &BTreeMap<String, String>| {
+            let position = |name: &String| view.columns.iter().position(|c| c.name == *name);
+            columns.keys().filter_map(position).collect()
+        };
+        let mut scratch = Vec::new();
+        append(&layout.digested, &mut scratch);
+        Self {
+            types: view.columns.iter().map(|c| c.ty.clone()).collect(),
+            key: positions(&layout.key),
+            digested: positions(&layout.digested),
+            seed: xxh3_64_with_seed(&scratch, seed),
+            scratch,
+        }
+    }
+
+    /// Replaces `key` with the key of a row: its values in Materialize's text form.
+    pub fn key(&mut self, chunk: &Chunk, row: usize, key: &mut Vec<u8>) {
+        key.clear();
+        for column in &self.key {
+            let value = chunk.columns[*column].get(row);
+            self.scratch.clear();
+            text::write(value, &self.types[*column], &mut self.scratch);
+            let text = (value != Value::Null).then_some(serde_bytes::Bytes::new(&self.scratch));
+            append(&text, key);
+        }
+    }
+
+    /// The entry for a row.
+    pub fn version(&mut self, chunk: &Chunk, row: usize) -> Version {
+        let (op, count) = (chunk.op(row), chunk.count(row));
+        let state = match op {
+            _ if self.digested.is_empty() => {
+                let count = i64::try_from(count).unwrap_or(i64::MAX);
+                State::Counted {
+                    diff: if op == Op::Put { count } else { -count },
+                    ordinal: chunk.ordinals[row],
+                }
+            }
+            Op::Put => State::Present(self.digest(chunk, row)),
+            // A marked key violation, for which the sink may keep its previous row.
+            Op::Delete if count > 1 => State::Rejected,
+            Op::Delete => State::Deleted,
+        };
+        Version::new(chunk.timestamps[row], state)
+    }
+
+    fn digest(&mut self, chunk: &Chunk, row: usize) -> [u8; 8] {
+        let out = &mut self.scratch;
+        out.clear();
+        for column in &self.digested {
+            let (kind, number, bytes) = match chunk.columns[*column].get(row) {
+                Value::Null => (0, 0, &[][..]),
+                Value::Boolean(value) => (1, u64::from(value), &[][..]),
+                Value::Int(value) => (1 + u8::from(value < 0), value.unsigned_abs(), &[][..]),
+                Value::Uint(value) => (1, value, &[][..]),
+                Value::Float(value) => (1, value.to_bits(), &[][..]),
+                Value::Text(bytes) | Value::Bytes(bytes) => (3, bytes.len() as u64, bytes),
+            };
+            out.push(kind);
+            out.extend_from_slice(&number.to_le_bytes());
+            out.extend_from_slice(bytes);
+        }
+        xxh3_64_with_seed(out, self.seed).to_le_bytes()
+    }
+
+    /// Appends the row of a key, with NULL in all other columns. A negative `diff` makes it a delete.
+    ///
+    /// # Errors
+    /// Returns an error if the key does not fit the view's types. The chunk is unchanged then.
+    pub fn push_row(
+        &self,
+        key: &[u8],
+        (time, ordinal, diff): (Timestamp, u32, i64),
+        chunk: &mut Chunk,
+    ) -> Result<(), Corrupt> {
+        let (mut rest, mut values) = (key, vec![None; self.types.len()]);
+        for column in &self.key {
+            (values[*column], rest) =
+                postcard::take_from_bytes::<Option<&[u8]>>(rest).map_err(|_| Corrupt)?;
+        }
+        let at = chunk.rows();
+        chunk.timestamps.push(time);
+        chunk
+            .ops
+            .push(if diff > 0 { Op::Put } else { Op::Delete } as u8);
+        chunk.ordinals.push(ordinal);
+        chunk.push_count(at, diff.unsigned_abs());
+        let mut fits = true;
+        for ((data, ty), value) in chunk.columns.iter_mut().zip(&self.types).zip(values) {
+            let pushed = value.and_then(|value| text::push(&mut data.values, ty, value));
+            if pushed.is_none() {
+                fits &= value.is_none();
+                data.values.push_null();
+            }
+            data.mark(at, pushed.is_none());
+        }
+        if !fits {
+            chunk.pop();
+            return Err(Corrupt);
+        }
+        Ok(())
+    }
+
+    /// The key of a dead letter, from its values by column. `None` if it lacks a key column.
+    pub fn key_of_texts(
+        &self,
+        view: &View,
+        texts: &BTreeMap<String, Option<String>>,
+    ) -> Option<Vec<u8>> {
+        let mut key = Vec::new();
+        for column in &self.key {
+            let text = texts.get(&view.columns[*column].name)?.as_ref();
+            append(
+                &text.map(|text| serde_bytes::Bytes::new(text.as_bytes())),
+                &mut key,
+            );
+        }
+        Some(key)
+    }
+}

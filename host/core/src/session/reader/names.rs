@@ -1,0 +1,51 @@
+//! Notices that another object has taken a view's name. The subscription would continue with the old
+//! object, without an error.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{Phase, Reader};
+use crate::catalog::Names;
+use crate::session::command::Command;
+
+#[derive(Debug, Default)]
+pub(super) struct NameWatch {
+    watched: Vec<[String; 3]>,
+    /// Each update is checked only once, because it can be older than the last lookup.
+    unchecked: Option<Arc<Names>>,
+}
+
+impl Reader {
+    pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
+        let objects = self.objects.iter();
+        let names: Vec<_> = objects.map(|it| it.object.full_name.clone()).collect();
+        if self.policy.watches_names && names != self.names.watched {
+            self.names = NameWatch {
+                watched: names.clone(),
+                unchecked: None,
+            };
+            out.push_back(Command::WatchNames(names));
+        }
+    }
+
+    pub(in crate::session) fn set_names(&mut self, names: Arc<Names>) {
+        self.names.unchecked = Some(names);
+    }
+
+    /// Starts over if an object has lost its name.
+    pub(in crate::session) fn check_names(&mut self, out: &mut VecDeque<Command>) {
+        if matches!(self.phase, Phase::Resolving(_) | Phase::Stopped) {
+            return;
+        }
+        if let Some(names) = self.names.unchecked.take()
+            && self.is_renamed(&names)
+        {
+            self.look_up_again(out);
+        }
+    }
+
+    pub(super) fn is_renamed(&self, names: &Names) -> bool {
+        let mut objects = self.objects.iter().map(|found| &found.object);
+        objects.any(|object| names.get(&object.id) != Some(&object.full_name))
+    }
+}

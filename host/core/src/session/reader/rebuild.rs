@@ -1,0 +1,91 @@
+//! Reads what the target holds, to rebuild a missing ledger.
+//!
+//! ```text
+//!   hold the present ──> ordinary commits pass it ──> read all views just below the frontier
+//! ```
+//!
+//! A replaced worker may have sent changes that no ledger of this worker has recorded. None of them is
+//! later than the held time, so the target equals the views once the commits have passed it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{Phase, Plan, Reader};
+use crate::ledger::{LedgerBug, has_ledger_bug};
+use crate::release::resume_as_of;
+use crate::session::command::{Command, Notice};
+use crate::session::{Now, SessionConfig};
+use crate::types::{Frontier, Timestamp};
+
+/// The wait after the first failed attempt. It doubles, because each attempt reads whole views.
+const BACKOFF: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Rebuild {
+    /// The time that the side connection holds for it.
+    pub(super) held: Option<Timestamp>,
+    /// Whether the snapshots that are being read are for the ledger.
+    pub(super) is_reading: bool,
+    attempts: u32,
+    not_before: Now,
+}
+
+impl Reader {
+    /// Takes the next step. `committed` is the committed frontier, and no write is in flight.
+    pub(in crate::session) fn rebuild_ledger(
+        &mut self,
+        now: Now,
+        committed: Frontier,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        let is_following = matches!(self.phase, Phase::Streaming { .. })
+            && self.closed().is_some()
+            && self.expired.is_empty()
+            && !self.has_snapshot();
+        if !is_following || committed >= config.end() {
+            return;
+        }
+        match self.rebuild.held.filter(|_| self.side.is_holding()) {
+            Some(held) if held < committed || has_ledger_bug(LedgerBug::RebuiltTooEarly) => {
+                self.rebuild.attempts = (self.rebuild.attempts + 1).min(MAX_DOUBLINGS);
+                let wait = BACKOFF * (1 << (self.rebuild.attempts - 1));
+                self.rebuild.not_before = now.saturating_add(wait);
+                (self.rebuild.held, self.rebuild.is_reading) = (None, true);
+                out.push_back(Command::Tell(Notice::RebuildingLedger));
+                for stream in &mut self.streams {
+                    stream.disconnect(out);
+                }
+                // The frontier of scheduled views is their next refresh.
+                let read_at = if self.is_scheduled() {
+                    held
+                } else {
+                    resume_as_of(committed)
+                };
+                let plan = Plan {
+                    from: Some(committed),
+                    snapshots: (0..self.streams.len()).collect(),
+                    read_at: Some(read_at),
+                    ..Plan::default()
+                };
+                self.size_or_start(now, plan, config, out);
+            }
+            None if self.side.is_idle() && self.rebuild.not_before <= now => {
+                self.rebuild.not_before = now.saturating_add(BACKOFF);
+                let names = self.objects.iter().map(|found| &found.object.full_name);
+                self.side.hold(names, out);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a commit up to `closed` would let the rebuild begin.
+    pub(in crate::session) fn unblocks_rebuild(&self, closed: Frontier) -> bool {
+        self.side.is_holding() && self.rebuild.held.is_some_and(|held| held < closed)
+    }
+
+    pub(in crate::session) fn is_rebuilding(&self) -> bool {
+        self.rebuild.is_reading
+    }
+}

@@ -1,0 +1,223 @@
+//! Ties the ledger to the checkpoint: which writes it records, and which tag each one carries.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use super::{InFlight, Outcome, Purpose, State, Writer};
+use crate::batch::BatchInfo;
+use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
+use crate::session::command::{Command, Notice};
+use crate::session::{Now, SessionConfig, SessionError};
+use crate::types::{Guarantee, Timestamp};
+
+/// Why a batch has whole views.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Reload {
+    /// Views of which the sink gets only the difference.
+    pub(in crate::session) resync_of: Vec<u32>,
+    /// The cause, if the batch closes a gap.
+    pub(in crate::session) cause: Option<GapCause>,
+    /// Whether the rows are only for the ledger.
+    pub(in crate::session) is_rebuild: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LedgerState {
+    /// As of the last claim or commit; `None` if the sink has no ledger.
+    status: Option<Status>,
+    /// As of the last time that the sink was opened.
+    opened: Option<Status>,
+    /// The tag in the stored checkpoint.
+    pub(super) stored_tag: Option<String>,
+    /// Views whose resync may have begun. It is repeated until it commits.
+    pub(super) resyncing: BTreeSet<usize>,
+    /// Whether the last gap is not in the stored checkpoint yet.
+    pub(super) has_unrecorded_gap: bool,
+}
+
+impl Writer {
+    /// If the ledger is valid, the time after which a resync must read.
+    pub(in crate::session) fn ledger_latest(&self) -> Option<Timestamp> {
+        match self.ledger.status {
+            Some(Status::Valid { latest }) => Some(latest),
+            _ => None,
+        }
+    }
+
+    /// Whether the sink should have a valid ledger, and has none.
+    pub(in crate::session) fn lacks_ledger(&self) -> bool {
+        matches!(
+            self.ledger.status,
+            Some(Status::Missing | Status::Mismatched)
+        )
+    }
+
+    /// Whether the stored tag belongs to a ledger that this worker does not update. Writes without
+    /// rows keep it, so that a start on the wrong machine does no harm.
+    pub(in crate::session) fn has_foreign_tag(&self) -> bool {
+        self.ledger.stored_tag.is_some() && self.ledger_latest().is_none()
+    }
+
+    pub(in crate::session) fn has_unrecorded_gap(&self) -> bool {
+        self.ledger.has_unrecorded_gap
+    }
+
+    pub(in crate::session) fn is_resyncing(&self, view: usize) -> bool {
+        self.ledger.resyncing.contains(&view)
+    }
+
+    /// Continues with a view's ordinary changes although it has a gap.
+    pub(in crate::session) fn forget_resync(&mut self, view: usize) {
+        self.ledger.resyncing.remove(&view);
+        self.former.remove(&(view as u32));
+    }
+
+    /// Adopts the ledger of the checkpoint that is about to be claimed.
+    pub(in crate::session) fn adopt_ledger(
+        &mut self,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SessionError> {
+        self.ledger.stored_tag = self.expected.as_deref().and_then(ledger::tag);
+        let before = std::mem::replace(&mut self.ledger.status, self.ledger.opened.clone());
+        let sends_events = config.guarantee == Guarantee::AtLeastOnce;
+        let notice = match &self.ledger.status {
+            Some(Status::Mismatched) if sends_events && self.expected.is_none() => {
+                return Err(SessionError::CheckpointMissing);
+            }
+            Some(Status::Unavailable(why)) if sends_events && self.has_foreign_tag() => {
+                return Err(SessionError::Ledger(why.clone()));
+            }
+            Some(Status::Missing | Status::Mismatched) if self.expected.is_none() => None,
+            None | Some(Status::Valid { .. }) => None,
+            Some(status) => Some(Notice::LedgerInvalid(status.clone())),
+        };
+        if before != self.ledger.status {
+            out.extend(notice.map(Command::Tell));
+        }
+        if sends_events && self.expected.is_none() && self.ledger.status.is_some() {
+            out.push_back(Command::Tell(Notice::StartingAfresh));
+        }
+        Ok(())
+    }
+
+    /// Decides how the ledger records a batch.
+    pub(super) fn plan_ledger(&mut self, info: &BatchInfo, reload: Reload) -> Option<Plan> {
+        let mode = match self.ledger.status.as_mut()? {
+            Status::Unavailable(_) => return None,
+            _ if info.rows == 0 && info.snapshot_of.is_empty() => return None,
+            _ if reload.is_rebuild => Mode::Rebuild,
+            Status::Valid { latest } => {
+                *latest = info.upper.saturating_sub(1).max(*latest);
+                Mode::Append
+            }
+            _ if info.snapshot_of.len() == self.identities.len() => Mode::Reset,
+            _ => return None,
+        };
+        Some(Plan {
+            tag: format!("{}-{}", self.worker, self.attempt),
+            mode,
+            resync_of: reload.resync_of,
+        })
+    }
+
+    /// The names of the views whose resync is still pending after a write.
+    pub(super) fn pending_resyncs(&self, info: &BatchInfo) -> BTreeSet<String> {
+        let views = self.ledger.resyncing.iter().filter(|view| {
+            !info.snapshot_of.contains(&(**view as u32))
+                && !has_ledger_bug(LedgerBug::ResyncNotRecorded)
+        });
+        views
+            .map(|view| self.identities[*view].name.clone())
+            .collect()
+    }
+
+    /// The stored checkpoint is now `text`, from some attempt at `in_flight`.
+    pub(super) fn ledger_committed(
+        &mut self,
+        text: &str,
+        in_flight: &mut InFlight,
+        out: &mut VecDeque<Command>,
+    ) {
+        self.ledger.stored_tag = if text == in_flight.next_text {
+            in_flight.tag.clone()
+        } else {
+            ledger::tag(text)
+        };
+        if let Some(plan) = &in_flight.plan
+            && plan.mode != Mode::Append
+            && self.ledger.stored_tag.as_ref() == Some(&plan.tag)
+        {
+            let latest = in_flight.info.upper.saturating_sub(1);
+            self.ledger.status = Some(Status::Valid { latest });
+            out.extend(
+                (plan.mode == Mode::Rebuild).then_some(Command::Tell(Notice::LedgerRebuilt)),
+            );
+        }
+        for view in &in_flight.info.snapshot_of {
+            self.ledger.resyncing.remove(&(*view as usize));
+        }
+        if let Some(prepared) = in_flight.prepared {
+            (in_flight.info.rows, in_flight.info.bytes) = prepared;
+        }
+        self.ledger.has_unrecorded_gap = in_flight.gap.is_some();
+        if let Some(gap) = in_flight.gap.take() {
+            self.annotations.gap = Some(gap.clone());
+            out.push_back(Command::Tell(Notice::GapClosed(gap)));
+        }
+    }
+
+    /// The gap that a batch closes, if any.
+    pub(super) fn gap(&self, in_flight: &InFlight, reload: &Reload) -> Option<Gap> {
+        let info = &in_flight.info;
+        let segments = in_flight.segments.iter();
+        let of_snapshots = segments.filter(|segment| info.snapshot_of.contains(&segment.view));
+        Some(Gap {
+            cause: reload.cause?.name().into(),
+            lower: self.committed?,
+            upper: info.upper,
+            resync: !reload.resync_of.is_empty(),
+            rows: of_snapshots.map(|segment| segment.rows as u64).sum(),
+        })
+    }
+
+    pub(in crate::session) fn handle_ledger(
+        &mut self,
+        now: Now,
+        report: Report,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        match report {
+            Report::Opened(status) => self.ledger.opened = Some(status),
+            Report::Prepared {
+                rows,
+                bytes,
+                differing,
+            } => {
+                if let State::Writing(in_flight) = &mut self.state
+                    && in_flight.purpose == Purpose::Batch
+                {
+                    in_flight.prepared = Some((rows, bytes));
+                    if let Some(gap) = in_flight.gap.as_mut().filter(|gap| gap.resync) {
+                        gap.rows = differing;
+                    }
+                }
+            }
+            Report::Restart(why) => {
+                let error = SessionError::Ledger(why);
+                if !self.retries.again(&config.retry, now) {
+                    return self.spent(error);
+                }
+                out.push_back(Command::Tell(Notice::Retrying {
+                    error,
+                    wait: Now::ZERO,
+                    failures: self.retries.failures(),
+                    is_first: false,
+                }));
+                return self.abandon();
+            }
+            Report::Failed(why) => return Outcome::Failed(SessionError::Ledger(why)),
+        }
+        Outcome::Nothing
+    }
+}

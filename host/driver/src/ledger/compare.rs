@@ -1,0 +1,291 @@
+//! Reads one view of a batch into ledger entries, and computes its difference from the ledger.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use mz_sink_core::batch::{Access, BatchRows};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::ledger::{Fingerprints, Layout, RowCodec, Run, State, Table, Version};
+use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_core::types::{Frontier, Timestamp, View};
+
+use super::Error;
+use super::log::{Log, Sorter};
+use super::scan::Scan;
+use super::spool::Spool;
+use crate::batch::{BatchReader, lost};
+
+/// The memory of one fingerprint, with its share of the index.
+const FINGERPRINT_BYTES: u64 = 9;
+
+/// The bytes of a timestamp and an ordinal.
+const POSITION_BYTES: usize = 12;
+
+/// One view of a batch.
+pub(super) struct ViewRows<'a> {
+    pub(super) log: &'a mut Log,
+    pub(super) reader: &'a mut BatchReader,
+    pub(super) index: u32,
+    pub(super) view: &'a View,
+    pub(super) layout: Layout,
+    /// `buffer.memory`.
+    pub(super) memory: usize,
+}
+
+impl ViewRows<'_> {
+    pub(super) fn codec(&self) -> RowCodec {
+        RowCodec::new(self.view, &self.layout, self.log.manifest.seed)
+    }
+
+    pub(super) fn sorter(&self) -> Sorter {
+        Sorter::new(sort_memory(self.memory))
+    }
+
+    fn empty_chunk(&self) -> Chunk {
+        Chunk::new(self.index, self.view.columns.iter().map(|c| &c.ty))
+    }
+
+    async fn next(&mut self) -> Result<Option<Arc<Chunk>>, Error> {
+        if !self.reader.is_in_view(self.index) {
+            return Ok(None);
+        }
+        // A large view must not keep the thread from other sinks.
+        tokio::task::consume_budget().await;
+        poll_fn(|context| self.reader.poll_ready(context, Access::Next(CHUNK_BYTES))).await;
+        let next = self.reader.next(CHUNK_BYTES).map_err(lost)?;
+        Ok(next.map(|(_, chunk)| chunk))
+    }
+
+    /// Stages an entry for each row.
+    pub(super) async fn record(&mut self) -> Result<Vec<Run>, Error> {
+        let (mut codec, mut sorter, mut key) = (self.codec(), self.sorter(), Vec::new());
+        self.reader.seek_view(self.index);
+        while let Some(chunk) = self.next().await? {
+            for row in 0..chunk.rows() {
+                codec.key(&chunk, row, &mut key);
+                let version = codec.version(&chunk, row);
+                sorter.push(self.log, &key, version).await?;
+            }
+        }
+        sorter.finish(self.log).await
+    }
+
+    /// Stages an entry for each row of a snapshot at `time`, and spools a delete for each key of
+    /// `table` that it lacks.
+    pub(super) async fn record_with_deletes(
+        &mut self,
+        table: &Table,
+        time: Timestamp,
+        spool: &mut Spool,
+    ) -> Result<Vec<Run>, Error> {
+        let mut marks = self.sorter();
+        marks.runs = self.record().await?;
+        if !table.runs.is_empty() {
+            let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum();
+            let deleted = Deletes {
+                table,
+                time,
+                is_kept: &|_, _| false,
+            };
+            self.delete(deleted, &mut marks, &mut ordinal, spool)
+                .await?;
+        }
+        marks.finish(self.log).await
+    }
+
+    /// Spools the rows of a snapshot at `time` that differ from `table`, and deletes for the keys that
+    /// it lacks. Returns their entries, and those of all rows if the table's layout is outdated.
+    pub(super) async fn resync_by_key(
+        &mut self,
+        table: &Table,
+        time: Timestamp,
+        spool: &mut Spool,
+    ) -> Result<(Vec<Run>, Option<Vec<Run>>), Error> {
+        // If a column is gone or has another text form, no digest matches and every row is sent.
+        let mut old_codec = (table.layout != self.layout && self.layout.extends(&table.layout))
+            .then(|| RowCodec::new(self.view, &table.layout, self.log.manifest.seed));
+        let mut all = (table.layout != self.layout).then(|| self.sorter());
+        let (mut codec, mut marks) = (self.codec(), self.sorter());
+        let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);
+
+        let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
+        let passes = (entries * FINGERPRINT_BYTES).div_ceil(2 * self.memory.max(1) as u64);
+        let passes = passes.max(1);
+        for pass in 0..passes {
+            let is_in_pass = |key: &[u8]| Fingerprints::pass_of(key, passes) == pass;
+            let mut delivered = self.fingerprints(table, is_in_pass).await?;
+            self.reader.seek_view(self.index);
+            while let Some(chunk) = self.next().await? {
+                for row in 0..chunk.rows() {
+                    codec.key(&chunk, row, &mut key);
+                    if !is_in_pass(&key) {
+                        continue;
+                    }
+                    let version = codec.version(&chunk, row);
+                    if let Some(all) = &mut all {
+                        all.push(self.log, &key, version).await?;
+                    }
+                    let old = old_codec.as_mut().map(|codec| codec.version(&chunk, row));
+                    if let State::Present(digest) = old.unwrap_or(version).state
+                        && delivered.find(Fingerprints::of(&key, digest))
+                    {
+                        continue;
+                    }
+                    marks.push(self.log, &key, version).await?;
+                    open.push_from(&chunk, row);
+                    open.ordinals.pop();
+                    open.ordinals.push(ordinal);
+                    ordinal = ordinal.saturating_add(1);
+                    spool.take_if_full(&mut open)?;
+                }
+            }
+            spool.take(&mut open)?;
+            let is_kept = |key: &[u8], state| match state {
+                _ if !is_in_pass(key) => true,
+                State::Present(digest) => delivered.was_found(Fingerprints::of(key, digest)),
+                _ => false,
+            };
+            let deleted = Deletes {
+                table,
+                time,
+                is_kept: &is_kept,
+            };
+            self.delete(deleted, &mut marks, &mut ordinal, spool)
+                .await?;
+        }
+        let all = match all {
+            Some(all) => Some(all.finish(self.log).await?),
+            None => None,
+        };
+        Ok((marks.finish(self.log).await?, all))
+    }
+
+    async fn fingerprints(
+        &mut self,
+        table: &Table,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Fingerprints, Error> {
+        let mut fingerprints = Vec::new();
+        let mut scan = Scan::open(self.log, &table.runs, None).await?;
+        while scan.advance(self.log).await? {
+            if let Some(State::Present(digest)) = scan.versions.first().map(|it| it.state)
+                && is_wanted(&scan.key)
+            {
+                fingerprints.push(Fingerprints::of(&scan.key, digest));
+            }
+        }
+        Ok(Fingerprints::new(fingerprints))
+    }
+
+    /// Spools and marks a delete for each key that may be in the target, has no entry in `marks` and
+    /// is not kept.
+    async fn delete(
+        &mut self,
+        deletes: Deletes<'_>,
+        marks: &mut Sorter,
+        ordinal: &mut u32,
+        spool: &mut Spool,
+    ) -> Result<(), Error> {
+        marks.flush(self.log).await?;
+        let mut marked = Scan::open(self.log, &marks.runs, None).await?;
+        let mut has_mark = marked.advance(self.log).await?;
+        let mut scan = Scan::open(self.log, &deletes.table.runs, None).await?;
+        let (codec, mut open) = (self.codec(), self.empty_chunk());
+        while scan.advance(self.log).await? {
+            let state = scan.versions.first().map_or(State::Deleted, |it| it.state);
+            if state == State::Deleted || (deletes.is_kept)(&scan.key, state) {
+                continue;
+            }
+            while has_mark && marked.key < scan.key {
+                has_mark = marked.advance(self.log).await?;
+            }
+            if has_mark && marked.key == scan.key {
+                continue;
+            }
+            if codec
+                .push_row(&scan.key, (deletes.time, *ordinal, -1), &mut open)
+                .is_err()
+            {
+                // Only an operator can accept a narrowed key.
+                tracing::warn!(view = %self.view.name, "a delivered key does not fit the new key type, so its delete is not sent");
+                continue;
+            }
+            *ordinal = ordinal.saturating_add(1);
+            let version = Version::new(deletes.time, State::Deleted);
+            marks.push(self.log, &scan.key, version).await?;
+            spool.take_if_full(&mut open)?;
+        }
+        spool.take(&mut open)
+    }
+
+    /// The resync of the diff envelope. Changes that were in flight are spooled again unchanged, so
+    /// that they keep their idempotency keys and count once. The rest of the difference follows at
+    /// `time`. Returns the entries of that rest.
+    pub(super) async fn resync_by_count(
+        &mut self,
+        table: &Table,
+        (committed, time): (Frontier, Timestamp),
+        spool: &mut Spool,
+    ) -> Result<Vec<Run>, Error> {
+        let runs = [table.runs.clone(), self.record().await?].concat();
+        let (mut marks, mut by_time) = (self.sorter(), self.sorter());
+        let mut scan = Scan::open(self.log, &runs, Some(committed)).await?;
+        let (mut next_ordinal, mut positioned) = (0_u32, Vec::new());
+        while scan.advance(self.log).await? {
+            let (mut missing, mut changes) = (0_i64, Vec::new());
+            for version in &scan.versions {
+                let State::Counted { diff, ordinal } = version.state else {
+                    continue;
+                };
+                missing = missing.saturating_add(if version.time == time { diff } else { -diff });
+                changes.extend(
+                    (committed..time)
+                        .contains(&version.time)
+                        .then_some((*version, ordinal)),
+                );
+            }
+            if missing != 0 {
+                let (diff, ordinal) = (missing, next_ordinal);
+                let version = Version::new(time, State::Counted { diff, ordinal });
+                next_ordinal = next_ordinal.saturating_add(1);
+                marks.push(self.log, &scan.key, version).await?;
+                changes.push((version, ordinal));
+            }
+            for (version, ordinal) in changes {
+                positioned.clear();
+                positioned.extend(version.time.to_be_bytes());
+                positioned.extend(ordinal.to_be_bytes());
+                positioned.extend(&scan.key);
+                by_time.push(self.log, &positioned, version).await?;
+            }
+        }
+
+        let runs = by_time.finish(self.log).await?;
+        let mut scan = Scan::open(self.log, &runs, None).await?;
+        let (codec, mut open) = (self.codec(), self.empty_chunk());
+        while scan.advance(self.log).await? {
+            for version in &scan.versions {
+                if let State::Counted { diff, ordinal } = version.state {
+                    let key = &scan.key[POSITION_BYTES..];
+                    codec.push_row(key, (version.time, ordinal, diff), &mut open)?;
+                }
+            }
+            spool.take_if_full(&mut open)?;
+        }
+        spool.take(&mut open)?;
+        marks.finish(self.log).await
+    }
+}
+
+/// Which keys of a table get a delete.
+#[derive(Clone, Copy)]
+struct Deletes<'a> {
+    table: &'a Table,
+    time: Timestamp,
+    is_kept: &'a (dyn Fn(&[u8], State) -> bool + Sync),
+}
+
+/// The memory in which entries are sorted, given `buffer.memory`.
+pub(super) fn sort_memory(memory: usize) -> usize {
+    memory / 4
+}

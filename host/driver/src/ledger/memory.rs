@@ -1,0 +1,67 @@
+//! A ledger store in memory, for tests and simulations.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::store::{LedgerStore, StoreFuture, StoredManifest, Update};
+
+#[derive(Clone, Debug, Default)]
+struct Content {
+    manifest: Option<StoredManifest>,
+    pages: BTreeMap<u64, Vec<u8>>,
+}
+
+/// Clones share one ledger.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryLedger(Arc<Mutex<Content>>);
+
+impl MemoryLedger {
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// An independent copy.
+    #[must_use]
+    pub fn backup(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.content().clone())))
+    }
+
+    /// Replaces the content with that of a backup.
+    pub fn restore(&self, backup: &Self) {
+        let content = backup.content().clone();
+        *self.content() = content;
+    }
+
+    /// The manifest, if there is one.
+    pub fn manifest(&self) -> Option<StoredManifest> {
+        self.content().manifest.clone()
+    }
+}
+
+impl LedgerStore for MemoryLedger {
+    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+        Box::pin(ready(Ok(self.manifest())))
+    }
+
+    fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>> {
+        Box::pin(ready(Ok(self.content().pages.get(&id).cloned())))
+    }
+
+    fn commit(&mut self, update: Update) -> StoreFuture<'_, bool> {
+        let mut content = self.content();
+        let applies = content.manifest.as_ref().map(|it| &it.version) == update.expected.as_ref();
+        if applies {
+            content.manifest = Some(update.manifest);
+            let is_deleted = |id: &u64| update.delete.iter().any(|range| range.contains(id));
+            content.pages.retain(|id, _| !is_deleted(id));
+            content.pages.extend(update.pages);
+        }
+        Box::pin(ready(Ok(applies)))
+    }
+
+    fn remove(&mut self) -> StoreFuture<'_, ()> {
+        *self.content() = Content::default();
+        Box::pin(ready(Ok(())))
+    }
+}

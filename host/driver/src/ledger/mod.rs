@@ -1,0 +1,382 @@
+//! Keeps the [ledger](mz_sink_core::ledger) around the sink's writes. Internal to the host; not a
+//! stable API.
+//!
+//! ```text
+//!   fence ──> record the batch ──> read the checkpoint again ──> sink.write ──> confirm, merge
+//!             (a resync compares here)
+//! ```
+
+mod compare;
+mod log;
+mod memory;
+mod record;
+mod rejections;
+mod scan;
+mod spool;
+mod store;
+mod tee;
+
+use std::sync::Arc;
+
+use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::{
+    self, Corrupt, Layout, LedgerBug, Manifest, Mode, Plan, Report, RowCodec, Status, Table,
+    has_ledger_bug,
+};
+use mz_sink_core::session::{Event, SessionConfig, Write};
+use mz_sink_core::types::{Envelope, Guarantee};
+use tracing::Instrument as _;
+
+pub use memory::MemoryLedger;
+pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+
+use crate::batch::Prepare;
+use crate::sink::Sink;
+use log::Log;
+use record::Pending;
+use rejections::Rejections;
+use tee::Tee;
+
+/// Reads the sink's dead letters. May block.
+pub type ReadDeadLetters = Box<dyn Fn() -> Result<Vec<Entry>, String> + Send + Sync>;
+
+/// The ledger of a run.
+#[non_exhaustive]
+pub struct LedgerOptions {
+    /// Where it is kept.
+    pub store: Box<dyn LedgerStore>,
+    /// The quota. A merge needs as much again while it runs.
+    pub max_bytes: u64,
+    /// A rebuild puts these keys in doubt.
+    pub dead_letters: ReadDeadLetters,
+}
+
+impl LedgerOptions {
+    /// A ledger without a quota, for a sink that keeps no dead letters.
+    pub fn new(store: impl LedgerStore) -> Self {
+        Self::boxed(Box::new(store))
+    }
+
+    /// The same for a store that is chosen at run time.
+    pub fn boxed(store: Box<dyn LedgerStore>) -> Self {
+        Self {
+            store,
+            max_bytes: u64::MAX,
+            dead_letters: Box::new(|| Ok(Vec::new())),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("the sink failed")]
+    Sink(SinkError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("another worker has taken the ledger")]
+    Displaced,
+    #[error("the ledger would exceed ledger.max_size ({0} bytes); raise that setting")]
+    Full(u64),
+    /// The session must look at the ledger again.
+    #[error("{0}")]
+    Outdated(&'static str),
+    #[error("a resync is impossible, because {0}")]
+    CannotResync(String),
+    #[error("the difference could not be spilled to disk: {0}")]
+    Spill(String),
+    #[error("the ledger cannot be rebuilt, because the dead letters cannot be read: {0}")]
+    DeadLetters(String),
+}
+
+impl From<SinkError> for Error {
+    fn from(error: SinkError) -> Self {
+        Self::Sink(error)
+    }
+}
+
+impl From<Corrupt> for Error {
+    fn from(_: Corrupt) -> Self {
+        Self::Store(StoreError::Corrupt)
+    }
+}
+
+pub(crate) struct Ledger {
+    log: Log,
+    dead_letters: ReadDeadLetters,
+    sink_id: String,
+    envelope: Envelope,
+    sends_events: bool,
+    is_transactional: bool,
+    memory: usize,
+    spill: u64,
+    pending: Option<Pending>,
+    rejections: Option<Arc<Rejections>>,
+    /// Why this worker continues without a ledger.
+    unavailable: Option<String>,
+}
+
+impl Ledger {
+    pub(crate) fn new(options: LedgerOptions, config: &SessionConfig, seed: u64) -> Self {
+        Self {
+            log: Log::new(options.store, seed, options.max_bytes),
+            dead_letters: options.dead_letters,
+            sink_id: config.sink_id.clone(),
+            envelope: config.envelope,
+            sends_events: config.guarantee == Guarantee::AtLeastOnce,
+            is_transactional: config.guarantee == Guarantee::Transactional,
+            memory: config.memory_bytes,
+            spill: config.spill_bytes,
+            pending: None,
+            rejections: None,
+            unavailable: None,
+        }
+    }
+
+    /// Compares the ledger with the checkpoint of a sink that was just opened. This changes nothing, so a
+    /// standby does not disturb the active worker.
+    pub(crate) async fn inspect(
+        &mut self,
+        sink: &mut impl Sink,
+        stored: &mut Option<String>,
+    ) -> Result<Status, SinkError> {
+        self.observe(stored.as_deref()).await;
+        if let Some(why) = &self.unavailable {
+            return Ok(Status::Unavailable(why.clone()));
+        }
+        let tag = stored.as_deref().and_then(ledger::tag);
+        let manifest = match self.log.store.load(tag.as_deref()).await {
+            Ok(loaded) => loaded.and_then(|it| Manifest::parse(&it.json).ok()),
+            Err(StoreError::Corrupt) => None,
+            Err(StoreError::Transient(why)) => return Err(retryable(why)),
+            Err(StoreError::Unusable(why)) => return Ok(Status::Unavailable(why)),
+        };
+        let Some(manifest) = manifest.filter(|it| !it.tables.is_empty()) else {
+            return Ok(Status::Missing);
+        };
+        if manifest.belongs_to(tag.as_deref()) {
+            let latest = manifest.latest;
+            return Ok(Status::Valid { latest });
+        }
+        if stored.is_none() {
+            // Another worker may have started since the checkpoint was read.
+            *stored = sink.checkpoint().await?;
+        }
+        Ok(Status::Mismatched)
+    }
+
+    /// Confirms the pending batch if `stored` is its checkpoint. A failure leaves its keys in doubt.
+    pub(crate) async fn observe(&mut self, stored: Option<&str>) {
+        let is_committed =
+            |it: &mut Pending| stored.and_then(ledger::tag).as_ref() == Some(&it.tag);
+        if let Some(pending) = self.pending.take_if(is_committed)
+            && let Err(error) = self.confirm(pending).await
+        {
+            self.log.release();
+            if !matches!(error, Error::Displaced) {
+                tracing::warn!(sink_id = %self.sink_id, "the ledger was not updated after a commit: {error}");
+            }
+        }
+    }
+
+    /// Writes a batch. Returns the event that ends the write.
+    pub(crate) async fn write(
+        &mut self,
+        sink: &mut impl Sink,
+        prepare: &Prepare,
+        write: Write,
+        plan: &Plan,
+        report: impl FnOnce(Report),
+    ) -> Event {
+        self.observe(write.expected.as_deref()).await;
+        let next = write.next.clone();
+        match self.try_write(sink, prepare, &write, plan, report).await {
+            Ok(()) => {
+                self.observe(Some(&next)).await;
+                Event::Written(Ok(()))
+            }
+            Err(Error::Sink(error)) => Event::Written(Err(error)),
+            Err(error) => self.recover(sink, &write, plan, error).await,
+        }
+    }
+
+    async fn try_write(
+        &mut self,
+        sink: &mut impl Sink,
+        prepare: &Prepare,
+        write: &Write,
+        plan: &Plan,
+        report: impl FnOnce(Report),
+    ) -> Result<(), Error> {
+        if self.unavailable.is_some() {
+            return Err(Error::Outdated("the ledger is no longer kept"));
+        }
+        let expected = write.expected.as_deref();
+        let kept = self.pending.take().filter(|it| it.tag == plan.tag);
+        let pending = match kept {
+            Some(pending) => pending,
+            None => {
+                let tag = expected.and_then(ledger::tag);
+                self.fence(sink, expected, tag.as_deref()).await?;
+                let recorded = self.record(prepare, write, plan, tag);
+                recorded.instrument(tracing::debug_span!("ledger")).await?
+            }
+        };
+        let rejections = self.rejections.take().filter(|it| it.tag == plan.tag);
+        let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
+            Arc::new(Rejections::new(
+                plan.tag.clone(),
+                prepare.dead_letters.clone(),
+            ))
+        }));
+        let prepare = Prepare {
+            dead_letters: rejections.clone(),
+            ..prepare.clone()
+        };
+        let pending = self.pending.insert(pending);
+        let (reader, prepared) = pending.batch(&prepare, write, plan)?;
+        let teed = pending.teed.clone();
+        report(prepared);
+
+        // A successor with a ledger of its own relies on this: no worker sends rows that it has read
+        // after that successor's claim.
+        let is_checked = self.is_transactional || sink.checks_checkpoint_first();
+        let skips = has_ledger_bug(LedgerBug::NoSecondRead) || has_ledger_bug(LedgerBug::NoFence);
+        if !is_checked && !skips {
+            check_checkpoint(sink, expected).await?;
+        }
+        let (expected, next) = (write.expected.clone(), write.next.clone());
+        if teed.is_empty() {
+            let written = sink.write(Box::new(reader), expected, next);
+            return Ok(written.instrument(tracing::info_span!("write")).await?);
+        }
+
+        let seed = self.log.manifest.seed;
+        let layout = |index: u32| Layout::of(&write.views[index as usize], self.envelope);
+        let codec = |index: &u32| {
+            let view = &write.views[*index as usize];
+            (*index, RowCodec::new(view, &layout(*index), seed))
+        };
+        let codecs = teed.iter().map(codec).collect();
+        let tee = Tee::new(codecs, seed, compare::sort_memory(self.memory));
+        let rows = reader.info().rows;
+        let writing = async {
+            let written = sink.write(tee.wrap(reader), expected, next);
+            let written = written.instrument(tracing::info_span!("write")).await;
+            (written, tee.finish())
+        };
+        let ((written, pulled), staged) = tokio::join!(biased; writing, tee.stage(&mut self.log));
+        match (staged, &mut self.pending) {
+            (Ok(mut runs), Some(pending)) if pulled == rows => {
+                for index in std::mem::take(&mut pending.teed) {
+                    let table = Table::new(layout(index), runs.remove(&index).unwrap_or_default());
+                    let name = write.views[index as usize].name.clone();
+                    pending.replacements.insert(name, table);
+                }
+            }
+            // The ledger does not list this batch's tag, so it is invalid if the batch has committed.
+            (staged, _) => {
+                self.pending = None;
+                if let Err(error) = staged {
+                    self.log.release();
+                    tracing::warn!(sink_id = %self.sink_id, "the snapshot was not recorded in the ledger: {error}");
+                }
+            }
+        }
+        Ok(written?)
+    }
+
+    /// Takes the ledger from any earlier worker. Only the owner of the checkpoint may do that, and a
+    /// later owner's update makes this one fail.
+    async fn fence(
+        &mut self,
+        sink: &mut impl Sink,
+        expected: Option<&str>,
+        tag: Option<&str>,
+    ) -> Result<(), Error> {
+        let is_unchecked = has_ledger_bug(LedgerBug::NoFence);
+        if self.log.is_fenced_in() && !is_unchecked {
+            return Ok(());
+        }
+        let loaded = self.log.store.load(tag).await;
+        if !is_unchecked {
+            check_checkpoint(sink, expected).await?;
+        }
+        if loaded == Err(StoreError::Corrupt) {
+            self.log.store.remove().await?;
+            return self.log.fence(None).await;
+        }
+        self.log.fence(loaded?).await
+    }
+
+    /// Decides what follows from a ledger error. The sink was not called.
+    async fn recover(
+        &mut self,
+        sink: &mut impl Sink,
+        write: &Write,
+        plan: &Plan,
+        error: Error,
+    ) -> Event {
+        self.pending = None;
+        let message = error.to_string();
+        // Without its ledger, an event sink could not close the next gap.
+        let must_keep = self.sends_events && plan.mode == Mode::Append;
+        let (clears, report) = match error {
+            Error::Displaced => {
+                let checked = check_checkpoint(sink, write.expected.as_deref()).await;
+                return Event::Written(checked.and(Err(retryable(message))));
+            }
+            Error::Sink(error) => return Event::Written(Err(error)),
+            Error::Store(StoreError::Transient(_)) | Error::Spill(_) => {
+                self.log.release();
+                return Event::Written(Err(retryable(message)));
+            }
+            Error::Outdated(_) => (false, Report::Restart(message)),
+            Error::CannotResync(_) if must_keep => {
+                let advice = "Otherwise, run `mz-wasm-sink resnapshot` to send every row again";
+                (false, Report::Failed(format!("{message}. {advice}")))
+            }
+            Error::Store(StoreError::Corrupt) | Error::CannotResync(_) => {
+                (true, Report::Restart(message))
+            }
+            _ if must_keep => (false, Report::Failed(message)),
+            _ => {
+                self.unavailable = Some(message.clone());
+                (true, Report::Restart(message))
+            }
+        };
+        if clears {
+            self.clear(sink, write.expected.as_deref()).await;
+        }
+        self.log.release();
+        Event::Ledger(report)
+    }
+
+    /// Empties the ledger, unless a successor has taken it: pages also vanish when that one merges
+    /// them. After a failure, the same error comes again.
+    async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
+        let tag = expected.and_then(ledger::tag);
+        if self.fence(sink, expected, tag.as_deref()).await.is_ok()
+            && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear().await
+        {
+            drop(self.log.store.remove().await);
+        }
+    }
+}
+
+async fn check_checkpoint(sink: &mut impl Sink, expected: Option<&str>) -> Result<(), SinkError> {
+    let found = sink.checkpoint().await?;
+    if found.as_deref() == expected {
+        Ok(())
+    } else {
+        Err(SinkError::Conflict(found))
+    }
+}
+
+fn retryable(message: String) -> SinkError {
+    SinkError::Retryable(Failure {
+        code: "ledger".into(),
+        message,
+        retry_after_ms: None,
+    })
+}

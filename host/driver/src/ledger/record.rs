@@ -1,0 +1,287 @@
+//! The two steps around a write: record the batch before its effects, and confirm it after its commit.
+
+use std::collections::BTreeMap;
+
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::ledger::{
+    Corrupt, Layout, LedgerBug, Mode, Plan, Report, Run, State, Table, Version, has_ledger_bug,
+};
+use mz_sink_core::release::STREAMED;
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Envelope, Frontier};
+
+use super::compare::{ViewRows, sort_memory};
+use super::log::Sorter;
+use super::spool::Spool;
+use super::{Error, Ledger};
+use crate::batch::{BatchReader, Prepare};
+use crate::disk::blocking;
+
+/// A batch that is recorded, and not known to be committed.
+pub(super) struct Pending {
+    pub(super) tag: String,
+    upper: Frontier,
+    /// Its listed runs, which are unconfirmed.
+    marks: Vec<Run>,
+    /// Staged tables that replace those of the same names once it is committed.
+    pub(super) replacements: BTreeMap<String, Table>,
+    /// Snapshots that are recorded while the sink pulls them.
+    pub(super) teed: Vec<u32>,
+    spool: Spool,
+}
+
+impl Pending {
+    /// The batch as the sink gets it.
+    pub(super) fn batch(
+        &self,
+        prepare: &Prepare,
+        write: &Write,
+        plan: &Plan,
+    ) -> Result<(BatchReader, Report), Error> {
+        let is_rebuild = plan.mode == Mode::Rebuild;
+        let is_replaced = |view: &u32| is_rebuild || plan.resync_of.contains(view);
+        let mut segments = write.segments.clone();
+        // The placeholders of streamed views determine the positions of those that follow them.
+        segments.retain(|segment| segment.id == STREAMED || !is_replaced(&segment.view));
+        segments.extend(self.spool.segments.iter().cloned());
+        segments.sort_by_key(|segment| segment.view);
+        let sent = || {
+            let segments = segments.iter();
+            segments.filter(|it| it.id != STREAMED || !is_replaced(&it.view))
+        };
+        let (rows, bytes) = (
+            sent().map(|segment| segment.rows as u64).sum(),
+            sent().map(|segment| segment.bytes as u64).sum(),
+        );
+        let of_resync = sent().filter(|segment| is_replaced(&segment.view));
+        let differing = of_resync.map(|segment| segment.rows as u64).sum();
+
+        let mut info = BatchInfo {
+            bytes,
+            ..write.info.clone()
+        };
+        info.snapshot_of.retain(|view| !is_replaced(view));
+        if info.snapshot_of.len() < write.info.snapshot_of.len() {
+            info.lower = info.committed.unwrap_or(info.lower);
+        }
+        let mut reader = prepare.batch(&Write {
+            info,
+            views: write.views.clone(),
+            segments,
+            net: write.net,
+            expected: None,
+            next: String::new(),
+        })?;
+        reader.replace_snapshots(is_replaced, plan.resync_of.clone());
+        let report = Report::Prepared {
+            rows,
+            bytes,
+            differing,
+        };
+        Ok((reader, report))
+    }
+}
+
+impl Ledger {
+    /// Durably puts the keys of a batch in doubt. `committed` is the tag of the stored checkpoint.
+    pub(super) async fn record(
+        &mut self,
+        prepare: &Prepare,
+        write: &Write,
+        plan: &Plan,
+        committed: Option<String>,
+    ) -> Result<Pending, Error> {
+        self.log.discard_staged();
+        self.begin(write, plan, committed.as_deref()).await?;
+        let mut pending = Pending {
+            tag: plan.tag.clone(),
+            upper: write.info.upper,
+            marks: Vec::new(),
+            replacements: BTreeMap::new(),
+            teed: Vec::new(),
+            spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
+        };
+        let mut reader = prepare.batch(&Write {
+            info: write.info.clone(),
+            views: write.views.clone(),
+            segments: write.segments.clone(),
+            net: false,
+            expected: None,
+            next: String::new(),
+        })?;
+        let mut tables = BTreeMap::new();
+        for (view, index) in write.views.iter().zip(0..) {
+            let table = self.record_view(&mut reader, write, plan, index, &mut pending);
+            tables.extend(table.await?.map(|table| (view.name.clone(), table)));
+        }
+
+        let manifest = &mut self.log.manifest;
+        manifest.tables = tables;
+        manifest.tags = committed
+            .filter(|_| plan.mode == Mode::Append)
+            .into_iter()
+            .collect();
+        // Entries that are staged during the write could be lost although it commits.
+        manifest
+            .tags
+            .extend(pending.teed.is_empty().then(|| plan.tag.clone()));
+        let times = write.segments.iter().map(|segment| segment.max);
+        let snapshot = (!write.info.snapshot_of.is_empty()).then(|| write.info.upper - 1);
+        manifest.latest = times.chain(snapshot).fold(manifest.latest, u64::max);
+        let listed = pending.marks.iter().map(|run| run.bytes).sum();
+        self.log.publish(listed, true).await?;
+        Ok(pending)
+    }
+
+    /// Checks that the ledger is what the session takes it for.
+    async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
+        let is_versioned = !plan.resync_of.is_empty()
+            || (self.deletes_in_snapshots() && !write.info.snapshot_of.is_empty());
+        let manifest = &mut self.log.manifest;
+        match plan.mode {
+            Mode::Append if !manifest.belongs_to(tag) => Err(Error::Outdated(
+                "the ledger no longer matches the checkpoint",
+            )),
+            Mode::Append if is_versioned && write.info.upper <= manifest.latest + 1 => {
+                Err(Error::Outdated(
+                    "the ledger has entries that are later than the rows that were read",
+                ))
+            }
+            Mode::Append => Ok(()),
+            // An event sink gets deletes for whatever it may have sent.
+            Mode::Reset if is_versioned => {
+                let tables = manifest.tables.values_mut();
+                for run in tables.flat_map(|table| &mut table.runs) {
+                    run.confirmed = false;
+                }
+                manifest.tags.clear();
+                Ok(())
+            }
+            _ => self.log.clear().await,
+        }
+    }
+
+    fn deletes_in_snapshots(&self) -> bool {
+        self.sends_events && self.envelope == Envelope::Upsert
+    }
+
+    /// Returns the view's table with the new entries; `None` if it has none yet.
+    async fn record_view(
+        &mut self,
+        reader: &mut BatchReader,
+        write: &Write,
+        plan: &Plan,
+        index: u32,
+        pending: &mut Pending,
+    ) -> Result<Option<Table>, Error> {
+        let view = &write.views[index as usize];
+        let layout = Layout::of(view, self.envelope);
+        let stored = self.log.manifest.tables.get(&view.name).cloned();
+        let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
+        let deletes_in_snapshots = self.deletes_in_snapshots();
+        let mut rows = ViewRows {
+            log: &mut self.log,
+            reader,
+            index,
+            view,
+            layout: layout.clone(),
+            memory: self.memory,
+        };
+        let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
+        let (mut table, marks) = if plan.mode == Mode::Rebuild {
+            let (mut runs, codec) = (rows.record().await?, rows.codec());
+            let mut doubts = rows.sorter();
+            if self.envelope == Envelope::Upsert {
+                let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
+                let of_view = letters.iter().filter(|letter| letter.view == view.name);
+                for key in of_view.filter_map(|it| codec.key_of_texts(view, it.text.as_ref()?)) {
+                    let version = Version::new(time, State::Rejected);
+                    doubts.push(&mut self.log, &key, version).await?;
+                }
+            }
+            runs.extend(doubts.finish(&mut self.log).await?);
+            // The target already holds these rows.
+            runs.iter_mut().for_each(|run| run.confirmed = true);
+            (Table::new(layout, Vec::new()), runs)
+        } else if plan.resync_of.contains(&index) {
+            let table = comparable.ok_or_else(|| {
+                Error::CannotResync(format!(
+                    "the columns that identify a row of {} have changed",
+                    view.name
+                ))
+            })?;
+            let marks = if self.envelope == Envelope::Upsert {
+                let (marks, all) = rows.resync_by_key(&table, time, spool).await?;
+                let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
+                pending.replacements.extend(replacement);
+                marks
+            } else {
+                let committed = write.info.committed.unwrap_or_default();
+                rows.resync_by_count(&table, (committed, time), spool)
+                    .await?
+            };
+            (table, marks)
+        } else if !write.info.snapshot_of.contains(&index) {
+            // Digests in an earlier layout match no row any more, so they count as doubts.
+            let table = comparable.ok_or(Corrupt)?;
+            (Table::new(layout, table.runs), rows.record().await?)
+        } else if deletes_in_snapshots {
+            let table = Table::new(layout, comparable.unwrap_or_default().runs);
+            let marks = rows.record_with_deletes(&table, time, spool).await?;
+            (table, marks)
+        } else {
+            pending.teed.push(index);
+            return Ok(stored);
+        };
+        if has_ledger_bug(LedgerBug::NoMark) && plan.mode == Mode::Append {
+            let runs = [table.runs.clone(), marks].concat();
+            let complete = Table::new(table.layout.clone(), runs);
+            pending
+                .replacements
+                .entry(view.name.clone())
+                .or_insert(complete);
+        } else {
+            table.runs.extend(marks.iter().cloned());
+            pending.marks.extend(marks);
+        }
+        Ok(Some(table))
+    }
+
+    /// Records that the batch is committed, and merges runs if that is due.
+    pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
+        let collects = !pending.replacements.is_empty() || !pending.spool.segments.is_empty();
+        let mut tables = self.log.manifest.tables.clone();
+        for run in tables.values_mut().flat_map(|table| &mut table.runs) {
+            run.confirmed |= pending.marks.contains(run);
+        }
+        for (name, mut table) in pending.replacements {
+            table.runs.iter_mut().for_each(|run| run.confirmed = true);
+            tables.insert(name, table);
+        }
+        let mut listed = 0;
+        // Under the diff envelope a dead letter counts as delivered, because a replay adds it.
+        if let Some(rejections) = self.rejections.take()
+            && self.envelope == Envelope::Upsert
+        {
+            for (name, table) in &mut tables {
+                let mut doubts = Sorter::new(sort_memory(self.memory));
+                for (key, time) in rejections.take(name) {
+                    let version = Version::new(time, State::Rejected);
+                    doubts.push(&mut self.log, &key, version).await?;
+                }
+                let runs = doubts.finish(&mut self.log).await?;
+                listed += runs.iter().map(|run| run.bytes).sum::<u64>();
+                table.runs.extend(runs);
+            }
+        }
+        self.log.manifest.tables = tables;
+        self.log.manifest.tags = vec![pending.tag];
+        // Losing a confirmation only leaves keys in doubt, but losing a table would need a rebuild.
+        if collects {
+            self.log.publish_and_collect(true).await?;
+        } else {
+            self.log.publish(listed, false).await?;
+        }
+        self.log.compact(pending.upper).await
+    }
+}

@@ -1,0 +1,87 @@
+//! Merges runs into one sequence of keys, with one page of each run in memory.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use mz_sink_core::ledger::{PageReader, Run, Version, reduce};
+use mz_sink_core::types::Frontier;
+
+use super::Error;
+use super::log::Log;
+
+struct Cursor {
+    /// Its pages are those that were not read yet.
+    run: Run,
+    page: PageReader,
+    /// The entry whose key is in the heap.
+    version: Option<Version>,
+}
+
+pub(super) struct Scan {
+    cursors: Vec<Cursor>,
+    heap: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
+    committed: Option<Frontier>,
+    /// The current key.
+    pub(super) key: Vec<u8>,
+    /// Its entries after [`reduce`], which may be none.
+    pub(super) versions: Vec<Version>,
+}
+
+impl Scan {
+    /// `committed` is passed to [`reduce`].
+    pub(super) async fn open(
+        log: &mut Log,
+        runs: &[Run],
+        committed: Option<Frontier>,
+    ) -> Result<Self, Error> {
+        log.flush().await?;
+        let cursor = |run: &Run| Cursor {
+            run: run.clone(),
+            page: PageReader::default(),
+            version: None,
+        };
+        Ok(Self {
+            cursors: runs.iter().map(cursor).collect(),
+            // No key is empty, so the first step fills the cursors.
+            heap: (0..runs.len())
+                .map(|at| Reverse((Vec::new(), at)))
+                .collect(),
+            committed,
+            key: Vec::new(),
+            versions: Vec::new(),
+        })
+    }
+
+    /// Moves to the next key. Returns false at the end.
+    pub(super) async fn advance(&mut self, log: &mut Log) -> Result<bool, Error> {
+        self.versions.clear();
+        while let Some(mut top) = self.heap.peek_mut() {
+            let Reverse((key, at)) = &mut *top;
+            if self.versions.is_empty() {
+                self.key.clone_from(key);
+            } else if *key != self.key {
+                break;
+            }
+            let cursor = &mut self.cursors[*at];
+            self.versions.extend(cursor.version);
+            let mut next = cursor.page.next(key)?;
+            if next.is_none()
+                && let Some(id) = cursor.run.pages.next()
+            {
+                cursor.page = log.page(id).await?;
+                next = cursor.page.next(key)?;
+            }
+            cursor.version = if cursor.run.confirmed {
+                next
+            } else {
+                next.map(Version::unconfirmed)
+            };
+            if next.is_none() {
+                std::collections::binary_heap::PeekMut::pop(top);
+            }
+        }
+        let has_key = !self.versions.is_empty();
+        reduce(&mut self.versions, self.committed);
+        Ok(has_key)
+    }
+}

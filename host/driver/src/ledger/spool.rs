@@ -1,0 +1,84 @@
+//! Holds the rows that the ledger adds to a batch, so that every attempt gets the same ones.
+
+use std::sync::Arc;
+
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::release::{CHUNK_BYTES, Segment, SegmentId};
+
+use super::Error;
+use crate::disk::blocking;
+use crate::spill::Spill;
+
+/// Apart from the ids of held segments and of loads. There is one spool at a time.
+const FIRST_ID: SegmentId = 1 << 62;
+
+pub(super) struct Spool {
+    spill: Spill,
+    pub(super) segments: Vec<Segment>,
+    bytes: u64,
+    max_memory: u64,
+    max_bytes: u64,
+}
+
+impl Spool {
+    pub(super) fn new(spill: Spill, max_memory: usize, max_spill: u64) -> Self {
+        Self {
+            spill,
+            segments: Vec::new(),
+            bytes: 0,
+            max_memory: max_memory as u64,
+            max_bytes: max_spill.saturating_add(max_memory as u64),
+        }
+    }
+
+    /// Takes the rows of `open` once they fill a segment.
+    pub(super) fn take_if_full(&mut self, open: &mut Chunk) -> Result<(), Error> {
+        if open.byte_len() >= CHUNK_BYTES {
+            self.take(open)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn take(&mut self, open: &mut Chunk) -> Result<(), Error> {
+        let Some((&min, &max)) = open.timestamps.first().zip(open.timestamps.last()) else {
+            return Ok(());
+        };
+        let chunk = Arc::new(std::mem::replace(open, open.empty_like()));
+        let mut segment = Segment {
+            id: FIRST_ID + self.segments.len() as u64,
+            view: chunk.view,
+            rows: chunk.rows(),
+            bytes: chunk.byte_len(),
+            min,
+            max,
+            chunk: None,
+        };
+        self.bytes += segment.bytes as u64;
+        if self.bytes > self.max_bytes {
+            return Err(Error::CannotResync(
+                "the difference does not fit into buffer.spill; raise that setting".into(),
+            ));
+        }
+        if self.bytes <= self.max_memory {
+            segment.chunk = Some(chunk);
+        } else {
+            self.spill.add(segment.id, chunk);
+            blocking(|| self.spill.write(segment.id)).map_err(|error| {
+                self.spill.discard(&[segment.id]);
+                Error::Spill(error.to_string())
+            })?;
+        }
+        self.segments.push(segment);
+        Ok(())
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        let spilled = self.segments.iter().filter(|it| it.chunk.is_none());
+        let ids: Vec<_> = spilled.map(|segment| segment.id).collect();
+        if !ids.is_empty() {
+            self.spill.forget(&ids);
+        }
+    }
+}

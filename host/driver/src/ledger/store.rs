@@ -1,0 +1,62 @@
+//! The interface of ledger stores: one manifest with compare-and-set, and immutable pages.
+
+use std::ops::Range;
+use std::pin::Pin;
+
+/// The result of a store operation.
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
+
+/// Why a store operation failed. Never contains row values.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// A retry may succeed. An update may have been applied.
+    #[error("{0}")]
+    Transient(String),
+    /// The store's content is damaged. [`LedgerStore::remove`] makes it usable again.
+    #[error("the ledger is damaged")]
+    Corrupt,
+    /// A retry cannot help. The message says what to do.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+/// A manifest, with a version that is never used again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredManifest {
+    /// Compared by [`LedgerStore::commit`].
+    pub version: String,
+    /// The content.
+    pub json: String,
+}
+
+/// One atomic change.
+#[derive(Clone, Debug)]
+pub struct Update {
+    /// The version that must be stored; `None` if there must be no ledger.
+    pub expected: Option<String>,
+    /// Replaces the stored manifest.
+    pub manifest: StoredManifest,
+    /// Page ids to delete, before `pages` are added.
+    pub delete: Vec<Range<u64>>,
+    /// New pages by id.
+    pub pages: Vec<(u64, Vec<u8>)>,
+    /// Whether this and all earlier updates must survive a power failure.
+    pub is_durable: bool,
+}
+
+/// Holds the ledger of one sink. Several workers may use it at the same time.
+pub trait LedgerStore: Send + 'static {
+    /// Reads the latest manifest, and creates nothing. A store that has several ledgers for the sink
+    /// selects the one that lists `tag`.
+    fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>>;
+
+    /// Reads a page.
+    fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>>;
+
+    /// Applies an update. Returns false, and changes nothing, if another version is stored.
+    fn commit(&mut self, update: Update) -> StoreFuture<'_, bool>;
+
+    /// Deletes the ledger, if there is one.
+    fn remove(&mut self) -> StoreFuture<'_, ()>;
+}

@@ -1,0 +1,251 @@
+//! Watches which objects have the names that sinks read, with one subscription for all sinks of a
+//! role.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_core::catalog::Names;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::Event;
+use mz_sink_core::statements;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::look_up::log_in;
+use crate::progress::Progress;
+use crate::source::{BlockEnd, RowBlock, Source};
+
+/// The catalog reports progress every second, so a longer silence means a dead connection.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// How long a new name waits for others, because each change of the set is a new subscription.
+const BATCH_WINDOW: Duration = Duration::from_millis(200);
+
+/// A swap must be noticed soon after Materialize is back.
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+
+/// A failure is reported once it has lasted this long, so that a reconnect makes no noise.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// A handle to the task. Dropping the last one closes the connection. Internal; not a stable API.
+#[derive(Clone)]
+pub struct NameWatch {
+    requests: mpsc::UnboundedSender<Watcher>,
+    _task: Arc<JoinSet<()>>,
+}
+
+struct Watcher {
+    names: Vec<[String; 3]>,
+    events: mpsc::UnboundedSender<Event>,
+    progress: Arc<Progress>,
+    /// What it was sent last.
+    reported: Option<Names>,
+}
+
+impl NameWatch {
+    /// Starts the task on the current runtime. It connects only while a worker has names to watch.
+    pub fn spawn(source: impl Source) -> Self {
+        let (requests, inbox) = mpsc::unbounded_channel();
+        let mut task = JoinSet::new();
+        task.spawn(run(source, inbox));
+        Self {
+            requests,
+            _task: Arc::new(task),
+        }
+    }
+
+    /// Replaces the names of the worker that reads `events`. Returns false if the task has panicked.
+    pub(crate) fn watch(
+        &self,
+        names: Vec<[String; 3]>,
+        events: mpsc::UnboundedSender<Event>,
+        progress: Arc<Progress>,
+    ) -> bool {
+        let watcher = Watcher {
+            names,
+            events,
+            progress,
+            reported: None,
+        };
+        self.requests.send(watcher).is_ok()
+    }
+}
+
+struct Watchers {
+    inbox: mpsc::UnboundedReceiver<Watcher>,
+    all: Vec<Watcher>,
+    /// Since when the subscription has been failing, and how often.
+    failing: Option<(Instant, u32)>,
+}
+
+async fn run(mut source: impl Source, inbox: mpsc::UnboundedReceiver<Watcher>) {
+    let mut watchers = Watchers {
+        inbox,
+        all: Vec::new(),
+        failing: None,
+    };
+    loop {
+        watchers.update();
+        if watchers.all.is_empty() {
+            watchers.failing = None;
+            let Some(first) = watchers.inbox.recv().await else {
+                return;
+            };
+            watchers.all.push(first);
+        }
+        let failures = watchers.failing.map_or(0, |(_, failures)| failures);
+        let backoff = RetryPolicy::default().backoff(failures, 0.2);
+        let wait = watchers
+            .failing
+            .map_or(BATCH_WINDOW, |_| backoff.min(MAX_BACKOFF));
+        sleep_until(Instant::now() + wait).await;
+        let ended = watchers.follow(&mut source).await;
+        source.disconnect().await;
+        if let Err(error) = ended {
+            watchers.failed(&error);
+        }
+    }
+}
+
+impl Watchers {
+    fn update(&mut self) {
+        while let Ok(new) = self.inbox.try_recv() {
+            self.all.retain(|old| !old.events.same_channel(&new.events));
+            self.all.push(new);
+        }
+        self.all.retain(|watcher| !watcher.events.is_closed());
+    }
+
+    /// Reports changes until another set of names is needed.
+    async fn follow<S: Source>(&mut self, source: &mut S) -> Result<(), ServerError> {
+        self.update();
+        let all = self.all.iter().flat_map(|watcher| &watcher.names);
+        let watched: BTreeSet<_> = all.cloned().collect();
+        if watched.is_empty() {
+            return Ok(());
+        }
+        // The server runs this on its catalog cluster, whatever the session's cluster is.
+        log_in(source, None).await?;
+        for statement in statements::subscribe_names(&watched) {
+            source.run(&statement).await?;
+        }
+        let (mut catalog, mut block) = (Catalog::default(), S::Block::default());
+        loop {
+            source.fetch(&statements::fetch_or_end()).await?;
+            let mut rows = 0;
+            loop {
+                let end = source.next_block(&mut block, SILENCE).await?;
+                for row in block.rows() {
+                    rows += 1;
+                    catalog.apply(&row).ok_or_else(malformed)?;
+                }
+                if end == BlockEnd::Complete {
+                    break;
+                }
+            }
+            if rows == 0 {
+                return Err(malformed());
+            }
+            self.update();
+            let mut needed = self.all.iter().flat_map(|watcher| &watcher.names);
+            if self.all.is_empty() || needed.any(|name| !watched.contains(name)) {
+                return Ok(());
+            }
+            if let Some(names) = &catalog.closed {
+                self.report(names, std::mem::take(&mut catalog.has_changed));
+            }
+        }
+    }
+
+    fn report(&mut self, names: &Names, has_changed: bool) {
+        let has_recovered = self.failing.take().is_some();
+        for watcher in &mut self.all {
+            if has_recovered || watcher.reported.is_none() {
+                watcher.progress.set_names_unchecked(None);
+            }
+            if !has_changed && watcher.reported.is_some() {
+                continue;
+            }
+            let own = names
+                .iter()
+                .filter(|(_, name)| watcher.names.contains(name));
+            let own: Names = own.map(|(id, name)| (id.clone(), name.clone())).collect();
+            if watcher.reported.replace(own.clone()).as_ref() != Some(&own) {
+                // The worker may have ended.
+                let _ = watcher.events.send(Event::Names(Arc::new(own)));
+            }
+        }
+    }
+
+    fn failed(&mut self, error: &ServerError) {
+        let (since, failures) = self.failing.get_or_insert((Instant::now(), 0));
+        *failures = failures.saturating_add(1);
+        if since.elapsed() < GRACE {
+            return;
+        }
+        let message = format!(
+            "the names of the views cannot be watched, so a swap may go unnoticed: {error}"
+        );
+        let mut is_new = false;
+        for watcher in &self.all {
+            is_new |= watcher
+                .progress
+                .set_names_unchecked(Some((*since, &message)));
+        }
+        if is_new {
+            tracing::warn!(code = "names-unchecked", "{message}");
+        }
+    }
+}
+
+fn malformed() -> ServerError {
+    ServerError {
+        kind: mz_sink_core::server_error::ErrorKind::Connection,
+        code: None,
+        message: "the subscription to the catalog ended or sent an unexpected row".into(),
+        detail: None,
+        hint: None,
+    }
+}
+
+/// The result of the subscription.
+#[derive(Default)]
+struct Catalog {
+    /// The time of the snapshot, from the first progress row.
+    as_of: Option<u64>,
+    /// Changes that no progress row has closed: time, whether it is an insertion, id and name.
+    open: BTreeSet<(u64, bool, String, [String; 3])>,
+    /// The names, once the snapshot is complete.
+    closed: Option<Names>,
+    has_changed: bool,
+}
+
+impl Catalog {
+    /// Returns `None` if the row is malformed.
+    fn apply(&mut self, row: &impl Fields) -> Option<()> {
+        let text = |at| Some(std::str::from_utf8(row.get(at)?).ok()?.to_owned());
+        let time: u64 = text(0)?.parse().ok()?;
+        if row.get(1)? != b"t" {
+            let is_insert = !row.get(2)?.starts_with(b"-");
+            let name = [text(4)?, text(5)?, text(6)?];
+            self.open.insert((time, is_insert, text(3)?, name));
+        } else if time > *self.as_of.get_or_insert(time) {
+            self.has_changed |= self.closed.is_none();
+            let names = self.closed.get_or_insert_default();
+            // The retractions of a timestamp sort before its insertions.
+            for (_, is_insert, id, name) in self.open.extract_if(.., |change| change.0 < time) {
+                if is_insert {
+                    names.insert(id, name);
+                } else {
+                    names.remove(&id);
+                }
+                self.has_changed = true;
+            }
+        }
+        Some(())
+    }
+}
