@@ -32,6 +32,7 @@ pub(crate) enum Activity {
     Other,
     Hold,
     Subscription,
+    Names,
 }
 
 impl Inner {
@@ -70,12 +71,12 @@ impl Control {
         self.kill(Activity::Hold);
     }
 
-    /// Closes only the connections of running subscriptions.
+    /// Closes only the connections of running subscriptions to objects.
     pub fn kill_subscriptions(&self) {
         self.kill(Activity::Subscription);
     }
 
-    fn kill(&self, activity: Activity) {
+    pub(crate) fn kill(&self, activity: Activity) {
         for backend in self.world.inner().backends.values() {
             if backend.activity == activity {
                 backend.close.notify_one();

@@ -2,6 +2,7 @@
 
 use rusqlite::{Connection, ToSql, params};
 
+use crate::names::CATALOG_CLUSTER;
 use crate::object::{DEFAULT_RETENTION_MS, Kind};
 use crate::timestamp::date;
 use crate::world::{World, oid_of};
@@ -28,6 +29,8 @@ CREATE VIEW mz_catalog.mz_tables AS SELECT * FROM mz_objects WHERE type = 'table
 CREATE VIEW mz_catalog.mz_materialized_views AS SELECT * FROM mz_objects WHERE type = 'materialized-view';
 CREATE VIEW mz_catalog.mz_views AS SELECT * FROM mz_objects WHERE type = 'view';
 ";
+
+const CATALOG_CLUSTER_ID: &str = "s2";
 
 /// The catalog id of the database or schema at this position.
 fn position_id(position: usize) -> String {
@@ -65,6 +68,10 @@ pub(crate) fn catalog(connection: &Connection, world: &World) -> rusqlite::Resul
             params![position_id(at), name, "s1", true, size],
         )?;
     }
+    insert(
+        "mz_catalog.mz_clusters",
+        params![CATALOG_CLUSTER_ID, CATALOG_CLUSTER, "s1", true, size],
+    )?;
     for object in &inner.objects {
         let identity = object.identity();
         let (id, name, kind) = (object.catalog_id(), &identity.name, object.kind.as_str());
@@ -169,7 +176,8 @@ pub(crate) fn catalog(connection: &Connection, world: &World) -> rusqlite::Resul
     }
     let cluster_id = |name: &str| {
         let found = inner.clusters.iter().position(|cluster| cluster == name);
-        found.map(position_id)
+        let system = (name == CATALOG_CLUSTER).then(|| CATALOG_CLUSTER_ID.to_owned());
+        found.map(position_id).or(system)
     };
     for index in &inner.indexes {
         let cluster = cluster_id(&index.cluster);

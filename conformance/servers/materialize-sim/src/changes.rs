@@ -3,7 +3,7 @@
 use crate::error::{SqlError, quoted};
 use crate::filter::Filter;
 use crate::lexer::Token;
-use crate::object::Object;
+use crate::object::{Name, Object};
 use crate::privileges::Target;
 use crate::row::{Change, Row};
 use crate::session::Session;
@@ -35,6 +35,8 @@ impl Session {
             Statement::CreateIndex { name, on, cluster } => self.create_index(name, &on, cluster),
             Statement::CreateSchema { name } => self.create_schema(&name),
             Statement::SwapSchemas { schema, with } => self.swap_schemas(&schema, &with),
+            Statement::RenameSchema { schema, to } => self.rename_schema(&schema, &to),
+            Statement::Rename { kind, name, to } => self.rename(kind, &name, &to),
             Statement::AlterCluster { name, paused } => {
                 if !self.world.inner().clusters.contains(&name) {
                     return Err(SqlError::new("XX000", format!("unknown cluster '{name}'")));
@@ -153,19 +155,30 @@ impl Session {
     }
 
     fn grant(&self, grant: Grant) -> Result<String, SqlError> {
-        let target = match grant.on {
-            GrantOn::Relation(name) => Target::Relation(self.resolve(&name)?.name().to_string()),
-            GrantOn::Cluster(name) => Target::Cluster(name),
-            GrantOn::Schema(name) => Target::Schema(name.join(".")),
+        let relation = |name: Name| Target::Relation(name.to_string());
+        let targets = match grant.on {
+            GrantOn::Relation(name) => vec![relation(self.resolve(&name)?.name())],
+            GrantOn::AllRelations(schema) => {
+                let schema = self.new_name(&[schema, vec![String::new()]].concat())?;
+                let objects = &self.world.inner().objects;
+                let names = objects.iter().map(|object| object.name());
+                names
+                    .filter(|name| name.database == schema.database && name.schema == schema.schema)
+                    .map(relation)
+                    .collect()
+            }
+            GrantOn::Cluster(name) => vec![Target::Cluster(name)],
+            GrantOn::Schema(name) => vec![Target::Schema(name.join("."))],
         };
         let privileges = &mut self.world.inner().privileges;
-        if grant.granted {
-            privileges.grant(target, &grant.role);
-            Ok("GRANT".to_owned())
-        } else {
-            privileges.revoke(target, &grant.role);
-            Ok("REVOKE".to_owned())
+        for target in targets {
+            if grant.granted {
+                privileges.grant(target, &grant.role);
+            } else {
+                privileges.revoke(target, &grant.role);
+            }
         }
+        Ok(if grant.granted { "GRANT" } else { "REVOKE" }.to_owned())
     }
 }
 

@@ -98,10 +98,8 @@ impl Control {
     /// # Errors
     /// [`SimError::UnknownObject`].
     pub fn drop_object(&self, name: &str) -> Result<(), SimError> {
-        let dropped = self.world.drop_object(&Name::parse(name));
-        dropped
-            .map(|_| ())
-            .ok_or_else(|| SimError::UnknownObject(name.to_owned()))
+        self.world.drop_objects(&[self.object(name)?]);
+        Ok(())
     }
 
     /// Adds a recorded stream as the materialized view that was recorded, and returns its full
@@ -203,7 +201,8 @@ impl Control {
         self.world.tick();
     }
 
-    /// Returns every SQL text that was received so far, oldest first.
+    /// Returns every SQL text that was received so far, oldest first, except for those of
+    /// [`Control::names_statements`].
     pub fn statements(&self) -> Vec<String> {
         self.world.inner().statements.clone()
     }

@@ -6,7 +6,7 @@ use crate::envelope::Shape;
 use crate::feed::Feed;
 use crate::object::Object;
 use crate::slice::Slice;
-use crate::statement::Subscribe;
+use crate::statement::{Subscribe, Target};
 use crate::types::Column;
 use crate::world::World;
 
@@ -21,6 +21,12 @@ pub(crate) struct Cursor {
     /// Whether rows are sent as lines of text, for COPY.
     pub(crate) is_copied: bool,
     pub(crate) running: Option<Running>,
+}
+
+impl Cursor {
+    pub(crate) fn watches_names(&self) -> bool {
+        matches!(self.subscribe.target, Target::Names(_))
+    }
 }
 
 /// A started dataflow.

@@ -179,13 +179,19 @@ impl Session {
         Ok("ALTER MATERIALIZED VIEW".to_owned())
     }
 
-    pub(crate) fn swap_schemas(&self, schema: &[String], with: &str) -> Result<String, SqlError> {
-        let mut parts = schema.to_vec();
+    /// Returns `(database, schema)` for the name of a schema.
+    pub(crate) fn schema_name(&self, name: &[String]) -> (String, String) {
+        let mut parts = name.to_vec();
         // An additional part is added, so that the last given part is parsed as a schema.
         parts.push(String::new());
         let name = self.full_name(&parts);
+        (name.database, name.schema)
+    }
+
+    pub(crate) fn swap_schemas(&self, schema: &[String], with: &str) -> Result<String, SqlError> {
+        let (database, schema) = self.schema_name(schema);
         self.world
-            .swap_schemas(&name.database, &name.schema, with)
+            .swap_schemas(&database, &schema, with)
             .map_err(|schema| SqlError::new("3F000", format!("unknown schema '{schema}'")))?;
         Ok("ALTER SCHEMA".to_owned())
     }
@@ -240,11 +246,7 @@ impl Session {
     }
 
     pub(crate) fn create_schema(&self, name: &[String]) -> Result<String, SqlError> {
-        let mut parts = name.to_vec();
-        // An additional part is added, so that the last given part is parsed as a schema.
-        parts.push(String::new());
-        let name = self.full_name(&parts);
-        let pair = (name.database, name.schema);
+        let pair = self.schema_name(name);
         let schemas = &mut self.world.inner().schemas;
         if schemas.contains(&pair) {
             return Err(SqlError::new(
@@ -312,7 +314,7 @@ impl Session {
                 format!("{} is a {is}", quoted(item)),
             ));
         }
-        let dependents: Vec<Arc<Object>> = self
+        let mut dependents: Vec<Arc<Object>> = self
             .world
             .inner()
             .objects
@@ -330,10 +332,9 @@ impl Session {
             );
             return Err(SqlError::new("2BP01", text));
         }
-        for dependent in dependents {
-            self.world.drop_object(&dependent.name());
-        }
-        Ok(self.world.drop_object(&name).is_some())
+        dependents.push(object);
+        self.world.drop_objects(&dependents);
+        Ok(true)
     }
 
     fn drop_schema(&mut self, schema: &str, cascade: bool) -> Result<bool, SqlError> {
@@ -377,9 +378,7 @@ impl Session {
             let text = format!("drop cascades to {} other objects", lines.len());
             self.wire.notice_with_detail(&text, &lines.join("\n"));
         }
-        for object in dropped {
-            self.world.drop_object(&object.name());
-        }
+        self.world.drop_objects(&dropped);
         self.world.inner().schemas.retain(|known| *known != pair);
         Ok(true)
     }

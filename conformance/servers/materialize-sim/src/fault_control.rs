@@ -205,7 +205,8 @@ impl Control {
         self.world.inner().serializable_lag = lag_ms;
     }
 
-    /// Makes every query of the catalog fail with this error. `None` ends this.
+    /// Makes every query of the catalog, and every new names subscription, fail with this error.
+    /// `None` ends this.
     pub fn fail_catalog(&self, failure: Option<Failure>) {
         self.world.inner().catalog_failure = failure;
     }

@@ -22,9 +22,10 @@
 //! | history is lost | `compact`, `set_retention`, `set_clock`; `ALTER .. SET (RETAIN HISTORY ..)` |
 //! | an index takes the place of an object | `create_index`; `CREATE INDEX`, before or while it is read |
 //! | an object or its cluster goes away | `drop_object`, `drop_cluster`; `DROP ..` |
-//! | names or definitions change | `swap_schemas`, `replace`; `ALTER SCHEMA .. SWAP`, `.. APPLY REPLACEMENT` |
+//! | names or definitions change | `swap_schemas`, `swap_objects`, `rename`, `replace`; `ALTER SCHEMA .. SWAP`, `.. RENAME TO`, `.. APPLY REPLACEMENT` |
 //! | privileges are missing | `ALTER SYSTEM SET enable_rbac_checks`, `GRANT`, `REVOKE` |
 //! | the catalog does not answer | `fail_catalog` |
+//! | only names subscriptions fail, drop or are silent | `fail_names_subscriptions`, `kill_names_subscriptions`; `pause_cluster("mz_catalog_server")` |
 //! | one AS OF for several objects is in the past | `set_serializable_lag` |
 
 use crate::error::SqlError;
@@ -71,7 +72,7 @@ impl Failure {
         Self(SqlError::fatal("08004", "upstream server not available"))
     }
 
-    /// The cluster of the catalog has no replica. Subscriptions are not affected.
+    /// The cluster of the catalog has no replica. Subscriptions to objects are not affected.
     pub fn no_catalog_replica() -> Self {
         let text = "CLUSTER \"mz_catalog_server\" has no replicas available to service request";
         Self::new("0A000", text)

@@ -14,6 +14,7 @@ use crate::error::{SqlError, quoted};
 use crate::faults::Failure;
 use crate::feed::{Request, Step};
 use crate::lock;
+use crate::names::CATALOG_CLUSTER;
 use crate::object::{Name, Object};
 use crate::privileges::Target as Privilege;
 use crate::session::{Session, ended, no_cursor};
@@ -59,6 +60,7 @@ impl Session {
         let object = match &subscribe.target {
             Target::Relation(relation) => self.relation(relation)?,
             Target::Query(query) => self.object_of(query.clone())?,
+            Target::Names(_) => self.world.inner().names.relation.clone(),
         };
         let mut columns = object.columns.clone();
         let slice = subscribe
@@ -68,7 +70,11 @@ impl Session {
             .transpose()?;
         let shape = Shape::new(subscribe.progress, subscribe.key.as_deref(), &columns)?;
         let columns = shape.columns(&columns);
-        let cluster = self.variables.get("cluster").to_owned();
+        let cluster = match subscribe.target {
+            Target::Names(_) => CATALOG_CLUSTER,
+            _ => self.variables.get("cluster"),
+        };
+        let cluster = cluster.to_owned();
         Ok(Cursor {
             subscribe,
             object,
@@ -125,7 +131,13 @@ impl Session {
                 let text = format!("timeout out of range: {}s", timeout.as_secs());
                 return Err(SqlError::new("XX000", text).into());
             }
-            Some(timeout) => Until::Deadline(self.world.deadline(timeout)),
+            Some(timeout) => Until::Deadline(match self.world.deadline(timeout) {
+                // A client must learn of new names even if the test never advances the clock.
+                Deadline::Clock(at) if cursor.watches_names() => {
+                    Deadline::Earliest(Instant::now() + timeout, at)
+                }
+                deadline => deadline,
+            }),
         };
         let sent = self
             .send(&mut cursor, count.unwrap_or(u64::MAX), until)
@@ -167,6 +179,9 @@ impl Session {
             return Err(read_only());
         }
         self.may_read()?;
+        if let Target::Names(names) = &cursor.subscribe.target {
+            return self.start_names(cursor, names);
+        }
         let Cursor {
             subscribe,
             object,
@@ -268,6 +283,10 @@ impl Session {
     /// Checks whether the input of a running subscription was dropped, or a test has injected a
     /// failure.
     fn terminated(&self, cursor: &Cursor) -> Result<(), SqlError> {
+        if cursor.watches_names() {
+            // Neither the relation nor its cluster can be dropped.
+            return Ok(());
+        }
         let lost = if let Some(name) = cursor.object.dropped_input() {
             format!("relation {}", quoted(&name.to_string()))
         } else if !self.world.inner().clusters.contains(&cursor.cluster) {

@@ -12,7 +12,7 @@
 //!                                                ├─> select ─> relations, catalog (SQLite)
 //!                                                └─> fetch ──> feed ─────> DataRows ─> socket
 //!                                                               │
-//!              ledger (tables, views) · recording (replay, growth) · bench (generated)
+//!     ledger (tables, views) · recording (replay, growth) · bench (generated) · names (catalog)
 //! ```
 //!
 //! A `Feed` produces the rows of one subscription when the client fetches them. It fills a buffer
@@ -41,6 +41,7 @@ mod filter;
 mod hold;
 mod ledger;
 mod lexer;
+mod names;
 mod object;
 mod parser;
 mod privileges;
@@ -49,6 +50,7 @@ mod recording_feed;
 mod reduce;
 mod refresh;
 mod relations;
+mod rename;
 mod row;
 mod select;
 mod server;

@@ -280,6 +280,10 @@ impl Object {
         schema.clone_into(&mut lock(&self.identity).name.schema);
     }
 
+    pub(crate) fn set_name(&self, name: Name) {
+        lock(&self.identity).name = name;
+    }
+
     /// Takes the id of a replacement.
     pub(crate) fn become_id(&self, id: u64) {
         let mut identity = lock(&self.identity);

@@ -205,7 +205,11 @@ impl Session {
 
     /// Runs the statements of a simple query, up to the first error.
     async fn query(&mut self, sql: &str) -> Result<(), Stop> {
-        self.world.inner().statements.push(sql.to_owned());
+        if self.is_about_names(sql) {
+            self.world.inner().names.statements.push(sql.to_owned());
+        } else {
+            self.world.inner().statements.push(sql.to_owned());
+        }
         self.until_not_stalled().await;
         let statements = match lexer::statements(sql) {
             Ok(statements) => statements,

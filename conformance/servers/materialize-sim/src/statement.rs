@@ -6,7 +6,7 @@ use crate::derived::Operator;
 use crate::features::{Feature, REFRESH, RETAIN_HISTORY};
 use crate::filter::Filter;
 use crate::lexer::Token;
-use crate::object::Kind;
+use crate::object::{Kind, Name};
 use crate::refresh::Refresh;
 use crate::slice::Slice;
 use crate::types::Column;
@@ -64,6 +64,15 @@ pub(crate) enum Statement {
     SwapSchemas {
         schema: Vec<String>,
         with: String,
+    },
+    RenameSchema {
+        schema: Vec<String>,
+        to: String,
+    },
+    Rename {
+        kind: Kind,
+        name: Vec<String>,
+        to: String,
     },
     /// A RESET has no value.
     AlterSystem {
@@ -228,6 +237,8 @@ pub(crate) enum Target {
     Relation(Relation),
     /// Any query that a view can have.
     Query(ViewQuery),
+    /// The rows of `mz_object_fully_qualified_names` for these names.
+    Names(Vec<Name>),
 }
 
 /// The query of a view.
@@ -282,6 +293,8 @@ pub(crate) struct Grant {
 #[derive(Debug, Clone)]
 pub(crate) enum GrantOn {
     Relation(Vec<String>),
+    /// `ALL TABLES IN SCHEMA`: the tables and views that it has now.
+    AllRelations(Vec<String>),
     Cluster(String),
     Schema(Vec<String>),
 }

@@ -12,6 +12,7 @@ use crate::error::SimError;
 use crate::faults::{Failure, Logins};
 use crate::features::Features;
 use crate::ledger::Updates;
+use crate::names::Names;
 use crate::object::{Content, Name, Object, Parts};
 use crate::privileges::Privileges;
 use crate::row::Change;
@@ -81,6 +82,7 @@ pub(crate) struct Inner {
     /// The number of further queries for which `mz_storage_shards` is empty.
     pub(crate) hidden_shard_queries: usize,
     pub(crate) subscriptions: BTreeMap<u64, Subscription>,
+    pub(crate) names: Names,
     pub(crate) privileges: Privileges,
     /// The maximum size of all updates between two progress rows, in bytes.
     pub(crate) max_result_size: u64,
@@ -125,6 +127,8 @@ pub(crate) enum Deadline {
     Real(Instant),
     /// A time of the simulated clock, in milliseconds.
     Clock(u64),
+    /// Whichever of the two comes first.
+    Earliest(Instant, u64),
 }
 
 impl World {
@@ -147,6 +151,7 @@ impl World {
                 role_defaults: BTreeMap::new(),
                 hidden_shard_queries: 0,
                 subscriptions: BTreeMap::new(),
+                names: Names::new(),
                 privileges: Privileges::default(),
                 max_result_size: DEFAULT_MAX_RESULT_SIZE,
                 max_buffered_bytes: u64::MAX,
@@ -174,6 +179,13 @@ impl World {
 
     pub(crate) fn notify(&self) {
         self.changed.send_modify(|version| *version += 1);
+    }
+
+    /// Reports new, dropped or renamed objects. It takes the lock of the change, so that concurrent
+    /// changes get separate timestamps.
+    pub(crate) fn catalog_changed(&self, inner: &mut Inner) {
+        inner.publish_names();
+        self.notify();
     }
 
     /// Advances every frontier to the clock.
@@ -215,11 +227,20 @@ impl World {
         match deadline {
             None => std::future::pending().await,
             Some(Deadline::Real(at)) => tokio::time::sleep_until(at).await,
-            Some(Deadline::Clock(at)) => {
-                let mut changed = self.changed.subscribe();
-                // The sender cannot be dropped, because it is in this world.
-                let _ = changed.wait_for(|_| self.inner().now() >= at).await;
+            Some(Deadline::Clock(at)) => self.clock_reached(at).await,
+            Some(Deadline::Earliest(real, clock)) => {
+                let _ = tokio::time::timeout_at(real, self.clock_reached(clock)).await;
             }
+        }
+    }
+
+    async fn clock_reached(&self, at: u64) {
+        let mut changed = self.changed.subscribe();
+        // `wait_for` would take the lock of `inner` inside that of the channel, which is the
+        // reverse of the order in `catalog_changed`.
+        while self.inner().now() < at {
+            // The sender cannot be dropped, because it is in this world.
+            let _ = changed.changed().await;
         }
     }
 
@@ -273,6 +294,7 @@ impl World {
         let id = inner.take_id();
         let object = Arc::new(Object::new(id, name, parts, now));
         inner.objects.push(object.clone());
+        self.catalog_changed(&mut inner);
         Ok(object)
     }
 
@@ -290,17 +312,16 @@ impl World {
         });
     }
 
-    /// Removes an object. Running subscriptions to it fail.
-    pub(crate) fn drop_object(&self, name: &Name) -> Option<Arc<Object>> {
+    /// Removes objects at one timestamp. Running subscriptions to them fail.
+    pub(crate) fn drop_objects(&self, objects: &[Arc<Object>]) {
         let mut inner = self.inner();
-        let at = inner.objects.iter().position(|o| o.is_named(name))?;
-        let object = inner.objects.remove(at);
-        let id = object.id();
-        inner.indexes.retain(|index| index.on != id);
-        object.set_dropped();
-        drop(inner);
-        self.notify();
-        Some(object)
+        for object in objects {
+            let id = object.id();
+            inner.objects.retain(|other| !Arc::ptr_eq(other, object));
+            inner.indexes.retain(|index| index.on != id);
+            object.set_dropped();
+        }
+        self.catalog_changed(&mut inner);
     }
 
     /// Exchanges the names of two schemas in one database. The objects in them keep their ids.
@@ -323,6 +344,7 @@ impl World {
                 _ => {}
             }
         }
+        self.catalog_changed(&mut inner);
         Ok(())
     }
 
@@ -365,8 +387,7 @@ impl World {
             .objects
             .retain(|object| !Arc::ptr_eq(object, replacement));
         inner.append(view, time, difference);
-        drop(inner);
-        self.notify();
+        self.catalog_changed(&mut inner);
     }
 }
 

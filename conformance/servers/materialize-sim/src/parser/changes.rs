@@ -144,6 +144,10 @@ impl Parser<'_> {
     pub(super) fn alter(&mut self) -> Parsed<Statement> {
         if self.word("schema") {
             let schema = self.name()?;
+            if self.word("rename to") {
+                let to = self.identifier()?;
+                return Ok(Statement::RenameSchema { schema, to });
+            }
             self.need("swap with")?;
             let with = self.identifier()?;
             return Ok(Statement::SwapSchemas { schema, with });
@@ -171,6 +175,10 @@ impl Parser<'_> {
             .object_kind()
             .ok_or_else(|| SqlError::unsupported("this ALTER"))?;
         let name = self.name()?;
+        if self.word("rename to") {
+            let to = self.identifier()?;
+            return Ok(Statement::Rename { kind, name, to });
+        }
         if self.word("apply replacement") {
             return Ok(Statement::ApplyReplacement {
                 view: name,

@@ -6,7 +6,9 @@ use crate::statement::{Grant, GrantOn, Statement};
 
 impl Parser<'_> {
     pub(super) fn grant(&mut self, granted: bool) -> Parsed<Statement> {
-        let on = if self.word("select on") {
+        let on = if self.word("select on all tables in schema") {
+            GrantOn::AllRelations(self.name()?)
+        } else if self.word("select on") {
             let _ = self.word("table");
             GrantOn::Relation(self.name()?)
         } else if self.word("usage on cluster") {

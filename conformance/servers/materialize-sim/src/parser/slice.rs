@@ -16,7 +16,7 @@ impl Parser<'_> {
     }
 
     /// Consumes these words and symbols, which are separated by spaces.
-    fn phrase(&mut self, phrase: &str) -> Option<()> {
+    pub(super) fn phrase(&mut self, phrase: &str) -> Option<()> {
         phrase
             .split(' ')
             .all(|token| self.word(token) || self.symbol(token))

@@ -3,6 +3,7 @@
 use super::{Parsed, Parser};
 use crate::error::SqlError;
 use crate::lexer::Kind as TokenKind;
+use crate::object::Name;
 use crate::statement::{Relation, Statement, Subscribe, Target};
 
 impl Parser<'_> {
@@ -67,12 +68,41 @@ impl Parser<'_> {
             } else if self.word("up to") {
                 subscribe.up_to = Some(self.timestamp()?);
             } else {
-                return Ok(subscribe);
+                break;
             }
         }
+        let is_plain = subscribe.key.is_none() && subscribe.as_of.or(subscribe.up_to).is_none();
+        if matches!(subscribe.target, Target::Names(_)) && !is_plain {
+            let what = "AS OF, UP TO or an envelope in a SUBSCRIBE to the catalog";
+            return Err(SqlError::unsupported(what));
+        }
+        Ok(subscribe)
+    }
+
+    /// The start of the query of [`crate::names`], up to its list of names.
+    fn names_query(&mut self) -> Option<()> {
+        self.phrase("( select id , database_name , schema_name , name")?;
+        self.phrase("from mz_internal . mz_object_fully_qualified_names")?;
+        self.phrase("where ( database_name , schema_name , name ) in (")
+    }
+
+    fn name_tuple(&mut self) -> Parsed<Name> {
+        self.need_symbol("(")?;
+        let [database, schema, item] = <[String; 3]>::try_from(self.list(Self::string)?)
+            .map_err(|_| SqlError::syntax("unequal number of entries in row expressions"))?;
+        Ok(Name {
+            database,
+            schema,
+            item,
+        })
     }
 
     fn target(&mut self) -> Parsed<Target> {
+        if self.attempt(Self::names_query).is_some() {
+            let names = self.list(Self::name_tuple)?;
+            self.need_symbol(")")?;
+            return Ok(Target::Names(names));
+        }
         if self.symbol("(") {
             let words = ["select", "values", "with", "table", "("];
             let is_query = self

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod faults;
+mod names;
 mod recorded;
 mod replay;
 mod session;

@@ -36,6 +36,7 @@ answers_as_recorded! {
     retention_unavailable least_privilege transaction_holds_history indexed_with_hold hold_and_ddl
     timedomain known_keys error_in_history temporary_errors refresh_every leap_second more_slices
     sliced_snapshot windowed_catch_up
+    watch_names
 }
 
 async fn check(name: &str) {
@@ -92,7 +93,7 @@ fn show(pair: &Compared) -> String {
 
 #[test]
 fn every_recording_is_a_scenario_and_every_scenario_is_tested_once() {
-    let files: BTreeSet<String> = ["wire", "wire-v26.35"]
+    let files: BTreeSet<String> = support::WIRE_FOLDERS
         .iter()
         .flat_map(|folder| std::fs::read_dir(support::recordings().join(folder)).unwrap())
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())

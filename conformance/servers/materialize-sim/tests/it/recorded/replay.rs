@@ -103,8 +103,8 @@ pub async fn replay(scenario: &Scenario) -> Vec<Compared> {
         stock: scenario.stock,
         ..Options::default()
     };
-    if scenario.stock {
-        options.version = "v26.35.0-dev.0 (ba61edf15)".to_owned();
+    if let Some(version) = scenario.version {
+        options.version = version.to_owned();
     }
     let mut replay = Replay {
         scenario,

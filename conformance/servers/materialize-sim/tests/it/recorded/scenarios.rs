@@ -3,10 +3,12 @@
 
 /// A recording and how it is replayed.
 pub struct Scenario {
-    /// The name of its file in `conformance/fixtures/recordings/wire`.
+    /// The name of its file in one of the `wire` folders of `conformance/fixtures/recordings`.
     pub name: &'static str,
-    /// Whether it is from the server with default flags, and so in `wire-v26.35` instead.
+    /// Whether it is from a server with default flags.
     pub stock: bool,
+    /// The version of that server, if it is not the simulator's default.
+    pub version: Option<&'static str>,
     /// The number in the catalog id of the first object that it creates.
     pub first_id: u64,
     /// The events that affected the real server in addition to the statements.
@@ -91,6 +93,7 @@ pub enum Act {
 const PLAIN: Scenario = Scenario {
     name: "",
     stock: false,
+    version: None,
     first_id: 1,
     outside: &[],
     any_order: None,
@@ -99,7 +102,13 @@ const PLAIN: Scenario = Scenario {
 
 const STOCK: Scenario = Scenario {
     stock: true,
+    version: Some("v26.35.0-dev.0 (ba61edf15)"),
     ..PLAIN
+};
+
+const V26_39: Scenario = Scenario {
+    version: Some("v26.39.0-dev.0 (f34efdcd8)"),
+    ..STOCK
 };
 
 const EXTENDED: Differs = all(
@@ -107,7 +116,7 @@ const EXTENDED: Differs = all(
     "the host sends simple queries; the rest is refused with 0A000, never answered wrongly",
 );
 
-/// The scenarios of `wire`, then those of `wire-v26.35`.
+/// The scenarios of `wire`, `wire-v26.35` and `wire-v26.39`.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "session_start",
@@ -355,5 +364,20 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "windowed_catch_up",
         ..STOCK
+    },
+    Scenario {
+        name: "watch_names",
+        first_id: 1028,
+        // The real server skipped an id.
+        outside: &[Outside {
+            when: When::Before,
+            statement: "DROP MATERIALIZED VIEW",
+            act: Act::Exists { table: "u1031" },
+        }],
+        differs: &[all(
+            "CREATE ROLE",
+            "the role remained from an earlier scenario; the simulator keeps no list of roles",
+        )],
+        ..V26_39
     },
 ];

@@ -139,13 +139,14 @@ pub fn recordings() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/recordings")
 }
 
+/// The folders of [`recordings`] that have scenarios.
+pub const WIRE_FOLDERS: [&str; 3] = ["wire", "wire-v26.35", "wire-v26.39"];
+
 /// Reads the lines of a recorded scenario.
 pub fn recorded(scenario: &str) -> Vec<Value> {
-    let mut path = recordings().join(format!("wire-v26.35/{scenario}.jsonl"));
-    if !path.exists() {
-        path = recordings().join(format!("wire/{scenario}.jsonl"));
-    }
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|_| {
+    let paths = WIRE_FOLDERS.map(|folder| recordings().join(format!("{folder}/{scenario}.jsonl")));
+    let path = paths.iter().find(|path| path.exists()).unwrap_or(&paths[0]);
+    let text = std::fs::read_to_string(path).unwrap_or_else(|_| {
         // Large files are compressed.
         let file = std::fs::File::open(path.with_extension("jsonl.gz")).unwrap();
         let mut text = String::new();
