@@ -201,6 +201,11 @@ impl Control {
         self.world.tick();
     }
 
+    /// Sets the result of `mz_environment_id()`. All servers start with the same one.
+    pub fn set_environment_id(&self, id: impl Into<String>) {
+        self.world.inner().environment_id = id.into();
+    }
+
     /// Returns every SQL text that was received so far, oldest first, except for those of
     /// [`Control::names_statements`].
     pub fn statements(&self) -> Vec<String> {

@@ -3,21 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use crate::backend::DEFAULT_MAX_CONNECTIONS;
-use crate::changes::{position, positions, value};
-use crate::derived::{Outputs, Scalar};
+use crate::changes::value;
 use crate::error::{SqlError, quoted};
 use crate::ledger::{Ledger, Updates};
 use crate::lexer::written;
-use crate::object::{Content, Derivation, Kind, Name, Object, Parts};
+use crate::object::{Content, Kind, Name, Object, Parts};
 use crate::parser::bytes;
-use crate::reduce::Reduce;
 use crate::row::Row;
 use crate::session::Session;
-use crate::statement::{
-    DropKind, Expression, Grouping, Literal, Output, Relation, ViewOptions, ViewQuery,
-};
-use crate::types::{Column, INT8};
+use crate::statement::{DropKind, Literal, ViewOptions, ViewQuery};
+use crate::types::Column;
 use crate::variables::is_known_to_the_system;
+use crate::view_plan::plan_view;
 use crate::world::DEFAULT_MAX_RESULT_SIZE;
 
 impl Session {
@@ -89,9 +86,11 @@ impl Session {
             ViewQuery::Object {
                 columns,
                 from,
+                filter,
                 grouping,
             } => {
-                let (columns, derivation) = self.derivation(columns, &from, grouping)?;
+                let (columns, derivation) =
+                    plan_view(self.relation(&from)?, columns, filter, grouping)?;
                 (columns, None, Some(derivation))
             }
         };
@@ -110,58 +109,6 @@ impl Session {
     /// catalog, and exists only as long as the subscription.
     pub(crate) fn object_of(&self, query: ViewQuery) -> Result<Arc<Object>, SqlError> {
         Ok(self.world.list_query(self.view(query)?))
-    }
-
-    fn derivation(
-        &self,
-        outputs: Option<Vec<Output>>,
-        input: &Relation,
-        grouping: Option<Grouping>,
-    ) -> Result<(Vec<Column>, Derivation), SqlError> {
-        let input = self.relation(input)?;
-        if !matches!(input.content, Content::Ledger(_)) {
-            let what = "a view of a recorded or generated object";
-            return Err(SqlError::unsupported(what));
-        }
-        let (reduce, grouped) = match &grouping {
-            None => (None, None),
-            Some(Grouping::DistinctOn(key)) => {
-                (Some(Reduce::new(positions(&input, Some(key))?, 0)), None)
-            }
-            Some(Grouping::GroupBy { key, more_than }) => (
-                Some(Reduce::new(positions(&input, Some(key))?, *more_than)),
-                Some(key.as_slice()),
-            ),
-        };
-        let outputs = outputs.unwrap_or_else(|| {
-            input
-                .columns
-                .iter()
-                .map(|column| Output {
-                    expression: Expression::Column(column.name.clone()),
-                    name: None,
-                })
-                .collect()
-        });
-        let mut available = input.columns.clone();
-        available.push(Column::exact("count", "bigint", INT8, -1).not_null());
-        let mut columns = Vec::new();
-        let mut computed = Vec::new();
-        for Output { expression, name } in outputs {
-            let scalar = scalar(&input, grouped, expression)?;
-            let column = scalar.column(name, &available)?;
-            computed.push((scalar, column.oid));
-            columns.push(column);
-        }
-        let outputs = Outputs(computed);
-        Ok((
-            columns,
-            Derivation {
-                input,
-                reduce,
-                outputs,
-            },
-        ))
     }
 
     pub(crate) fn apply_replacement(
@@ -382,32 +329,6 @@ impl Session {
         self.world.inner().schemas.retain(|known| *known != pair);
         Ok(true)
     }
-}
-
-/// Resolves the columns of an expression. `grouped` has the columns of a GROUP BY.
-fn scalar(
-    input: &Object,
-    grouped: Option<&[String]>,
-    expression: Expression,
-) -> Result<Scalar, SqlError> {
-    Ok(match expression {
-        Expression::Count if grouped.is_some() => Scalar::Column(input.columns.len()),
-        Expression::Count => return Err(SqlError::unsupported("count(*) without GROUP BY")),
-        Expression::Column(name) if grouped.is_some_and(|key| !key.contains(&name)) => {
-            let text = format!(
-                "column {} must appear in the GROUP BY clause",
-                quoted(&name)
-            );
-            return Err(SqlError::new("42803", text));
-        }
-        Expression::Column(name) => Scalar::Column(position(input, &name)?),
-        Expression::Number(number) => Scalar::Number(number),
-        Expression::Binary(operator, left, right) => Scalar::Binary(
-            operator,
-            Box::new(scalar(input, grouped, *left)?),
-            Box::new(scalar(input, grouped, *right)?),
-        ),
-    })
 }
 
 /// Returns the columns and the content of VALUES.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::error::SqlError;
 use crate::ledger::Updates;
+use crate::record::{RecordFormat, md5};
 use crate::row::{Row, SharedChange, consolidate};
-use crate::types::{Column, INT4, INT8, NUMERIC};
+use crate::types::{Column, FLOAT8, INT4, INT8, NUMERIC, TEXT};
 
 /// The value of each column, with the column's type.
 pub(crate) struct Outputs(pub(crate) Vec<(Scalar, u32)>);
@@ -15,6 +16,10 @@ pub(crate) struct Outputs(pub(crate) Vec<(Scalar, u32)>);
 pub(crate) enum Scalar {
     /// The column at this position.
     Column(usize),
+    /// `round` of the `float8` column at this position.
+    Round(usize),
+    /// The MD5 of the whole row.
+    Digest(RecordFormat),
     Number(i128),
     Binary(Operator, Box<Scalar>, Box<Scalar>),
 }
@@ -45,14 +50,7 @@ impl Outputs {
     fn row(&self, input: &Row) -> Result<Row, String> {
         self.0
             .iter()
-            .map(|(output, oid)| match output {
-                // The text is copied unchanged, whatever its type is.
-                Scalar::Column(at) => Ok(input[*at].clone()),
-                computed => match computed.integer(input)? {
-                    Some(number) if !fits(number, *oid) => Err("integer out of range".to_owned()),
-                    number => Ok(number.map(|number| number.to_string())),
-                },
-            })
+            .map(|(output, oid)| output.value(input, *oid))
             .collect()
     }
 }
@@ -64,7 +62,31 @@ fn fits(number: i128, oid: u32) -> bool {
     }
 }
 
+/// Keeps the sign of a zero. So `0` and `-0` are different keys, as in the recording
+/// `float_zero_keys`.
+fn round(text: &str) -> String {
+    match text.parse::<f64>() {
+        // Larger values have no fraction, and may be printed with an exponent.
+        Ok(number) if number.abs() < 1e15 => number.round_ties_even().to_string(),
+        _ => text.to_owned(),
+    }
+}
+
 impl Scalar {
+    /// Returns the text of the value, whose type is `oid`. Only arithmetic can fail.
+    pub(crate) fn value(&self, row: &Row, oid: u32) -> Result<Option<String>, String> {
+        match self {
+            // The text is copied unchanged, whatever its type is.
+            Self::Column(at) => Ok(row[*at].clone()),
+            Self::Round(at) => Ok(row[*at].as_deref().map(round)),
+            Self::Digest(format) => Ok(Some(md5(&format.text(row)))),
+            computed => match computed.integer(row)? {
+                Some(number) if !fits(number, oid) => Err("integer out of range".to_owned()),
+                number => Ok(number.map(|number| number.to_string())),
+            },
+        }
+    }
+
     /// Returns the value; `None` for NULL.
     fn integer(&self, row: &Row) -> Result<Option<i128>, String> {
         let (operator, left, right) = match self {
@@ -73,6 +95,7 @@ impl Scalar {
                 let number = row[*at].as_deref().map(str::parse);
                 return number.transpose().map_err(|_| "invalid integer".to_owned());
             }
+            Self::Round(_) | Self::Digest(_) => return Err("invalid integer".to_owned()),
             Self::Binary(operator, left, right) => (operator, left, right),
         };
         let (Some(left), Some(right)) = (left.integer(row)?, right.integer(row)?) else {
@@ -100,6 +123,18 @@ impl Scalar {
                 column.name = name.unwrap_or(column.name);
                 return Ok(column);
             }
+            Self::Round(_) => {
+                let name = name.as_deref().unwrap_or("round");
+                return Ok(Column::exact(name, "double precision", FLOAT8, -1));
+            }
+            Self::Digest(_) => {
+                return Ok(Column::exact(
+                    name.as_deref().unwrap_or("md5"),
+                    "text",
+                    TEXT,
+                    -1,
+                ));
+            }
             other => other.integer_type(input)?,
         };
         let name = name.unwrap_or_else(|| "?column?".to_owned());
@@ -116,6 +151,9 @@ impl Scalar {
                 NUMERIC => Err(SqlError::unsupported("arithmetic of numerics")),
                 _ => Err(SqlError::unsupported("arithmetic of anything but integers")),
             },
+            Self::Round(_) | Self::Digest(_) => {
+                Err(SqlError::unsupported("arithmetic of anything but integers"))
+            }
             Self::Binary(_, left, right) => {
                 let (left, right) = (left.integer_type(input)?, right.integer_type(input)?);
                 Ok(if left == INT4 { right } else { left })

@@ -20,9 +20,21 @@ impl Session {
                     .key()
                     .map(|key| format!("{key:?}"))
                     .unwrap_or_default();
-                format!(
-                    "Explained Query:\n  ReadStorage {name} // {{ arity: {arity}, keys: \"({keys})\" }}\n\nSource {name}"
-                )
+                let properties = format!("// {{ arity: {arity}, keys: \"({keys})\" }}");
+                let indexes = &self.world.inner().indexes;
+                let index = indexes
+                    .iter()
+                    .find(|i| i.on == object.id() && i.cluster == cluster);
+                match index.map(|index| &index.name) {
+                    Some(index) => format!(
+                        "Explained Query:\n  ReadIndex on={} {index}=[*** full scan ***] {properties}\n\n\
+                         Used Indexes:\n  - {}.{}.{index} (*** full scan ***)",
+                        name.item, name.database, name.schema
+                    ),
+                    None => format!(
+                        "Explained Query:\n  ReadStorage {name} {properties}\n\nSource {name}"
+                    ),
+                }
             }
             Explain::ConstantView { name, options } => {
                 self.wire

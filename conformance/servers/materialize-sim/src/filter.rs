@@ -1,4 +1,4 @@
-//! The WHERE clause of UPDATE and DELETE: comparisons of columns with literals.
+//! The WHERE clause of UPDATE, DELETE and views: comparisons of columns with literals.
 
 use std::cmp::Ordering;
 
@@ -6,6 +6,7 @@ use crate::changes::position;
 use crate::error::SqlError;
 use crate::object::Object;
 use crate::row::Row;
+use crate::slice::Slice;
 use crate::statement::Literal;
 use crate::types::{is_small_integer, stored_text};
 
@@ -22,13 +23,14 @@ pub(crate) type Operator = fn(Ordering) -> bool;
 pub(crate) enum Filter {
     Compare(String, Operator, Literal),
     IsNull(String),
+    Slice(Slice<String>),
     Not(Box<Filter>),
     And(Vec<Filter>),
     Or(Vec<Filter>),
 }
 
 /// `None` is SQL's unknown.
-type Predicate = Box<dyn Fn(&Row) -> Option<bool>>;
+pub(crate) type Predicate = Box<dyn Fn(&Row) -> Option<bool> + Send + Sync>;
 
 impl Filter {
     /// Resolves the columns, and converts the literals to their types.
@@ -40,6 +42,10 @@ impl Filter {
             Self::IsNull(column) => {
                 let at = position(object, column)?;
                 Box::new(move |row| Some(row[at].is_none()))
+            }
+            Self::Slice(slice) => {
+                let slice = slice.resolve(&mut object.columns.clone())?;
+                Box::new(move |row| Some(slice.contains(slice.hash(row))))
             }
             Self::Not(inner) => {
                 let inner = inner.bind(object)?;
@@ -85,7 +91,7 @@ fn comparison(
         compare_numbers
     } else {
         return Err(SqlError::unsupported(
-            "ordering this type in UPDATE or DELETE",
+            "ordering this type in UPDATE, DELETE or a view",
         ));
     };
     Ok(Box::new(move |row| {

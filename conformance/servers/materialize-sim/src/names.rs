@@ -165,6 +165,13 @@ impl Drop for NamesFeed {
 impl Session {
     /// Starts a names subscription. It needs no privilege, and does not use the session's cluster.
     pub(crate) fn start_names(&self, cursor: &Cursor, names: &[Name]) -> Result<Running, SqlError> {
+        if !matches!(
+            self.variables.get("auto_route_catalog_queries"),
+            "on" | "true"
+        ) {
+            let what = "a SUBSCRIBE to the catalog without auto_route_catalog_queries";
+            return Err(SqlError::unsupported(what));
+        }
         self.check_replica(CATALOG_CLUSTER)?;
         let poison = lock(&cursor.object.faults).poison.clone();
         let mut inner = self.world.inner();

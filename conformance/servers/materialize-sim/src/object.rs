@@ -8,6 +8,7 @@ use crate::derived::{Outputs, Scalar};
 use crate::error::SqlError;
 use crate::faults::Faults;
 use crate::feed::{Feed, LedgerFeed, Request};
+use crate::filter::Predicate;
 use crate::hold::Holds;
 use crate::ledger::{Ledger, Updates};
 use crate::lock;
@@ -99,6 +100,7 @@ pub(crate) enum Content {
 /// How a view computes its rows from those of one input.
 pub(crate) struct Derivation {
     pub(crate) input: Arc<Object>,
+    pub(crate) filter: Option<Predicate>,
     pub(crate) reduce: Option<Reduce>,
     pub(crate) outputs: Outputs,
 }
@@ -116,9 +118,17 @@ impl Derivation {
 
     /// Returns the view's updates for the next updates of its input, whose errors it inherits.
     pub(crate) fn apply(&self, input: &Updates) -> Updates {
+        let filtered: Option<Vec<_>> = self.filter.as_ref().map(|holds| {
+            let changes = input.changes.iter();
+            changes
+                .filter(|(row, _)| holds(row) == Some(true))
+                .cloned()
+                .collect()
+        });
+        let changes = filtered.as_ref().unwrap_or(&input.changes);
         let mut updates = match &self.reduce {
-            Some(reduce) => self.outputs.apply(&reduce.apply(&input.changes)),
-            None => self.outputs.apply(&input.changes),
+            Some(reduce) => self.outputs.apply(&reduce.apply(changes)),
+            None => self.outputs.apply(changes),
         };
         updates.errors.extend(input.errors.iter().cloned());
         updates
@@ -128,13 +138,13 @@ impl Derivation {
     fn key(&self) -> Option<Vec<usize>> {
         let key = match &self.reduce {
             Some(reduce) => reduce.key.clone(),
-            None => self.input.key()?,
+            None => self.input.key()?.into_iter().map(Scalar::Column).collect(),
         };
-        let output = |at| {
+        let output = |part| {
             self.outputs
                 .0
                 .iter()
-                .position(|(scalar, _)| *scalar == Scalar::Column(at))
+                .position(|(scalar, _)| *scalar == part)
         };
         let mut key: Vec<usize> = key.into_iter().map(output).collect::<Option<_>>()?;
         key.sort_unstable();

@@ -2,6 +2,7 @@
 //! contents of objects. Everything is loaded again for every query. So the server's state stays in
 //! one place, and a few objects load in a millisecond.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use rusqlite::Connection;
@@ -9,9 +10,11 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::types::ValueRef;
 
 use crate::catalog::catalog;
+use crate::dialect::RECORD_FUNCTION;
 use crate::error::{SqlError, quoted};
 use crate::lexer::{Kind, Token};
 use crate::object::{Content, Object};
+use crate::record::{RecordFormat, md5};
 use crate::row::Row;
 use crate::types::{BOOL, Column, INT4, INT8, MZ_TIMESTAMP, TEXT, TEXT_ARRAY, is_small_integer};
 use crate::world::World;
@@ -44,6 +47,7 @@ pub(crate) struct Input {
 pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Answer, SqlError> {
     let connection = Connection::open_in_memory().map_err(translate)?;
     functions(&connection, view).map_err(translate)?;
+    record_function(&connection, inputs).map_err(translate)?;
     catalog(&connection, view.world).map_err(translate)?;
     if sql.contains("mz_storage_shards") {
         let hidden = &mut view.world.inner().hidden_shard_queries;
@@ -57,7 +61,10 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
     // A hold reads one row of each object, and a generated table may not fit into memory.
     let reads_one_row = sql.split("union all").all(|query| {
         query.contains("select mz_now( ) from")
-            && !query.contains(" where ")
+            && query
+                .split(" where ")
+                .skip(1)
+                .all(|rest| rest.starts_with("true or "))
             && query.trim_end_matches([' ', ')']).ends_with("limit 1")
     });
     for input in inputs {
@@ -137,7 +144,9 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8;
     let now = view.now as i64;
     connection.create_scalar_function("mz_now", 0, flags, move |_| Ok(now))?;
+    let environment_id = view.world.inner().environment_id.clone();
     for (name, value) in [
+        ("mz_environment_id", environment_id.as_str()),
         ("mz_version", view.version),
         ("current_user", view.user),
         ("current_database", view.database),
@@ -164,6 +173,9 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
         let (text, count): (String, i64) = (context.get(0)?, context.get(1)?);
         Ok(text.repeat(usize::try_from(count).unwrap_or(0)))
     })?;
+    connection.create_scalar_function("md5", 1, flags, |context| {
+        Ok(context.get::<Option<String>>(0)?.as_deref().map(md5))
+    })?;
     let world = view.world.clone();
     connection.create_scalar_function("pg_cancel_backend", 1, flags, move |context| {
         let pid: i32 = context.get(0)?;
@@ -177,6 +189,31 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
         }
         Ok(cancel.is_some())
     })
+}
+
+fn record_function(connection: &Connection, inputs: &[Input]) -> rusqlite::Result<()> {
+    let formats = inputs.iter().filter_map(|Input { object, .. }| {
+        let format = RecordFormat::new(&object.columns).ok()?;
+        Some((object.id() as i64, (format, object.columns.clone())))
+    });
+    let formats: HashMap<_, _> = formats.collect();
+    connection.create_scalar_function(
+        RECORD_FUNCTION,
+        -1,
+        FunctionFlags::SQLITE_UTF8,
+        move |context| {
+            let known = (context.len() > 1).then(|| context.get(1)).transpose()?;
+            let (format, columns) = known
+                .and_then(|id: i64| formats.get(&id))
+                .filter(|(_, columns)| context.len() == columns.len() + 2)
+                .ok_or(rusqlite::Error::InvalidQuery)?;
+            let values = columns.iter().enumerate();
+            let row: Row = values
+                .map(|(at, column)| text_of(context.get_raw(at + 2), column.oid))
+                .collect();
+            Ok(format.text(&row))
+        },
+    )
 }
 
 fn array_element(text: &str) -> String {
@@ -257,17 +294,7 @@ fn run(connection: &Connection, sql: &str) -> rusqlite::Result<Answer> {
                     _ => TEXT,
                 };
             }
-            values.push(match value {
-                ValueRef::Null => None,
-                ValueRef::Integer(number) if column.oid == BOOL => {
-                    Some(if number == 0 { "f" } else { "t" }.to_owned())
-                }
-                ValueRef::Integer(number) => Some(number.to_string()),
-                ValueRef::Real(number) => Some(number.to_string()),
-                ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
-                    Some(String::from_utf8_lossy(bytes).into_owned())
-                }
-            });
+            values.push(text_of(value, column.oid));
         }
         rows.push(values);
     }
@@ -275,6 +302,21 @@ fn run(connection: &Connection, sql: &str) -> rusqlite::Result<Answer> {
         column.oid = TEXT;
     }
     Ok(Answer { columns, rows })
+}
+
+/// Converts a value of SQLite to the text of the server.
+fn text_of(value: ValueRef<'_>, oid: u32) -> Option<String> {
+    match value {
+        ValueRef::Null => None,
+        ValueRef::Integer(number) if oid == BOOL => {
+            Some(if number == 0 { "f" } else { "t" }.to_owned())
+        }
+        ValueRef::Integer(number) => Some(number.to_string()),
+        ValueRef::Real(number) => Some(number.to_string()),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
+            Some(String::from_utf8_lossy(bytes).into_owned())
+        }
+    }
 }
 
 /// Returns the name and type of a result column. The OID is 0 if the type must be inferred from the
@@ -289,6 +331,7 @@ fn result_column(column: &rusqlite::Column<'_>) -> Column {
             .any(|s| written.contains(s));
     let name = match written.split_once('(') {
         _ if named => written,
+        Some((RECORD_FUNCTION, arguments)) => arguments.split('\'').nth(1).unwrap_or(written),
         _ if compares => "?column?",
         Some((function, _)) if plain(function) && !function.is_empty() => function,
         _ if column.decl_type().is_some() => written,

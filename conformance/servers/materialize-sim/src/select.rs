@@ -217,7 +217,9 @@ impl Session {
     /// Replaces every user object in the SQL with the table of its contents. Also returns these
     /// objects.
     fn replace_objects(&self, tokens: &[Token]) -> Result<(String, Vec<Arc<Object>>), SqlError> {
+        let tokens = &self.to_sqlite(tokens)?[..];
         let mut sql = String::new();
+        let mut after_table = None;
         let mut objects: Vec<Arc<Object>> = Vec::new();
         let mut done = 0;
         let mut at = 0;
@@ -230,7 +232,8 @@ impl Session {
                 sql.push_str(" SELECT * FROM");
                 done = at;
             }
-            let starts = tokens[at].is_word("from") || tokens[at].is_word("join");
+            let starts =
+                precedes_table(&tokens[at]) || after_table == Some(at) && tokens[at].is_symbol(",");
             at += 1;
             if !starts {
                 continue;
@@ -242,27 +245,15 @@ impl Session {
                 done = at;
                 continue;
             }
-            let (object, end) = match &tokens[at..] {
-                [open, id, ..] if open.is_symbol("[") => (
-                    self.relation(&Relation::Id(id.text.clone()))?,
-                    (name_at(tokens, at + 3).1 + 1).min(tokens.len()),
-                ),
-                _ => {
-                    let (parts, end) = name_at(tokens, at);
-                    match self.resolve(&parts) {
-                        Ok(object) => (object, end),
-                        Err(error) if parts.len() == 3 => return Err(error),
-                        // It may be a catalog relation or a subquery.
-                        Err(_) => continue,
-                    }
-                }
+            let Some((object, end)) = self.object_at(tokens, at)? else {
+                continue;
             };
             sql.push_str(&render(&tokens[done..at]));
             sql.push_str(&format!(" {}", input_table(&object)));
-            let aliased = tokens.get(end).is_some_and(|next| {
-                next.is_name()
-                    && !(next.kind == Kind::Word && NO_ALIAS.contains(&next.text.as_str()))
-            });
+            let aliased = tokens.get(end).is_some_and(is_alias);
+            // A comma at this position continues the list of tables.
+            let has_as = tokens.get(end).is_some_and(|next| next.is_word("as"));
+            after_table = Some(end + usize::from(aliased) + usize::from(has_as));
             if !aliased {
                 sql.push_str(&format!(
                     " AS \"{}\"",
@@ -277,6 +268,49 @@ impl Session {
         sql.push_str(&render(&tokens[done..]));
         Ok((sql, objects))
     }
+
+    /// Returns the user object that is named at position `at`, and the position after its name.
+    fn object_at(
+        &self,
+        tokens: &[Token],
+        at: usize,
+    ) -> Result<Option<(Arc<Object>, usize)>, SqlError> {
+        if let [open, id, ..] = &tokens[at..]
+            && open.is_symbol("[")
+        {
+            let object = self.relation(&Relation::Id(id.text.clone()))?;
+            return Ok(Some((
+                object,
+                (name_at(tokens, at + 3).1 + 1).min(tokens.len()),
+            )));
+        }
+        let (parts, end) = name_at(tokens, at);
+        match self.resolve(&parts) {
+            Ok(object) => Ok(Some((object, end))),
+            Err(error) if parts.len() == 3 => Err(error),
+            // It may be a catalog relation or a subquery.
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Returns the object of `FROM object [AS] alias`.
+    pub(crate) fn aliased_object(&self, tokens: &[Token], alias: &str) -> Option<Arc<Object>> {
+        let mut starts = (0..tokens.len()).filter(|at| precedes_table(&tokens[*at]));
+        starts.find_map(|at| {
+            let (object, end) = self.object_at(tokens, at + 1).ok()??;
+            let next = tokens[end..].iter().find(|token| !token.is_word("as"))?;
+            (is_alias(next) && next.text == alias).then_some(object)
+        })
+    }
+}
+
+fn precedes_table(token: &Token) -> bool {
+    token.is_word("from") || token.is_word("join")
+}
+
+/// Whether the token after a table is its alias.
+pub(crate) fn is_alias(token: &Token) -> bool {
+    token.is_name() && !(token.kind == Kind::Word && NO_ALIAS.contains(&token.text.as_str()))
 }
 
 pub(crate) fn read_time(object: &Object, as_of: Option<u64>) -> u64 {
@@ -309,10 +343,9 @@ fn outside_time_domain(object: &Object) -> SqlError {
 
 /// Whether the query reads a relation of the server itself.
 fn reads_catalog(tokens: &[Token]) -> bool {
-    tokens.windows(2).any(|pair| {
-        let reads = pair[0].is_word("from") || pair[0].is_word("join");
-        reads && pair[1].text.starts_with("mz_")
-    })
+    tokens
+        .windows(2)
+        .any(|pair| precedes_table(&pair[0]) && pair[1].text.starts_with("mz_"))
 }
 
 /// Returns the parts of the name at position `at`, and the position after it.

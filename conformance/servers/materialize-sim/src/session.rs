@@ -129,8 +129,9 @@ impl Session {
         } else {
             "Schema"
         };
+        let environment = self.world.inner().environment_id.clone();
         let text = format!(
-            "connected to Materialize {}\n  Environment ID: simulated\n  Region: simulated\n  User: {}\n  Cluster: {}\n  Database: {}\n  {label}: {}\n  Session UUID: {}\n\nIssue a SQL query to get started. Need help?\n  View documentation: https://materialize.com/s/docs\n  Join our Slack community: https://materialize.com/s/chat\n    ",
+            "connected to Materialize {}\n  Environment ID: {environment}\n  Region: simulated\n  User: {}\n  Cluster: {}\n  Database: {}\n  {label}: {}\n  Session UUID: {}\n\nIssue a SQL query to get started. Need help?\n  View documentation: https://materialize.com/s/docs\n  Join our Slack community: https://materialize.com/s/chat\n    ",
             self.variables
                 .get("mz_version")
                 .split(' ')

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::error::{SqlError, quoted};
 use crate::object::Content;
+use crate::record;
 use crate::row::{Row, SharedChange};
 use crate::session::Session;
 use crate::statement::Relation;
@@ -55,12 +56,7 @@ impl Slice<usize> {
     }
 
     pub(crate) fn hash(&self, row: &Row) -> u32 {
-        let field = |at: &usize| match row[*at].as_deref() {
-            Some(text) if text.is_empty() || text.contains(['(', ')', ',', '"', '\\', ' ']) => {
-                format!("\"{}\"", text.replace('"', "\"\"").replace('\\', "\\\\"))
-            }
-            text => text.unwrap_or_default().to_owned(),
-        };
+        let field = |at: &usize| record::field(row[*at].as_deref());
         hash_record(&self.columns.iter().map(field).collect::<Vec<_>>().join(","))
     }
 

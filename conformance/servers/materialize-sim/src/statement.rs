@@ -248,6 +248,7 @@ pub(crate) enum ViewQuery {
     Object {
         columns: Option<Vec<Output>>,
         from: Relation,
+        filter: Option<Filter>,
         grouping: Option<Grouping>,
     },
     /// VALUES: a constant collection.
@@ -260,7 +261,8 @@ pub(crate) enum Grouping {
     DistinctOn(Vec<String>),
     /// `GROUP BY key HAVING count(*) > more_than`.
     GroupBy {
-        key: Vec<String>,
+        /// A number is the position of an output, from 1.
+        key: Vec<Expression>,
         more_than: i64,
     },
 }
@@ -278,6 +280,12 @@ pub(crate) enum Expression {
     Column(String),
     /// `count(*)`.
     Count,
+    /// `max(column)`.
+    Max(String),
+    /// `round(column)`.
+    Round(String),
+    /// `md5(alias::text)`, the digest of the whole row.
+    Digest(String),
     Number(i128),
     Binary(Operator, Box<Expression>, Box<Expression>),
 }

@@ -18,6 +18,13 @@ pub(crate) const INT8: u32 = 20;
 /// OID of `int4`.
 pub(crate) const INT4: u32 = 23;
 
+/// OID of `float8`.
+pub(crate) const FLOAT8: u32 = 701;
+/// OID of every list.
+pub(crate) const LIST: u32 = 16384;
+/// OID of every map.
+pub(crate) const MAP: u32 = 16385;
+
 /// A column of an object, as `mz_columns` and RowDescription describe it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
@@ -125,10 +132,10 @@ const ARRAYS: &[(u32, u32)] = &[
 pub(crate) fn resolve(written: &str) -> Option<(String, u32, i32)> {
     let lower = written.trim().to_ascii_lowercase();
     if lower.starts_with("map[") {
-        return Some(("map".to_owned(), 16385, -1));
+        return Some(("map".to_owned(), MAP, -1));
     }
     if lower.ends_with(" list") {
-        return Some(("list".to_owned(), 16384, -1));
+        return Some(("list".to_owned(), LIST, -1));
     }
     if let Some(element) = lower.strip_suffix("[]") {
         let (name, oid, _) = resolve(element)?;
@@ -176,6 +183,10 @@ pub(crate) fn type_size(oid: u32) -> i16 {
         1186 | 2950 => 16,
         _ => -1,
     }
+}
+
+pub(crate) fn is_array(oid: u32) -> bool {
+    ARRAYS.iter().any(|(_, array)| *array == oid)
 }
 
 /// Whether the values of this type are integers that fit into an `i64`.

@@ -61,8 +61,12 @@ pub(crate) type Writes = Vec<(Arc<Object>, Vec<Change>)>;
 /// The default `max_result_size` of a server, in bytes.
 pub(crate) const DEFAULT_MAX_RESULT_SIZE: u64 = 1 << 30;
 
+const DEFAULT_ENVIRONMENT_ID: &str = "local-az1-00000000-0000-0000-0000-000000000000-0";
+
 pub(crate) struct Inner {
     pub(crate) clock: Clock,
+    /// The result of `mz_environment_id()`.
+    pub(crate) environment_id: String,
     pub(crate) objects: Vec<Arc<Object>>,
     /// The objects of subscriptions to queries, as long as these subscriptions run.
     pub(crate) queries: Vec<Weak<Object>>,
@@ -137,6 +141,7 @@ impl World {
             write_lock: Mutex::default(),
             inner: Mutex::new(Inner {
                 clock: Clock::Wall,
+                environment_id: DEFAULT_ENVIRONMENT_ID.to_owned(),
                 objects: Vec::new(),
                 queries: Vec::new(),
                 indexes: Vec::new(),

@@ -1,4 +1,4 @@
-//! Parses the WHERE clause of UPDATE and DELETE.
+//! Parses the WHERE clause of UPDATE, DELETE and views.
 
 use std::cmp::Ordering;
 
@@ -49,6 +49,9 @@ impl Parser<'_> {
             self.need_symbol(")")?;
             return Ok(inner);
         }
+        if let Some(slice) = self.attempt(Self::slice_condition) {
+            return Ok(Filter::Slice(slice));
+        }
         let column = self.identifier()?;
         let compare =
             |operator: Operator, literal| Filter::Compare(column.clone(), operator, literal);
@@ -68,7 +71,7 @@ impl Parser<'_> {
             Filter::And(vec![low, compare(Ordering::is_le, self.literal()?)])
         } else {
             return Err(SqlError::unsupported(
-                "a condition other than a comparison, IN, BETWEEN or IS NULL in UPDATE or DELETE",
+                "a condition other than a comparison, IN, BETWEEN or IS NULL in UPDATE, DELETE or a view",
             ));
         };
         Ok(if is_negated {

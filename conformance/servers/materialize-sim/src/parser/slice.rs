@@ -49,20 +49,21 @@ impl Parser<'_> {
         self.phrase("from")?;
         let from = self.relation().ok()?;
         self.phrase("where")?;
+        let slice = self.slice_condition()?;
+        self.phrase(")")?;
+        let has_one_hash = output_columns.is_none_or(|other| other == slice.columns);
+        has_one_hash.then_some((from, Slice { output, ..slice }))
+    }
+
+    pub(super) fn slice_condition(&mut self) -> Option<Slice<String>> {
         let (columns, modulus) = self.hash_modulo()?;
         self.phrase("=")?;
-        let index = self.uint4()?;
-        self.phrase(")")?;
-        let has_one_hash = output_columns.is_none_or(|other| other == columns);
-        has_one_hash.then_some((
-            from,
-            Slice {
-                columns,
-                modulus,
-                index,
-                output,
-            },
-        ))
+        Some(Slice {
+            columns,
+            modulus,
+            index: self.uint4()?,
+            output: None,
+        })
     }
 
     fn hash_modulo(&mut self) -> Option<(Vec<String>, u32)> {

@@ -6,6 +6,7 @@ use crate::error::SqlError;
 use crate::lexer::Kind as TokenKind;
 use crate::object::Kind;
 use crate::refresh::Refresh;
+use crate::select::is_alias;
 use crate::statement::{Explain, Expression, Grouping, Output, Statement, ViewOptions, ViewQuery};
 
 impl Parser<'_> {
@@ -115,20 +116,34 @@ impl Parser<'_> {
         };
         self.need("from")?;
         let from = self.relation()?;
+        let alias = self
+            .peek()
+            .is_some_and(is_alias)
+            .then(|| self.identifier())
+            .transpose()?;
+        for output in columns.iter().flatten() {
+            if matches!(&output.expression, Expression::Digest(of) if Some(of) != alias.as_ref()) {
+                return Err(SqlError::unsupported(
+                    "md5 of anything but the alias of the input",
+                ));
+            }
+        }
+        let filter = self.filter()?;
         if grouping.is_none() && self.word("group by") {
             grouping = Some(self.group_by()?);
         }
         Ok(ViewQuery::Object {
             columns,
             from,
+            filter,
             grouping,
         })
     }
 
     fn group_by(&mut self) -> Parsed<Grouping> {
-        let mut key = vec![self.identifier()?];
+        let mut key = vec![self.operand()?];
         while self.symbol(",") {
-            key.push(self.identifier()?);
+            key.push(self.operand()?);
         }
         let mut more_than = 0;
         if self.word("having") {
@@ -194,15 +209,25 @@ impl Parser<'_> {
             None => {
                 let name = self.identifier()?;
                 if !self.symbol("(") {
-                    Ok(Expression::Column(name))
-                } else if name == "count" && self.symbol("*") && self.symbol(")") {
-                    Ok(Expression::Count)
-                } else {
-                    Err(SqlError::unsupported(
-                        "functions other than count(*) in views",
-                    ))
+                    return Ok(Expression::Column(name));
                 }
+                let call = self.call(&name).filter(|_| self.symbol(")"));
+                call.ok_or_else(|| SqlError::unsupported(format!("this call of {name} in a view")))
             }
+        }
+    }
+
+    /// Parses the argument of a function.
+    fn call(&mut self, function: &str) -> Option<Expression> {
+        match function {
+            "count" => self.symbol("*").then_some(Expression::Count),
+            "max" => self.identifier().ok().map(Expression::Max),
+            "round" => self.identifier().ok().map(Expression::Round),
+            "md5" => {
+                let alias = self.identifier().ok()?;
+                self.phrase(":: text").map(|()| Expression::Digest(alias))
+            }
+            _ => None,
         }
     }
 }

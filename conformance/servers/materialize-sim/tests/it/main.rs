@@ -10,3 +10,4 @@ mod stock;
 mod subscribe;
 mod support;
 mod transactions;
+mod views;

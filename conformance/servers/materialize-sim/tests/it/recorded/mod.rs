@@ -36,7 +36,7 @@ answers_as_recorded! {
     retention_unavailable least_privilege transaction_holds_history indexed_with_hold hold_and_ddl
     timedomain known_keys error_in_history temporary_errors refresh_every leap_second more_slices
     sliced_snapshot windowed_catch_up
-    watch_names
+    watch_names environment_identity cheap_hold float_zero_keys row_digests plain_views
 }
 
 async fn check(name: &str) {

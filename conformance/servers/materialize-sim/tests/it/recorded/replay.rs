@@ -294,17 +294,22 @@ impl Replay<'_> {
                     control.start();
                 }
                 Act::ReadBehind { ms } => control.set_serializable_lag(ms),
+                Act::Environment { id } => control.set_environment_id(id),
                 Act::Exists { table } => control.create_table(table, Vec::new(), None).unwrap(),
                 Act::Contents { table } => {
-                    let rows = ahead
+                    let diff_column = |exchange: &Exchange| {
+                        let columns = exchange.answer.first()?["RowDescription"].as_array()?;
+                        columns.iter().position(|c| c["name"] == "mz_diff")
+                    };
+                    let stream = ahead
                         .iter()
-                        .find(|e| e.answer.iter().any(|m| row_time(m).is_some()));
-                    let rows = &rows.unwrap().answer;
-                    let data = rows.iter().filter(|m| m["DataRow"][1] == "f");
+                        .find_map(|e| Some((&e.answer, diff_column(e)?)));
+                    let (rows, diff) = stream.unwrap();
+                    let data = rows.iter().filter(|m| m["DataRow"][diff].is_string());
                     let row = |m: &Value| serde_json::from_value(m["DataRow"].clone()).unwrap();
                     let mut changes: Vec<(Vec<Option<String>>, i64)> = data
-                        .map(|m| (row(m), 1))
-                        .map(|(row, diff): (Vec<_>, _)| (row[3..].to_vec(), diff))
+                        .map(row)
+                        .map(|row: Vec<_>| (row[diff + 1..].to_vec(), 1))
                         .collect();
                     let there = control.fold(table, u64::MAX).unwrap();
                     changes.extend(there.into_iter().map(|(row, count)| (row, -count)));

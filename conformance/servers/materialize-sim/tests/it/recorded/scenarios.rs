@@ -86,7 +86,9 @@ pub enum Act {
     ReadBehind { ms: u64 },
     /// A table with this name exists from an earlier run.
     Exists { table: &'static str },
-    /// The table has the rows of the next response.
+    /// The server has this environment id.
+    Environment { id: &'static str },
+    /// The table has the rows of the next FETCH.
     Contents { table: &'static str },
 }
 
@@ -378,6 +380,67 @@ pub const SCENARIOS: &[Scenario] = &[
             "CREATE ROLE",
             "the role remained from an earlier scenario; the simulator keeps no list of roles",
         )],
+        ..V26_39
+    },
+    Scenario {
+        name: "environment_identity",
+        outside: &[Outside {
+            when: When::Before,
+            statement: "CREATE TABLE",
+            act: Act::Environment {
+                id: "local-az1-00000000-0000-0000-0000-000000000007-0",
+            },
+        }],
+        ..V26_39
+    },
+    Scenario {
+        name: "cheap_hold",
+        differs: &[all(
+            "EXPLAIN SELECT",
+            "the simulator has no planner; the host does not read physical plans",
+        )],
+        ..V26_39
+    },
+    Scenario {
+        name: "float_zero_keys",
+        differs: &[all(
+            "SELECT k::text",
+            "a SELECT compares floats as text and ignores casts; a real server finds both zeros, \
+             and returns the literal in place of each",
+        )],
+        ..V26_39
+    },
+    Scenario {
+        name: "row_digests",
+        outside: &[Outside {
+            when: When::Before,
+            statement: "BEGIN READ ONLY",
+            act: Act::Contents { table: "ra.t" },
+        }],
+        differs: &[
+            all(
+                "INSERT INTO ra.t",
+                "ARRAY and LIST literals are refused; what a SUBSCRIBE sends is loaded by the replay",
+            ),
+            nth(
+                1,
+                "FETCH",
+                "a numeric without a scale has the type modifier of v26.23; v26.39 sends -1",
+            ),
+            all(
+                "SELECT id, r::text, seahash",
+                "both refuse it, but for different unknown functions",
+            ),
+            all(
+                "SELECT id, ROW(id, v)",
+                "of the digests, only md5 of a whole row is simulated; the others are refused",
+            ),
+        ],
+        ..V26_39
+    },
+    Scenario {
+        name: "plain_views",
+        first_id: 1033,
         ..V26_39
     },
 ];

@@ -1,0 +1,100 @@
+//! The text form of a row, `r::text`, and its digest, as in the recording `row_digests`.
+
+use crate::error::SqlError;
+use crate::types::{Column, LIST, MAP, is_array};
+
+/// Converts the rows of one object to text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RecordFormat {
+    /// For each column, whether it is never quoted. PostgreSQL would quote arrays.
+    verbatim: Vec<bool>,
+}
+
+impl RecordFormat {
+    pub(crate) fn new(columns: &[Column]) -> Result<Self, SqlError> {
+        // No recording shows whether a map is quoted.
+        if columns.iter().any(|column| column.oid == MAP) {
+            return Err(SqlError::unsupported("the text of a record with a map"));
+        }
+        let is_verbatim = |column: &Column| column.oid == LIST || is_array(column.oid);
+        Ok(Self {
+            verbatim: columns.iter().map(is_verbatim).collect(),
+        })
+    }
+
+    pub(crate) fn text(&self, row: &[Option<String>]) -> String {
+        let fields = row.iter().zip(&self.verbatim);
+        let fields = fields.map(|(value, verbatim)| match value {
+            Some(text) if *verbatim => text.clone(),
+            value => field(value.as_deref()),
+        });
+        format!("({})", fields.collect::<Vec<_>>().join(","))
+    }
+}
+
+/// A scalar in a record. NULL is empty.
+pub(crate) fn field(value: Option<&str>) -> String {
+    let is_special = |c: char| matches!(c, '(' | ')' | ',' | '"' | '\\') || c.is_ascii_whitespace();
+    match value {
+        Some(text) if text.is_empty() || text.contains(is_special) => {
+            format!("\"{}\"", text.replace('"', "\"\"").replace('\\', "\\\\"))
+        }
+        text => text.unwrap_or_default().to_owned(),
+    }
+}
+
+/// MD5 (RFC 1321) in hexadecimal.
+pub(crate) fn md5(text: &str) -> String {
+    const SHIFTS: [[u32; 4]; 4] = [
+        [7, 12, 17, 22],
+        [5, 9, 14, 20],
+        [4, 11, 16, 23],
+        [6, 10, 15, 21],
+    ];
+    static SINES: std::sync::LazyLock<[u32; 64]> = std::sync::LazyLock::new(|| {
+        std::array::from_fn(|i| ((i as f64 + 1.0).sin().abs() * 2_f64.powi(32)) as u32)
+    });
+    let mut message = [text.as_bytes(), &[0x80]].concat();
+    message.resize((message.len() + 8).next_multiple_of(64) - 8, 0);
+    message.extend((text.len() as u64 * 8).to_le_bytes());
+    let mut state: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
+    for block in message.as_chunks::<4>().0.chunks(16) {
+        let [mut a, mut b, mut c, mut d] = state;
+        for (i, sine) in SINES.iter().enumerate() {
+            let (mixed, word) = match i / 16 {
+                0 => ((b & c) | (!b & d), i),
+                1 => ((d & b) | (!d & c), 5 * i + 1),
+                2 => (b ^ c ^ d, 3 * i + 5),
+                _ => (c ^ (b | !d), 7 * i),
+            };
+            let terms = [mixed, *sine, u32::from_le_bytes(block[word % 16])];
+            let sum = terms.into_iter().fold(a, u32::wrapping_add);
+            let rotated = sum.rotate_left(SHIFTS[i / 16][i % 4]);
+            (a, b, c, d) = (d, b.wrapping_add(rotated), b, c);
+        }
+        for (word, added) in state.iter_mut().zip([a, b, c, d]) {
+            *word = word.wrapping_add(added);
+        }
+    }
+    state
+        .map(|word| format!("{:08x}", word.swap_bytes()))
+        .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::md5;
+
+    #[test]
+    fn md5_matches_the_vectors_of_its_rfc() {
+        let alphanumeric = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+        for (text, digest) in [
+            ("", "d41d8cd98f00b204e9800998ecf8427e"),
+            ("abc", "900150983cd24fb0d6963f7d28e17f72"),
+            (alphanumeric, "d174ab98d277d9f5a5611c2c9f419d9f"),
+            (&"1234567890".repeat(8), "57edf4a22be3c955ac49da2e2107b67a"),
+        ] {
+            assert_eq!(md5(text), digest);
+        }
+    }
+}
