@@ -36,6 +36,7 @@ mod opensearch;
 mod packages;
 mod pgvector;
 mod process;
+mod released;
 mod sdks;
 mod setup;
 mod share;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{
     cargo_test, checks, crates, guests, install, kubernetes, linters, materialize, meilisearch,
-    opensearch, pgvector, process, sdks, setup, share, sim, slow, soak, valkey,
+    opensearch, pgvector, process, released, sdks, setup, share, sim, slow, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -49,7 +49,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 21] = [
+const STEPS: [Step; 22] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -170,6 +170,12 @@ const STEPS: [Step; 21] = [
         is_quick: false,
     },
     Step {
+        name: "released",
+        about: "the programs, sinks and tests of earlier releases compile with today's libraries",
+        run: |_| passed(released::check()),
+        is_quick: false,
+    },
+    Step {
         name: "install",
         about: "release builds, installed from git and from the packages",
         run: |_| passed(install::test(None)),
@@ -192,6 +198,9 @@ const STEPS: [Step; 21] = [
         is_quick: false,
     },
 ];
+
+/// The steps that run only with `--full`, or if they are named.
+const FULL_ONLY: [&str; 4] = ["install", "released", "valkey", "slow"];
 
 const CLIPPY: [&str; 6] = [
     "clippy",
@@ -288,7 +297,7 @@ impl Options {
                 _ if step.name == "materialize" => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
-                _ if ["install", "valkey", "slow"].contains(&step.name) && !self.full => {
+                _ if FULL_ONLY.contains(&step.name) && !self.full => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ => self.only.is_empty() || is_named,
@@ -350,9 +359,10 @@ mod tests {
         let mut all = names();
         all.retain(|name| *name != "materialize");
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "valkey", "slow"].contains(name));
+        all.retain(|name| !["install", "released", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
+        assert_eq!(steps("--only released"), ["released"]);
         assert_eq!(steps("--only materialize"), ["materialize"]);
         assert_eq!(steps("--only soak,format"), ["format", "soak"]);
         assert_eq!(steps("--from dependencies"), ["dependencies", "advisories"]);
