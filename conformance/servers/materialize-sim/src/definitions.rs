@@ -3,21 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use crate::backend::DEFAULT_MAX_CONNECTIONS;
-use crate::changes::{position, positions, value};
-use crate::derived::{Outputs, Scalar};
+use crate::changes::value;
 use crate::error::{SqlError, quoted};
 use crate::ledger::{Ledger, Updates};
 use crate::lexer::written;
-use crate::object::{Content, Derivation, Kind, Name, Object, Parts};
+use crate::object::{Content, Kind, Name, Object, Parts};
 use crate::parser::bytes;
-use crate::reduce::Reduce;
 use crate::row::Row;
 use crate::session::Session;
-use crate::statement::{
-    DropKind, Expression, Grouping, Literal, Output, Relation, ViewOptions, ViewQuery,
-};
-use crate::types::{Column, INT8};
+use crate::statement::{DropKind, Literal, ViewOptions, ViewQuery};
+use crate::types::Column;
 use crate::variables::is_known_to_the_system;
+use crate::view_plan::plan_view;
 use crate::world::DEFAULT_MAX_RESULT_SIZE;
 
 impl Session {
@@ -89,9 +86,11 @@ impl Session {
             ViewQuery::Object {
                 columns,
                 from,
+                filter,
                 grouping,
             } => {
-                let (columns, derivation) = self.derivation(columns, &from, grouping)?;
+                let (columns, derivation) =
+                    plan_view(self.relation(&from)?, columns, filter, grouping)?;
                 (columns, None, Some(derivation))
             }
         };
@@ -112,58 +111,6 @@ impl Session {
         Ok(self.world.list_query(self.view(query)?))
     }
 
-    fn derivation(
-        &self,
-        outputs: Option<Vec<Output>>,
-        input: &Relation,
-        grouping: Option<Grouping>,
-    ) -> Result<(Vec<Column>, Derivation), SqlError> {
-        let input = self.relation(input)?;
-        if !matches!(input.content, Content::Ledger(_)) {
-            let what = "a view of a recorded or generated object";
-            return Err(SqlError::unsupported(what));
-        }
-        let (reduce, grouped) = match &grouping {
-            None => (None, None),
-            Some(Grouping::DistinctOn(key)) => {
-                (Some(Reduce::new(positions(&input, Some(key))?, 0)), None)
-            }
-            Some(Grouping::GroupBy { key, more_than }) => (
-                Some(Reduce::new(positions(&input, Some(key))?, *more_than)),
-                Some(key.as_slice()),
-            ),
-        };
-        let outputs = outputs.unwrap_or_else(|| {
-            input
-                .columns
-                .iter()
-                .map(|column| Output {
-                    expression: Expression::Column(column.name.clone()),
-                    name: None,
-                })
-                .collect()
-        });
-        let mut available = input.columns.clone();
-        available.push(Column::exact("count", "bigint", INT8, -1).not_null());
-        let mut columns = Vec::new();
-        let mut computed = Vec::new();
-        for Output { expression, name } in outputs {
-            let scalar = scalar(&input, grouped, expression)?;
-            let column = scalar.column(name, &available)?;
-            computed.push((scalar, column.oid));
-            columns.push(column);
-        }
-        let outputs = Outputs(computed);
-        Ok((
-            columns,
-            Derivation {
-                input,
-                reduce,
-                outputs,
-            },
-        ))
-    }
-
     pub(crate) fn apply_replacement(
         &self,
         view: &[String],
@@ -179,13 +126,19 @@ impl Session {
         Ok("ALTER MATERIALIZED VIEW".to_owned())
     }
 
-    pub(crate) fn swap_schemas(&self, schema: &[String], with: &str) -> Result<String, SqlError> {
-        let mut parts = schema.to_vec();
+    /// Returns `(database, schema)` for the name of a schema.
+    pub(crate) fn schema_name(&self, name: &[String]) -> (String, String) {
+        let mut parts = name.to_vec();
         // An additional part is added, so that the last given part is parsed as a schema.
         parts.push(String::new());
         let name = self.full_name(&parts);
+        (name.database, name.schema)
+    }
+
+    pub(crate) fn swap_schemas(&self, schema: &[String], with: &str) -> Result<String, SqlError> {
+        let (database, schema) = self.schema_name(schema);
         self.world
-            .swap_schemas(&name.database, &name.schema, with)
+            .swap_schemas(&database, &schema, with)
             .map_err(|schema| SqlError::new("3F000", format!("unknown schema '{schema}'")))?;
         Ok("ALTER SCHEMA".to_owned())
     }
@@ -240,11 +193,7 @@ impl Session {
     }
 
     pub(crate) fn create_schema(&self, name: &[String]) -> Result<String, SqlError> {
-        let mut parts = name.to_vec();
-        // An additional part is added, so that the last given part is parsed as a schema.
-        parts.push(String::new());
-        let name = self.full_name(&parts);
-        let pair = (name.database, name.schema);
+        let pair = self.schema_name(name);
         let schemas = &mut self.world.inner().schemas;
         if schemas.contains(&pair) {
             return Err(SqlError::new(
@@ -312,7 +261,7 @@ impl Session {
                 format!("{} is a {is}", quoted(item)),
             ));
         }
-        let dependents: Vec<Arc<Object>> = self
+        let mut dependents: Vec<Arc<Object>> = self
             .world
             .inner()
             .objects
@@ -330,10 +279,9 @@ impl Session {
             );
             return Err(SqlError::new("2BP01", text));
         }
-        for dependent in dependents {
-            self.world.drop_object(&dependent.name());
-        }
-        Ok(self.world.drop_object(&name).is_some())
+        dependents.push(object);
+        self.world.drop_objects(&dependents);
+        Ok(true)
     }
 
     fn drop_schema(&mut self, schema: &str, cascade: bool) -> Result<bool, SqlError> {
@@ -377,38 +325,10 @@ impl Session {
             let text = format!("drop cascades to {} other objects", lines.len());
             self.wire.notice_with_detail(&text, &lines.join("\n"));
         }
-        for object in dropped {
-            self.world.drop_object(&object.name());
-        }
+        self.world.drop_objects(&dropped);
         self.world.inner().schemas.retain(|known| *known != pair);
         Ok(true)
     }
-}
-
-/// Resolves the columns of an expression. `grouped` has the columns of a GROUP BY.
-fn scalar(
-    input: &Object,
-    grouped: Option<&[String]>,
-    expression: Expression,
-) -> Result<Scalar, SqlError> {
-    Ok(match expression {
-        Expression::Count if grouped.is_some() => Scalar::Column(input.columns.len()),
-        Expression::Count => return Err(SqlError::unsupported("count(*) without GROUP BY")),
-        Expression::Column(name) if grouped.is_some_and(|key| !key.contains(&name)) => {
-            let text = format!(
-                "column {} must appear in the GROUP BY clause",
-                quoted(&name)
-            );
-            return Err(SqlError::new("42803", text));
-        }
-        Expression::Column(name) => Scalar::Column(position(input, &name)?),
-        Expression::Number(number) => Scalar::Number(number),
-        Expression::Binary(operator, left, right) => Scalar::Binary(
-            operator,
-            Box::new(scalar(input, grouped, *left)?),
-            Box::new(scalar(input, grouped, *right)?),
-        ),
-    })
 }
 
 /// Returns the columns and the content of VALUES.

@@ -12,7 +12,7 @@
 //!                                                ├─> select ─> relations, catalog (SQLite)
 //!                                                └─> fetch ──> feed ─────> DataRows ─> socket
 //!                                                               │
-//!              ledger (tables, views) · recording (replay, growth) · bench (generated)
+//!     ledger (tables, views) · recording (replay, growth) · bench (generated) · names (catalog)
 //! ```
 //!
 //! A `Feed` produces the rows of one subscription when the client fetches them. It fills a buffer
@@ -29,6 +29,7 @@ mod cursor;
 mod datarow;
 mod definitions;
 mod derived;
+mod dialect;
 mod envelope;
 mod error;
 mod explain;
@@ -41,14 +42,17 @@ mod filter;
 mod hold;
 mod ledger;
 mod lexer;
+mod names;
 mod object;
 mod parser;
 mod privileges;
+mod record;
 mod recording;
 mod recording_feed;
 mod reduce;
 mod refresh;
 mod relations;
+mod rename;
 mod row;
 mod select;
 mod server;
@@ -60,6 +64,7 @@ mod timestamp;
 mod transaction;
 mod types;
 mod variables;
+mod view_plan;
 mod wire;
 mod world;
 

@@ -6,7 +6,7 @@ use crate::derived::Operator;
 use crate::features::{Feature, REFRESH, RETAIN_HISTORY};
 use crate::filter::Filter;
 use crate::lexer::Token;
-use crate::object::Kind;
+use crate::object::{Kind, Name};
 use crate::refresh::Refresh;
 use crate::slice::Slice;
 use crate::types::Column;
@@ -64,6 +64,15 @@ pub(crate) enum Statement {
     SwapSchemas {
         schema: Vec<String>,
         with: String,
+    },
+    RenameSchema {
+        schema: Vec<String>,
+        to: String,
+    },
+    Rename {
+        kind: Kind,
+        name: Vec<String>,
+        to: String,
     },
     /// A RESET has no value.
     AlterSystem {
@@ -228,6 +237,8 @@ pub(crate) enum Target {
     Relation(Relation),
     /// Any query that a view can have.
     Query(ViewQuery),
+    /// The rows of `mz_object_fully_qualified_names` for these names.
+    Names(Vec<Name>),
 }
 
 /// The query of a view.
@@ -237,6 +248,7 @@ pub(crate) enum ViewQuery {
     Object {
         columns: Option<Vec<Output>>,
         from: Relation,
+        filter: Option<Filter>,
         grouping: Option<Grouping>,
     },
     /// VALUES: a constant collection.
@@ -249,7 +261,8 @@ pub(crate) enum Grouping {
     DistinctOn(Vec<String>),
     /// `GROUP BY key HAVING count(*) > more_than`.
     GroupBy {
-        key: Vec<String>,
+        /// A number is the position of an output, from 1.
+        key: Vec<Expression>,
         more_than: i64,
     },
 }
@@ -267,6 +280,12 @@ pub(crate) enum Expression {
     Column(String),
     /// `count(*)`.
     Count,
+    /// `max(column)`.
+    Max(String),
+    /// `round(column)`.
+    Round(String),
+    /// `md5(alias::text)`, the digest of the whole row.
+    Digest(String),
     Number(i128),
     Binary(Operator, Box<Expression>, Box<Expression>),
 }
@@ -282,6 +301,8 @@ pub(crate) struct Grant {
 #[derive(Debug, Clone)]
 pub(crate) enum GrantOn {
     Relation(Vec<String>),
+    /// `ALL TABLES IN SCHEMA`: the tables and views that it has now.
+    AllRelations(Vec<String>),
     Cluster(String),
     Schema(Vec<String>),
 }

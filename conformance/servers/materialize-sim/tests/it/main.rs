@@ -2,6 +2,7 @@
 
 mod catalog;
 mod faults;
+mod names;
 mod recorded;
 mod replay;
 mod session;
@@ -9,3 +10,4 @@ mod stock;
 mod subscribe;
 mod support;
 mod transactions;
+mod views;

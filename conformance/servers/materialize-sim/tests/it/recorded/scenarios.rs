@@ -3,10 +3,12 @@
 
 /// A recording and how it is replayed.
 pub struct Scenario {
-    /// The name of its file in `conformance/fixtures/recordings/wire`.
+    /// The name of its file in one of the `wire` folders of `conformance/fixtures/recordings`.
     pub name: &'static str,
-    /// Whether it is from the server with default flags, and so in `wire-v26.35` instead.
+    /// Whether it is from a server with default flags.
     pub stock: bool,
+    /// The version of that server, if it is not the simulator's default.
+    pub version: Option<&'static str>,
     /// The number in the catalog id of the first object that it creates.
     pub first_id: u64,
     /// The events that affected the real server in addition to the statements.
@@ -84,13 +86,16 @@ pub enum Act {
     ReadBehind { ms: u64 },
     /// A table with this name exists from an earlier run.
     Exists { table: &'static str },
-    /// The table has the rows of the next response.
+    /// The server has this environment id.
+    Environment { id: &'static str },
+    /// The table has the rows of the next FETCH.
     Contents { table: &'static str },
 }
 
 const PLAIN: Scenario = Scenario {
     name: "",
     stock: false,
+    version: None,
     first_id: 1,
     outside: &[],
     any_order: None,
@@ -99,7 +104,13 @@ const PLAIN: Scenario = Scenario {
 
 const STOCK: Scenario = Scenario {
     stock: true,
+    version: Some("v26.35.0-dev.0 (ba61edf15)"),
     ..PLAIN
+};
+
+const V26_39: Scenario = Scenario {
+    version: Some("v26.39.0-dev.0 (f34efdcd8)"),
+    ..STOCK
 };
 
 const EXTENDED: Differs = all(
@@ -107,7 +118,7 @@ const EXTENDED: Differs = all(
     "the host sends simple queries; the rest is refused with 0A000, never answered wrongly",
 );
 
-/// The scenarios of `wire`, then those of `wire-v26.35`.
+/// The scenarios of `wire`, `wire-v26.35` and `wire-v26.39`.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "session_start",
@@ -355,5 +366,81 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "windowed_catch_up",
         ..STOCK
+    },
+    Scenario {
+        name: "watch_names",
+        first_id: 1028,
+        // The real server skipped an id.
+        outside: &[Outside {
+            when: When::Before,
+            statement: "DROP MATERIALIZED VIEW",
+            act: Act::Exists { table: "u1031" },
+        }],
+        differs: &[all(
+            "CREATE ROLE",
+            "the role remained from an earlier scenario; the simulator keeps no list of roles",
+        )],
+        ..V26_39
+    },
+    Scenario {
+        name: "environment_identity",
+        outside: &[Outside {
+            when: When::Before,
+            statement: "CREATE TABLE",
+            act: Act::Environment {
+                id: "local-az1-00000000-0000-0000-0000-000000000007-0",
+            },
+        }],
+        ..V26_39
+    },
+    Scenario {
+        name: "cheap_hold",
+        differs: &[all(
+            "EXPLAIN SELECT",
+            "the simulator has no planner; the host does not read physical plans",
+        )],
+        ..V26_39
+    },
+    Scenario {
+        name: "float_zero_keys",
+        differs: &[all(
+            "SELECT k::text",
+            "a SELECT compares floats as text and ignores casts; a real server finds both zeros, \
+             and returns the literal in place of each",
+        )],
+        ..V26_39
+    },
+    Scenario {
+        name: "row_digests",
+        outside: &[Outside {
+            when: When::Before,
+            statement: "BEGIN READ ONLY",
+            act: Act::Contents { table: "ra.t" },
+        }],
+        differs: &[
+            all(
+                "INSERT INTO ra.t",
+                "ARRAY and LIST literals are refused; what a SUBSCRIBE sends is loaded by the replay",
+            ),
+            nth(
+                1,
+                "FETCH",
+                "a numeric without a scale has the type modifier of v26.23; v26.39 sends -1",
+            ),
+            all(
+                "SELECT id, r::text, seahash",
+                "both refuse it, but for different unknown functions",
+            ),
+            all(
+                "SELECT id, ROW(id, v)",
+                "of the digests, only md5 of a whole row is simulated; the others are refused",
+            ),
+        ],
+        ..V26_39
+    },
+    Scenario {
+        name: "plain_views",
+        first_id: 1033,
+        ..V26_39
     },
 ];
