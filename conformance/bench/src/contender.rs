@@ -135,6 +135,7 @@ impl Contender {
             .arg(&config)
             .env("API_KEY", "bench-key")
             .env("RUST_LOG", "warn")
+            .env("XDG_STATE_HOME", folder.path())
             .stdout(Stdio::null());
         if self.ends_by_itself {
             command

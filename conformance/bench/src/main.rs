@@ -34,6 +34,7 @@ mod opensearch;
 mod postgres;
 mod process;
 mod redis;
+mod resync;
 mod secrets;
 mod start;
 mod target;
@@ -66,6 +67,8 @@ enum Command {
     Postgres(postgres::Arguments),
     /// Measure the Redis sink beside redis-cli and redis-py, with a real server.
     Redis(redis::Arguments),
+    /// Measure a resync beside a snapshot, and the cost of the ledger.
+    Resync(resync::Arguments),
     /// Measure a view far above the result limit, into PostgreSQL while it changes.
     Scale(postgres::scale::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
@@ -126,6 +129,7 @@ async fn main() -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     match Arguments::parse().command {
         Command::Redis(arguments) => redis::measure(&arguments).await,
+        Command::Resync(arguments) => resync::measure(&arguments).await,
         Command::Native(arguments) => native::run(arguments).await,
         Command::Path(path) => measure(&path).await,
         Command::Turbopuffer(arguments) => turbopuffer::measure(&arguments).await,

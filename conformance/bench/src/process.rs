@@ -5,6 +5,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 /// A process started for a measurement.
 pub struct Process {
@@ -70,6 +72,17 @@ impl Process {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         Ok(usage)
+    }
+
+    /// Sends SIGTERM, and waits until the process has ended successfully.
+    pub async fn stop(&mut self) -> anyhow::Result<()> {
+        if !self.has_succeeded()? {
+            kill(Pid::from_raw(self.child.id().try_into()?), Signal::SIGTERM)?;
+        }
+        while !self.has_succeeded()? {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        Ok(())
     }
 
     /// Returns what the process has used so far.

@@ -25,6 +25,9 @@ const OPENSEARCH: &str = "opensearch";
 /// With this one, the webhook sink is compared with loops that only send requests.
 const WEBHOOK: &str = "webhook";
 
+/// With this one, a resync is compared with a snapshot.
+const RESYNC: &str = "resync";
+
 /// With this one, many sinks run in one process.
 const TENANTS: &str = "tenants";
 
@@ -75,7 +78,8 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.arg(SECRETS).args(others);
             command
         }
-        Some((first, others)) if first == SCALE => scale(others)?,
+        Some((first, others)) if first == SCALE => alone(SCALE, POSTGRES, others)?,
+        Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,
         _ => of_sink("path", TURBOPUFFER, arguments)?,
@@ -117,16 +121,17 @@ fn verify(arguments: &[String]) -> Result<Command> {
     Ok(command)
 }
 
-fn scale(arguments: &[String]) -> Result<Command> {
-    guests::run(&[POSTGRES.into()])?;
+/// Prepares a benchmark of one sink that needs no Python.
+fn alone(what: &str, sink: &str, arguments: &[String]) -> Result<Command> {
+    guests::run(&[sink.into()])?;
     let folder = build()?;
     let mut command = Command::new(folder.join("bench"));
     command
-        .arg(SCALE)
+        .arg(what)
         .arg("--binaries")
         .arg(&folder)
         .arg("--component")
-        .arg(process::target()?.join("guests/postgres.wasm"))
+        .arg(process::target()?.join(format!("guests/{sink}.wasm")))
         .args(arguments);
     Ok(command)
 }

@@ -42,7 +42,7 @@ pub fn test(share: &share::Share) -> Result<()> {
     let program = program(&SINKS)?;
     let soak =
         |arguments: &[&str]| process::run(Command::new(program.get_program()).args(arguments));
-    for target in ["sim", "postgres", "webhook"] {
+    for target in ["sim", "postgres", "webhook", "resync"] {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
     soak(&["redis", "--cycles", "20"])?;

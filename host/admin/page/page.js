@@ -81,6 +81,13 @@ function history(status) {
   return status.history_left_ms < 0 ? "gone" : duration(status.history_left_ms);
 }
 
+function gap(last) {
+  if (!last) return "none";
+  const rows = `${number(last.rows)} ${last.rows === 1 ? "row" : "rows"}`;
+  const until = new Date(last.upper).toLocaleString();
+  return `${duration(last.upper - last.lower)} until ${until} (${last.cause}); a ${last.resync ? "resync" : "snapshot"} wrote ${rows}`;
+}
+
 function look(status) {
   if (status.stuck) return "bad";
   if (withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
@@ -225,6 +232,7 @@ function detail() {
     Behind: duration(status.lag_ms),
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
+    "Last gap": gap(status.last_gap),
     "Changes committed": `${number(status.changes_committed)} in ${number(status.commits)} ${status.commits === 1 ? "commit" : "commits"}`,
     "Waiting changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),

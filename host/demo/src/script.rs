@@ -109,7 +109,7 @@ impl Demo {
             report(&format!("$ mz-wasm-sink {command}"));
             [command]
         };
-        let follow = async |worker: &mut Child, steps_left: [u64; 3], mut frontier: u64| {
+        let follow = async |worker: &mut Child, steps_left: [u64; 2], mut frontier: u64| {
             for steps in steps_left {
                 // Each step needs a new commit, even if the stream has ended already.
                 let wanted = end.saturating_sub(steps * STEP_MS).max(frontier + 1);
@@ -126,13 +126,29 @@ impl Demo {
 
         let started = Instant::now();
         let mut worker = program.spawn(&announce("run"))?;
-        follow(&mut worker, [5, 4, 3], 0).await?;
+        follow(&mut worker, [5, 4], 0).await?;
         worker.kill().await?;
         report("killed the worker with SIGKILL; the next one resumes from its checkpoint");
         let (checkpoint, _) = self.committed().await?;
         worker = program.spawn(&announce("run"))?;
-        follow(&mut worker, [2, 1, 0], checkpoint).await?;
+        follow(&mut worker, [3, 2], checkpoint).await?;
+        worker.kill().await?;
+        let (checkpoint, _) = self.committed().await?;
+        while control.read_frontier(&object)? <= checkpoint {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            control.compact(&object, u64::MAX)?;
+        }
+        report(
+            "killed it again, and Materialize lost its history; the next one sends the difference",
+        );
+        worker = program.spawn(&announce("run"))?;
+        follow(&mut worker, [1, 0], checkpoint).await?;
         let elapsed = started.elapsed();
+        let status = program.output(&announce("status")).await?;
+        status
+            .lines()
+            .filter(|line| line.starts_with("last gap"))
+            .for_each(report);
         program
             .output(&announce("verify"))
             .await?

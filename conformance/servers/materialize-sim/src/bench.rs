@@ -46,6 +46,8 @@ pub(crate) struct Bench {
     pub(crate) start: u64,
     pub(crate) rows: u64,
     rate: u64,
+    /// The updates that the snapshot already contains.
+    pub(crate) earlier_updates: u64,
     /// The vectors in the format in which they are sent.
     vectors: Vec<Vec<u8>>,
 }
@@ -83,6 +85,7 @@ impl Bench {
             start: wall_clock(),
             rows: options.rows,
             rate,
+            earlier_updates: 0,
             vectors,
         }
     }
@@ -105,7 +108,7 @@ impl Bench {
 
     /// The number of single-row updates at or before `time`.
     fn updates(&self, time: u64) -> u64 {
-        time.saturating_sub(self.start) / STEP * self.rate
+        self.earlier_updates + time.saturating_sub(self.start) / STEP * self.rate
     }
 
     /// Calls `each` for every row of the contents at `as_of`.

@@ -127,7 +127,30 @@ impl Control {
     /// # Errors
     /// [`SimError::Exists`] if the name is taken.
     pub fn create_bench(&self, name: &str, options: BenchOptions) -> Result<(), SimError> {
-        let bench = Bench::new(options);
+        self.add_bench(name, Bench::new(options))
+    }
+
+    /// Adds a generated table that never changes, and whose first `changed` rows differ from those of
+    /// [`Self::create_bench`].
+    ///
+    /// # Errors
+    /// [`SimError::Exists`] if the name is taken.
+    #[doc(hidden)]
+    pub fn create_changed_bench(
+        &self,
+        name: &str,
+        rows: u64,
+        changed: u64,
+    ) -> Result<(), SimError> {
+        let mut bench = Bench::new(BenchOptions {
+            rows,
+            ..BenchOptions::default()
+        });
+        bench.earlier_updates = changed;
+        self.add_bench(name, bench)
+    }
+
+    fn add_bench(&self, name: &str, bench: Bench) -> Result<(), SimError> {
         let columns = bench.columns.clone();
         let content = Content::Bench(Arc::new(bench));
         let parts = Parts::writable(Kind::Table, columns, Some(DAY_MS));

@@ -60,6 +60,14 @@ pub enum Wrong {
     },
 }
 
+/// [`Event`] cannot gain a field for the resync mark, because callers construct it.
+fn parse(mut value: Value) -> Result<Event, serde_json::Error> {
+    if let Some(fields) = value.as_object_mut() {
+        fields.remove("resync");
+    }
+    serde_json::from_value(value)
+}
+
 impl Received {
     /// The events in the body: one, an array, or lines.
     ///
@@ -71,10 +79,10 @@ impl Received {
             match value? {
                 Value::Array(values) => {
                     for value in values {
-                        events.push(serde_json::from_value(value)?);
+                        events.push(parse(value)?);
                     }
                 }
-                value => events.push(serde_json::from_value(value)?),
+                value => events.push(parse(value)?),
             }
         }
         Ok(events)

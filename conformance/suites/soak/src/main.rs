@@ -19,6 +19,7 @@ mod plan;
 mod postgres;
 mod redis;
 mod report;
+mod resync;
 mod serve;
 mod webhook;
 
@@ -50,6 +51,8 @@ enum What {
     Kubernetes(kubernetes::Options),
     /// Kill workers of the webhook sink, and lose answers of the endpoint.
     Webhook(webhook::Options),
+    /// Kill workers and restart Materialize without history, for an event sink and a convergent one.
+    Resync(resync::Options),
     /// Write very many batches with one instance of each language, and see whether it goes on
     /// taking memory.
     Memory(memory::Options),
@@ -81,6 +84,7 @@ async fn main() -> ExitCode {
         What::Serve(options) => finish(serve::run(&options).await),
         What::Kubernetes(options) => finish(kubernetes::run(&options).await),
         What::Webhook(options) => finish(webhook::run(&options).await),
+        What::Resync(options) => finish(resync::run(&options).await),
         What::Memory(options) => finish(memory::run(&options).await),
     }
 }

@@ -5,6 +5,7 @@
 mod contract;
 mod faults;
 mod file;
+mod ledger;
 mod materialize;
 mod model;
 mod postgres;

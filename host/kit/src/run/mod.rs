@@ -19,6 +19,7 @@ use mz_sink_core::session::{
 };
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::Guarantee;
+use mz_sink_driver::ledger::MemoryLedger;
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use tokio::time::timeout;
 
@@ -133,6 +134,9 @@ struct Run<'a, T: Target> {
     strikes: Strikes,
     letters: Arc<HostLetters>,
     checkpoint: HostCheckpoint,
+    ledger: MemoryLedger,
+    /// Whether the next commit closes a gap, before which the views cannot be read.
+    has_gap: bool,
     worker: Option<Worker>,
     workers: usize,
     /// Workers that stand still since others took over.
@@ -178,7 +182,7 @@ impl<'a, T: Target> Run<'a, T> {
             netted: facts.netted,
             allow_short_retention: true,
             identity: IdentityPolicy {
-                refollow: true,
+                refollow: !scenario.resyncs(),
                 ignore_new_columns: !scenario.changes_schema(),
             },
             on_history_loss: OnHistoryLoss::Resnapshot,
@@ -208,6 +212,8 @@ impl<'a, T: Target> Run<'a, T> {
             strikes,
             letters: Arc::new(HostLetters::new(sink_id)),
             checkpoint: HostCheckpoint::default(),
+            ledger: MemoryLedger::default(),
+            has_gap: false,
             worker: None,
             workers: 0,
             stale: Vec::new(),
@@ -259,6 +265,7 @@ impl<'a, T: Target> Run<'a, T> {
                     .note(format!("-- a batch with {rows} {changes}"));
                 self.caught_up().await?;
                 self.anew.clear();
+                self.has_gap = false;
                 if self.has_no_faults {
                     self.judge(When::AfterBatch).await?;
                 }
@@ -276,6 +283,13 @@ impl<'a, T: Target> Run<'a, T> {
                     .note(format!("-- the history of {view} is lost"));
                 self.lost.push(view.clone());
                 self.anew.push(view.clone());
+            }
+            Step::Gap(view) => {
+                self.stop().await?;
+                self.record
+                    .note(format!("-- {view} has a gap, and is resynced"));
+                self.lost.push(view.clone());
+                self.has_gap = true;
             }
             Step::Replace(view) => {
                 self.record.note(format!("-- {view} is another view now"));
@@ -351,6 +365,10 @@ impl<'a, T: Target> Run<'a, T> {
 
     fn start(&mut self) -> Result<(), Problem> {
         self.workers += 1;
+        if self.has_gap {
+            // A resync waits for a time after that of any earlier attempt.
+            self.world.advance(&[Vec::new()]);
+        }
         let sink = self.instance(Some(self.workers))?;
         let tap = sink.sink.tap.clone();
         tap.note("starts");
@@ -363,6 +381,7 @@ impl<'a, T: Target> Run<'a, T> {
             self.scenario
                 .changes_schema()
                 .then(|| self.target.schema_policy()),
+            self.scenario.resyncs().then(|| self.ledger.clone()),
             tap,
             letters,
         ));
@@ -371,11 +390,11 @@ impl<'a, T: Target> Run<'a, T> {
 
     /// Lets workers work until everything is committed.
     async fn caught_up(&mut self) -> Result<(), Problem> {
-        let frontier = self.world.frontier();
         loop {
             if self.worker.is_none() {
                 self.start()?;
             }
+            let frontier = self.world.frontier();
             let Some(worker) = &mut self.worker else {
                 return Ok(());
             };
@@ -416,7 +435,7 @@ impl<'a, T: Target> Run<'a, T> {
                 if let Some(worker) = self.worker.take() {
                     worker.kill().await;
                 }
-                match self.anew.is_empty() {
+                match self.anew.is_empty() && !self.has_gap {
                     true => self.judge(When::AfterCrash).await,
                     false => Ok(()),
                 }

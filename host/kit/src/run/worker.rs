@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError, SourcePolicy};
+use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{Options, Sink, SourceOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -39,6 +40,7 @@ impl Worker {
         sink: impl Sink,
         config: SessionConfig,
         schema: Option<SchemaPolicy>,
+        ledger: Option<MemoryLedger>,
         tap: Arc<Tap>,
         letters: Arc<HostLetters>,
     ) -> Self {
@@ -66,12 +68,18 @@ impl Worker {
             policy.schema = schema;
             policy.schema.on_change = OnSchemaChange::Follow;
         }
+        if ledger.is_some() {
+            (policy.resyncs, policy.keeps_ledger) = (true, true);
+            policy.schema.on_change = OnSchemaChange::Follow;
+        }
+        let mut source_options = SourceOptions::new(policy);
+        source_options.ledger = ledger.map(LedgerOptions::new);
         Self {
             task: tokio::spawn(mz_sink_driver::run_with(
                 feeds,
                 sink,
                 options,
-                SourceOptions::new(policy),
+                source_options,
             )),
             tap,
             shutdown,

@@ -36,6 +36,8 @@ pub(super) fn all() -> Vec<Scenario> {
         "new-column",
         "reread",
         "replaced-view",
+        "resync",
+        "resync-swap",
         "schema-change",
         "view-set",
         "maintenance",

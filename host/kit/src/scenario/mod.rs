@@ -30,6 +30,9 @@ pub(crate) enum Step {
     Restart,
     /// The history of a view is lost, so that the next worker reads all of it again.
     Reread(String),
+    /// The history of a view is lost, so that the next worker resyncs it. In such a scenario, the host
+    /// keeps a ledger and also resyncs replaced views.
+    Gap(String),
     /// Another view with other rows has the name now.
     Replace(String),
     /// A view gets a column, which the host leaves out.
@@ -93,6 +96,11 @@ impl Scenario {
         self.steps
             .iter()
             .any(|step| matches!(step, Step::Swap(_) | Step::AddView(_) | Step::RemoveView(_)))
+    }
+
+    /// Whether the host keeps a ledger.
+    pub(crate) fn resyncs(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Gap(_)))
     }
 
     /// The simplest one.

@@ -113,6 +113,7 @@ impl Scenario {
             }
             "restart" => self.steps.push(Step::Restart),
             "reread" => self.steps.push(Step::Reread(self.view(rest)?.name.clone())),
+            "gap" => self.steps.push(Step::Gap(self.view(rest)?.name.clone())),
             "replace" => self
                 .steps
                 .push(Step::Replace(self.view(rest)?.name.clone())),
@@ -147,7 +148,7 @@ impl Scenario {
             _ => {
                 return Err(format!(
                     "{word:?} is none of rule, faults, may-reject, view, batch, then, +, =, -, \
-                     restart, reread, replace, add-column, replay, bystander, intrude, maintain, \
+                     restart, reread, gap, replace, add-column, replay, bystander, intrude, maintain, \
                      swap, add-view, remove-view"
                 ));
             }

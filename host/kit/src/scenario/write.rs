@@ -28,6 +28,7 @@ impl fmt::Display for Scenario {
                 }
                 Step::Restart => writeln!(f, "restart")?,
                 Step::Reread(view) => writeln!(f, "reread {view}")?,
+                Step::Gap(view) => writeln!(f, "gap {view}")?,
                 Step::Replace(view) => writeln!(f, "replace {view}")?,
                 Step::AddColumn(view, column) => writeln!(f, "add-column {view} {column}")?,
                 Step::Swap(view) => writeln!(f, "swap {view}")?,

@@ -30,6 +30,7 @@ mod redis;
 mod registry;
 mod renewal;
 mod restarts;
+mod resync;
 mod schema_changes;
 mod search;
 mod serve;

@@ -55,7 +55,7 @@ impl Effects {
     /// # Errors
     /// When two changes have the same key, or one change has two keys.
     pub(crate) fn deliver(&mut self, effect: &Effect) -> Result<(), String> {
-        let Effect { key, subject } = effect;
+        let Effect { key, subject, .. } = effect;
         if let Some(other) = self.by_key.get(key)
             && other != subject
         {

@@ -353,6 +353,14 @@ impl Script {
             },
             Command::HoldHistory(targets) => format!("hold {}", targets.len()),
             Command::Catalog { .. } => "catalog".into(),
+            Command::WatchNames(_) => "watch names".into(),
+            Command::WriteWithLedger(write, plan) => {
+                format!(
+                    "{}, ledger {:?}",
+                    self.note(Command::Write(write)),
+                    plan.mode
+                )
+            }
             Command::OpenSink { .. } => "open".into(),
             Command::Write(write) => {
                 let info = &write.info;
@@ -394,7 +402,10 @@ impl Script {
                     Change::Replaced { from, to } => format!("replaced {from} by {to}"),
                     Change::Refollowed { from, to } => format!("refollowed {from} to {to}"),
                     Change::SnapshotAsked => "snapshot asked".into(),
-                    Change::Added | Change::Removed | Change::Followed { .. } => {
+                    Change::Added
+                    | Change::Removed
+                    | Change::Followed { .. }
+                    | Change::Swapped { .. } => {
                         format!("{change:?}")
                     }
                     Change::NewColumns { names } => format!("new columns {}", names.join(", ")),
@@ -417,6 +428,7 @@ impl Script {
                 Notice::Resolved { .. } | Notice::Claimed { .. } | Notice::Subscribing { .. } => {
                     String::new()
                 }
+                other => format!("{other:?}"),
             },
             Command::Stop(Outcome::Finished) => "stop: finished".into(),
             Command::Stop(Outcome::ShutDown) => "stop: shut down".into(),

@@ -1,0 +1,157 @@
+//! The webhook sink, at each event in the life of a deployment.
+
+use std::time::Duration;
+
+use e2e::{PATIENCE, deliveries};
+use event_receiver::Fault;
+use materialize_sim::Failure;
+
+use super::{CREATE, GAP, ORDERS, Site, logged, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() {
+    let mut site = Site::new().await;
+    let run = format!("run {}", site.webhook());
+    site.stop(site.start(&run)).await;
+    assert_eq!(site.new_events().len(), 5);
+
+    site.gap().await;
+    let mut host = site.start(&run);
+    logged(&mut host, "resynced", 1).await;
+    assert_eq!(site.new_events(), GAP);
+
+    site.sql(&["DELETE FROM data.blue WHERE k = 7"]).await;
+    site.mirrored(&mut host).await;
+    assert_eq!(site.new_events(), [(7, false)]);
+
+    // Materialize restarts.
+    host.pause(true).unwrap();
+    site.control.kill_connections();
+    site.sql(&["UPDATE data.blue SET v = 'a' WHERE k = 1"])
+        .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    host.pause(false).unwrap();
+    logged(&mut host, "resynced", 2).await;
+    assert_eq!(site.new_events(), [(1, true)]);
+
+    site.control.swap_schemas("public", "green").unwrap();
+    logged(&mut host, "resynced", 3).await;
+    assert_eq!(site.new_events(), [(2, true), (3, true), (6, true)]);
+
+    // `dbt run`.
+    site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
+    logged(&mut host, "waiting for another object", 2).await;
+    assert_eq!(site.new_events(), []);
+    site.sql(&[CREATE]).await;
+    logged(&mut host, "resynced", 4).await;
+    assert_eq!(site.new_events(), [(2, true), (3, true), (6, true)]);
+
+    site.control
+        .poison(
+            ORDERS,
+            Failure::new("XX000", "Evaluation error: division by zero"),
+        )
+        .unwrap();
+    logged(&mut host, "computed an error", 1).await;
+    site.sql(&["DELETE FROM data.blue WHERE k = 5"]).await;
+    site.control.cure(ORDERS).unwrap();
+    logged(&mut host, "resynced", 5).await;
+    assert_eq!(site.new_events(), [(5, true)]);
+    site.stop(host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    let mut host = site.start("run");
+    site.receiver
+        .refuse(|request| request.events().unwrap()[0].row["k"].eq(&9).then_some(503));
+    let before = site.receiver.arrived();
+    site.sql(&["INSERT INTO data.blue VALUES (8, 'sent'), (9, 'refused')"])
+        .await;
+    let has_eight = async |_: &_| {
+        deliveries(&site.receiver)
+            .unwrap()
+            .iter()
+            .any(|it| it.key == 8)
+    };
+    until(&mut host, has_eight).await;
+    assert!(site.receiver.arrived() > before);
+    host.kill_9().unwrap();
+    site.receiver.refuse(|_| None);
+    site.sql(&["DELETE FROM data.blue WHERE k > 7"]).await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    site.new_events();
+
+    let mut host = site.start("run");
+    until(&mut host, async |_| {
+        site.status().await["last_gap"]["rows"] == 2
+    })
+    .await;
+    assert_eq!(site.new_events(), [(8, true), (9, true)]);
+    assert!(
+        site.command("status", 0)
+            .await
+            .contains("a resync wrote 2 rows")
+    );
+    let sinks = site.command("sinks --json", 0).await;
+    assert!(sinks.contains("last_gap"), "{sinks}");
+    site.stop(host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_first_snapshot_is_followed_by_its_deletes() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.receiver.order([Fault::Delay(PATIENCE)]);
+    let mut host = site.start("run");
+    until(&mut host, async |_| site.receiver.received().len() >= 4).await;
+    host.kill_9().unwrap();
+    site.sql(&["DELETE FROM data.blue WHERE k > 1"]).await;
+    site.stop(site.start("run")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn added_columns_do_not_repeat_unchanged_rows() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    site.new_events();
+    site.sql(&[
+        "DROP MATERIALIZED VIEW public.orders",
+        "CREATE TABLE public.orders (note text, v text NOT NULL, k bigint NOT NULL)",
+        "INSERT INTO public.orders VALUES ('', 'a', 1), ('', 'b', 2), ('', 'c', 3), ('', 'x', 4)",
+    ])
+    .await;
+    site.stop(site.start("run")).await;
+    assert_eq!(site.new_events(), [(4, true), (5, true)]);
+
+    site.sql(&["UPDATE public.orders SET note = 'new' WHERE k = 2"])
+        .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    let mut host = site.start("run");
+    logged(&mut host, "resynced", 1).await;
+    assert_eq!(site.new_events(), [(2, true)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_cannot_watch_its_names_says_so_and_catches_up() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    let mut host = site.start("run");
+    until(&mut host, async |_| site.control.names_subscriptions() == 1).await;
+    site.control
+        .fail_names_subscriptions(Some(Failure::new("XX000", "no catalog")));
+    logged(&mut host, "names-unchecked", 1).await;
+    let status = site.status().await;
+    assert_eq!(status["worker"]["last_error"]["code"], "names-unchecked");
+
+    site.control.swap_schemas("public", "green").unwrap();
+    site.control.fail_names_subscriptions(None);
+    // Well before the catalog poll, which comes once a minute.
+    let mirrored = tokio::time::timeout(Duration::from_secs(40), site.mirrored(&mut host));
+    mirrored.await.unwrap();
+    site.stop(host).await;
+}

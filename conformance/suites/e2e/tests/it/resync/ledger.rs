@@ -1,0 +1,141 @@
+//! A missing or invalid ledger or checkpoint never loses data silently.
+
+use std::fs;
+
+use e2e::PATIENCE;
+
+use super::{GAP, ORDERS, Site, logged};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_or_deleted_ledger_is_rebuilt_while_history_is_readable() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
+    site.stop(site.start("run")).await;
+    site.new_events();
+    fs::write(site.file("ledger"), [7; 8192]).unwrap();
+    let mut host = site.start("run");
+    logged(&mut host, "the ledger is rebuilt", 1).await;
+    assert!(host.output().contains("the ledger is missing"));
+
+    fs::remove_file(site.file("ledger")).unwrap();
+    site.sql(&["UPDATE data.blue SET v = 'x' WHERE k = 5"])
+        .await;
+    logged(&mut host, "the ledger is rebuilt", 2).await;
+    site.stop(host).await;
+    assert_eq!(site.new_events(), [(5, false)]);
+
+    site.control.set_retention(ORDERS, 1000).unwrap();
+    site.gap().await;
+    site.stop(site.start("run")).await;
+    assert_eq!(site.new_events(), GAP);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    site.new_events();
+    let (ledger, moved) = (site.file("ledger"), site.world.file("moved"));
+    fs::rename(&ledger, &moved).unwrap();
+    site.gap().await;
+    let output = site.command("run", 3).await;
+    for part in [
+        "history-lost",
+        "no valid ledger",
+        "resnapshot",
+        "skip-to-now",
+    ] {
+        assert!(output.contains(part), "{output}");
+    }
+    assert_eq!(site.new_events(), []);
+
+    fs::rename(&moved, &ledger).unwrap();
+    site.stop(site.start("run")).await;
+    assert_eq!(site.new_events(), GAP);
+
+    fs::remove_file(&ledger).unwrap();
+    site.sql(&["UPDATE data.blue SET v = 'x' WHERE k = 5"])
+        .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    site.command("run", 3).await;
+    site.command("resnapshot --yes", 0).await;
+    site.stop(site.start("run")).await;
+    assert_eq!(site.new_events().len(), 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
+    let mut site = Site::new().await;
+    let run = format!("run {}", site.webhook());
+    let output = site.stop(site.start(&run)).await;
+    assert!(output.contains("starting afresh"), "{output}");
+    site.new_events();
+    let checkpoint = site.file("checkpoint").display().to_string();
+
+    let first = std::mem::replace(&mut site.directory, site.world.file("elsewhere"));
+    fs::create_dir(&site.directory).unwrap();
+    let output = site.command(&run, 3).await;
+    assert!(
+        output.contains("checkpoint-lost") && output.contains(&checkpoint),
+        "{output}"
+    );
+
+    // A rotated token makes another sink id, which may be intended.
+    site.directory = first;
+    let mut host = site.start(&format!("{run}?token=2"));
+    logged(&mut host, "A similar sink", 1).await;
+    assert!(host.output().contains(&checkpoint));
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap();
+
+    fs::remove_file(&checkpoint).unwrap();
+    site.init(&site.webhook(), "").await;
+    site.gap().await;
+    site.command("run", 3).await;
+    site.command("checkpoint reset --yes", 0).await;
+    site.stop(site.start("run")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ledger_in_postgres_moves_with_the_sink_and_is_retired_with_it() {
+    let mut site = Site::new().await;
+    let database = postgres_server::database().await.unwrap();
+    let state = format!(
+        "[ledger]\nstore = 'postgres:state'\n[postgres.state]\nurl = '{}'\n",
+        database.url()
+    );
+    site.init(&site.webhook(), &state).await;
+    site.stop(site.start("run")).await;
+    site.new_events();
+    site.gap().await;
+    site.stop(site.start("run")).await;
+    assert_eq!(site.new_events(), GAP);
+
+    let output = site.command("retire --yes", 0).await;
+    assert!(output.contains("the ledger in postgres:state"), "{output}");
+    let client = database.connect().await.unwrap();
+    let sql = "SELECT FROM mz_wasm_sink_ledgers UNION ALL SELECT FROM mz_wasm_sink_ledger_pages";
+    assert!(client.query(sql, &[]).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_sink_stops_at_its_quota_and_loses_nothing() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "[ledger]\nmax_size = '300B'")
+        .await;
+    site.stop(site.start("run")).await;
+    let rows: Vec<_> = (10..50).map(|k| format!("({k}, 'x')")).collect();
+    site.sql(&[&format!("INSERT INTO data.blue VALUES {}", rows.join(", "))])
+        .await;
+    assert!(site.command("run", 3).await.contains("ledger.max_size"));
+    site.edit("300B", "1MiB");
+    site.gap().await;
+    site.stop(site.start("run")).await;
+
+    site.command("retire --yes", 0).await;
+    let files = fs::read_dir(&site.directory).unwrap().flatten();
+    let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+    assert!(!names.any(|name| name.contains("ledger")));
+}
