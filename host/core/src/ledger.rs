@@ -98,6 +98,8 @@ pub enum Report {
     Restart(String),
     /// Replaces the result of a write that was not attempted. The session ends.
     Failed(String),
+    /// Like `Failed`, because the difference could not be spilled to disk.
+    SpillFailed(String),
 }
 
 /// Why a view's changes could not be followed.

@@ -133,7 +133,10 @@ fn a_page_has_a_stable_encoding_and_detects_damage() {
     let (version, mut builder) = (codec.version(&chunk, 0), RunBuilder::default());
     builder.push(&key, version);
     let page = builder.finish(1).take().remove(0);
-    assert_eq!(hex::encode(&page), "PINNED");
+    assert_eq!(
+        hex::encode(&page),
+        "256622d3294d7345040102313207002d647343112429e5"
+    );
 
     let (mut reader, mut read) = (PageReader::new(page.clone(), 1).unwrap(), Vec::new());
     assert_eq!(reader.next(&mut read), Ok(Some(version)));

@@ -327,10 +327,11 @@ impl Ledger {
                 return Event::Written(checked.and(Err(retryable(message))));
             }
             Error::Sink(error) => return Event::Written(Err(error)),
-            Error::Store(StoreError::Transient(_)) | Error::Spill(_) => {
+            Error::Store(StoreError::Transient(_)) => {
                 self.log.release();
                 return Event::Written(Err(retryable(message)));
             }
+            Error::Spill(why) => (false, Report::SpillFailed(why)),
             Error::Outdated(_) => (false, Report::Restart(message)),
             Error::CannotResync(_) if must_keep => {
                 let advice = "Otherwise, run `mz-wasm-sink resnapshot` to send every row again";

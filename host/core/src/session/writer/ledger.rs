@@ -217,6 +217,7 @@ impl Writer {
                 return self.abandon();
             }
             Report::Failed(why) => return Outcome::Failed(SessionError::Ledger(why)),
+            Report::SpillFailed(why) => return Outcome::Failed(SessionError::Spill(why)),
         }
         Outcome::Nothing
     }

@@ -11,9 +11,9 @@ use e2e::{Directory, Ended, Host, Kv, PATIENCE};
 use reqwest::{Client, Method};
 use serde_json::{Value, json};
 
-const TOKEN: &str = "an-operator-0123456789";
+pub(crate) const TOKEN: &str = "an-operator-0123456789";
 
-fn client() -> Client {
+pub(crate) fn client() -> Client {
     // Another test may have done it before.
     let _ = rustls::crypto::ring::default_provider().install_default();
     Client::new()
@@ -49,7 +49,7 @@ async fn is(folder: &Path, name: &str, state: &str) -> Value {
 }
 
 /// The address on which a process says that it listens.
-async fn address(host: &Host) -> String {
+pub(crate) async fn address(host: &Host) -> String {
     let started = std::time::Instant::now();
     loop {
         if let Some((_, rest)) = host.output().split_once("health are at ") {

@@ -6,6 +6,8 @@ use e2e::{PATIENCE, deliveries};
 use event_receiver::Fault;
 use materialize_sim::Failure;
 
+use crate::admin;
+
 use super::{CREATE, GAP, ORDERS, Site, logged, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +65,9 @@ async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() {
     let mut site = Site::new().await;
-    site.init(&site.webhook(), "").await;
+    std::fs::write(site.directory.join("token"), admin::TOKEN).unwrap();
+    let settings = "[admin]\nlisten = '127.0.0.1:0'\ntokens.ops.file = 'token'";
+    site.init(&site.webhook(), settings).await;
     site.stop(site.start("run")).await;
     let mut host = site.start("run");
     site.receiver
@@ -96,8 +100,21 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
             .await
             .contains("a resync wrote 2 rows")
     );
-    let sinks = site.command("sinks --json", 0).await;
-    assert!(sinks.contains("last_gap"), "{sinks}");
+    let address = admin::address(&host).await;
+    for (path, part) in [
+        (
+            "api/v1/sinks",
+            r#""cause":"history-lost","resync":true,"rows":2"#,
+        ),
+        ("metrics", "last_gap_rows{"),
+    ] {
+        until(&mut host, async |_| {
+            let request = admin::client().get(format!("{address}/{path}"));
+            let response = request.bearer_auth(admin::TOKEN).send().await.unwrap();
+            response.text().await.unwrap().contains(part)
+        })
+        .await;
+    }
     site.stop(host).await;
 }
 

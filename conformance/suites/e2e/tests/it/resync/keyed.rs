@@ -35,7 +35,7 @@ async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
 
     site.gap().await;
     // The ledger is found by the checkpoint, although its default name depends on the settings.
-    site.edit("[sink]", "[sink]\nin_flight = 2");
+    site.edit("[sink]", "[sink]\nmax_request_rows = 2");
     let mut host = site.start("run");
     logged(&mut host, "resynced", 1).await;
     assert!(host.output().contains("rows=3"), "{}", host.output());

@@ -92,7 +92,9 @@ impl Site {
     }
 
     async fn status(&self) -> Value {
-        serde_json::from_str(&self.command("status --json", 0).await).unwrap()
+        let output = self.command("status --json", 0).await;
+        // Log lines precede it.
+        serde_json::from_str(&output[output.find('{').unwrap()..]).unwrap()
     }
 
     async fn sql(&self, statements: &[&str]) {
