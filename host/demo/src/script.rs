@@ -109,40 +109,44 @@ impl Demo {
             report(&format!("$ mz-wasm-sink {command}"));
             [command]
         };
-        let follow = async |worker: &mut Child, steps_left: [u64; 2], mut frontier: u64| {
+        // The replay waits at each step, so that a slow machine shows the same story.
+        let advance = |steps_left: u64| {
+            let wanted = end.saturating_sub(steps_left * STEP_MS);
+            let limit = match steps_left {
+                0 => u64::MAX,
+                _ => wanted + STEP_MS / 3,
+            };
+            control.limit_replay(&object, limit).map(|()| wanted)
+        };
+        let follow = async |worker: &mut Child, steps_left: [u64; 2]| {
             for steps in steps_left {
-                // Each step needs a new commit, even if the stream has ended already.
-                let wanted = end.saturating_sub(steps * STEP_MS).max(frontier + 1);
-                let namespace;
-                (frontier, namespace) = self.await_commit(&program, worker, wanted).await?;
+                let wanted = advance(steps)?;
+                let (frontier, namespace) = self.await_commit(&program, worker, wanted).await?;
                 let count = self.target.documents(&namespace, &recording).await?.len();
                 report(&format!("committed {frontier}: {count} rows in the target"));
-                if frontier >= end {
-                    break;
-                }
             }
             anyhow::Ok(())
         };
 
         let started = Instant::now();
+        advance(5)?;
         let mut worker = program.spawn(&announce("run"))?;
-        follow(&mut worker, [5, 4], 0).await?;
+        follow(&mut worker, [5, 4]).await?;
         worker.kill().await?;
         report("killed the worker with SIGKILL; the next one resumes from its checkpoint");
-        let (checkpoint, _) = self.committed().await?;
         worker = program.spawn(&announce("run"))?;
-        follow(&mut worker, [3, 2], checkpoint).await?;
+        follow(&mut worker, [3, 2]).await?;
         worker.kill().await?;
-        let (checkpoint, _) = self.committed().await?;
-        while control.read_frontier(&object)? <= checkpoint {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            control.compact(&object, u64::MAX)?;
+        let lost_until = advance(1)?;
+        while control.read_frontier(&object)? < lost_until {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            control.compact(&object, lost_until)?;
         }
         report(
             "killed it again, and Materialize lost its history; the next one sends the difference",
         );
         worker = program.spawn(&announce("run"))?;
-        follow(&mut worker, [1, 0], checkpoint).await?;
+        follow(&mut worker, [1, 0]).await?;
         let elapsed = started.elapsed();
         let status = program.output(&announce("status")).await?;
         status

@@ -105,8 +105,8 @@ impl Control {
     /// Adds a recorded stream as the materialized view that was recorded, and returns its full
     /// name.
     ///
-    /// A subscription without AS OF starts where the recording starts. The whole history stays
-    /// readable. The frontier continues to advance after the end of the recording.
+    /// A subscription without AS OF starts where the recording starts. Only `compact` deletes
+    /// its history. The frontier continues to advance after the end of the recording.
     ///
     /// # Errors
     /// [`SimError::Recording`] if the file is no recording, [`SimError::Exists`].
@@ -191,6 +191,17 @@ impl Control {
     /// [`SimError::UnknownObject`].
     pub fn frontier(&self, name: &str) -> Result<Option<u64>, SimError> {
         Ok(self.object(name)?.frontiers().upper)
+    }
+
+    /// Stops the frontier of a replayed recording at `limit`, until a later call raises it.
+    ///
+    /// # Errors
+    /// [`SimError::UnknownObject`].
+    pub fn limit_replay(&self, name: &str, limit: u64) -> Result<(), SimError> {
+        if let Content::Recording(recording) = &self.object(name)?.content {
+            recording.limit.store(limit, std::sync::atomic::Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// The first timestamp after the end of a replayed recording; `None` for other objects.

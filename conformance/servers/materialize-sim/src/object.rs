@@ -380,9 +380,9 @@ impl Object {
                     upper: Some(upper),
                 }
             }
-            // Recordings keep their whole history.
+            // Retention does not apply to recordings.
             Content::Recording(recording) => Frontiers {
-                since: recording.start,
+                since: recording.start.max(self.compacted.load(Ordering::Relaxed)),
                 upper: Some(recording.revealed()),
             },
             Content::Bench(bench) => Frontiers {
@@ -424,7 +424,7 @@ impl Object {
     /// The default AS OF of a subscription.
     pub(crate) fn default_as_of(&self, now: u64) -> u64 {
         match (&self.content, self.latest()) {
-            (Content::Recording(recording), _) => recording.start,
+            (Content::Recording(_), _) => self.frontiers().since,
             (Content::Bench(bench), _) => bench.start,
             (_, Some(latest)) => latest,
             (_, None) => now,

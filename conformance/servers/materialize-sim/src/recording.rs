@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -111,6 +112,8 @@ pub(crate) struct Recording {
     stride: i64,
     speed: Speed,
     started: OnceLock<Instant>,
+    /// The frontier does not pass this.
+    pub(crate) limit: AtomicU64,
 }
 
 impl Recording {
@@ -171,6 +174,7 @@ impl Recording {
             stride,
             speed: options.speed,
             started: OnceLock::new(),
+            limit: AtomicU64::new(u64::MAX),
         })
     }
 
@@ -190,16 +194,18 @@ impl Recording {
             .started
             .get()
             .map_or(0.0, |at| at.elapsed().as_secs_f64() * 1000.0);
-        match self.speed {
+        let reached = match self.speed {
             Speed::Times(times) => self.start + (elapsed * times) as u64,
             Speed::Max => self.end() + elapsed as u64,
-        }
+        };
+        reached.min(self.limit.load(Ordering::Relaxed))
     }
 
     /// Returns when `time` will be closed.
     pub(crate) fn reveals_at(&self, time: u64) -> Option<Instant> {
         match self.speed {
             Speed::Max => None,
+            _ if time > self.limit.load(Ordering::Relaxed) => None,
             Speed::Times(times) => {
                 let seconds = time.saturating_sub(self.start) as f64 / times / 1000.0;
                 let wait = std::time::Duration::try_from_secs_f64(seconds).ok()?;

@@ -365,9 +365,11 @@ impl Ledger {
     }
 }
 
+/// Fails if another checkpoint is stored. A missing one is left for `write` to report: it shows no
+/// successor, and a sink that never stores one must keep working.
 async fn check_checkpoint(sink: &mut impl Sink, expected: Option<&str>) -> Result<(), SinkError> {
     let found = sink.checkpoint().await?;
-    if found.as_deref() == expected {
+    if found.is_none() || found.as_deref() == expected {
         Ok(())
     } else {
         Err(SinkError::Conflict(found))

@@ -36,14 +36,14 @@ pub(super) fn all() -> Vec<Scenario> {
         "new-column",
         "reread",
         "replaced-view",
-        "resync",
-        "resync-swap",
         "schema-change",
         "view-set",
         "maintenance",
         "conflict",
         "changes",
         "new-snapshot",
+        "resync",
+        "resync-swap",
     ];
     let read = |(name, text)| Scenario::parse(name, text).expect("a test reads each of them");
     files.into_iter().map(read).collect()

@@ -149,6 +149,12 @@ async fn what_is_wrong_with_an_object_is_found() {
         (
             named(&format!("{t}_short")),
             "retention",
+            "ok",
+            "only the difference",
+        ),
+        (
+            of(&object, &format!("object = '{t}_short'\non_history_loss = 'resnapshot'")),
+            "retention",
             "warning",
             "ALTER TABLE",
         ),
@@ -344,6 +350,9 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
     let now = world.now(&table).await.unwrap();
     control.compact(&table.name, now).unwrap();
     let lost = findings(&world, &config).await;
+    has(&lost, "resume", "warning", "only the difference");
+    let stalls = edited(&config, "[source]", "[source]\non_history_loss = 'stall'");
+    let lost = findings(&world, &stalls).await;
     has(&lost, "resume", "error", "on_history_loss");
     let policy = edited(
         &config,

@@ -107,6 +107,7 @@ async fn the_demo_survives_a_kill_and_leaves_no_files() {
         output.contains("SIGKILL") && !output.contains("\"rows\":0"),
         "{output}"
     );
+    assert!(output.contains("a resync wrote"), "{output}");
     assert!(shell.is_empty());
 }
 

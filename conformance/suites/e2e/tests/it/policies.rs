@@ -166,7 +166,7 @@ async fn what_changed_while_the_history_was_lost_is_skipped_on_demand() {
     lose_history(&world, &control, &table).await;
 
     let ended = world
-        .host_with(&config)
+        .host_with(&source(&config, "on_history_loss = \"stall\""))
         .unwrap()
         .end(PATIENCE)
         .await

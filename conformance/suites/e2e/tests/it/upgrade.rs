@@ -86,7 +86,7 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     deployment
 }
 
-/// Runs the sink through more changes, checks that it requests no snapshot, and returns its log.
+/// Runs the sink through more changes, checks that the target gets no snapshot, and returns its log.
 async fn resume(deployment: &mut Deployment) -> String {
     deployment.execute(DURING_UPGRADE).await.unwrap();
     let mut host = deployment.run().unwrap();
@@ -96,12 +96,14 @@ async fn resume(deployment: &mut Deployment) -> String {
     host.terminate().unwrap();
     let log = host.end(PATIENCE).await.unwrap().assert_clean();
 
-    let mut subscribes = deployment.control.statements();
-    subscribes.retain(|sql| sql.contains("SUBSCRIBE"));
-    assert!(!subscribes.is_empty());
-    for sql in subscribes {
-        assert_contains(&sql, "SNAPSHOT = false");
-    }
+    assert_contains(&log, "resuming from the last commit");
+    assert!(!log.contains("during the gap"), "{log}");
+    // No release kept a ledger, so one snapshot is read to build it.
+    let mut snapshots = deployment.control.statements();
+    snapshots.retain(|sql| sql.contains("SUBSCRIBE [") && !sql.contains("SNAPSHOT = false"));
+    let rebuilds = log.matches("rebuilding the ledger").count();
+    assert_eq!(snapshots.len(), rebuilds, "{log}");
+    assert_eq!(rebuilds, usize::from(log.contains("ledger=")), "{log}");
     log
 }
 

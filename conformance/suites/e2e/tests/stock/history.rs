@@ -131,11 +131,9 @@ async fn explicit_settings_still_stall_when_history_is_lost() {
     stop(s.run("t", ROWS).await).await;
     s.sql(CHANGE).await;
     s.history_lost().await;
-    for policy in ["", "source.on_history_loss = 'stall'"] {
-        s.configure(&[TABLE, allow, policy]);
-        s.command("run", 3).await;
-        assert_eq!(s.rows("t").await, ROWS);
-    }
+    s.configure(&[TABLE, allow, "source.on_history_loss = 'stall'"]);
+    s.command("run", 3).await;
+    assert_eq!(s.rows("t").await, ROWS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

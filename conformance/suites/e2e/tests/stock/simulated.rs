@@ -189,7 +189,7 @@ async fn stock_world() -> (World, Table) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_convergent_sink_takes_a_new_snapshot_after_a_longer_stop() {
+async fn a_convergent_sink_resyncs_after_a_longer_stop() {
     let (world, table) = stock_world().await;
     let config = world.config_file(&world.config(&table).unwrap()).unwrap();
     let mut host = spawn("run", "turbopuffer", &config);
@@ -205,12 +205,12 @@ async fn a_convergent_sink_takes_a_new_snapshot_after_a_longer_stop() {
         .committed(world.now(&table).await.unwrap(), &mut host)
         .await
         .unwrap();
-    logged(&mut host, "taking a new snapshot").await;
+    logged(&mut host, "resynced").await;
     exits(spawn("verify", "turbopuffer", &config), 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_event_sink_is_refused_unless_the_user_opts_in() {
+async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
     let (world, table) = stock_world().await;
     let receiver = event_receiver::Server::start().await.unwrap();
     let sink = format!(
@@ -220,6 +220,7 @@ async fn an_event_sink_is_refused_unless_the_user_opts_in() {
     let config = world
         .config_for(&guest("events").unwrap(), &table, &receiver.url(), &sink)
         .unwrap();
+    let config = edited(&config, "[source]", "[source]\non_history_loss = 'stall'");
     let run = |config: &str| spawn("run", "events", &world.config_file(config).unwrap());
     let output = exits(run(&config), 1).await;
     assert!(output.contains("allow_short_retention"), "{output}");

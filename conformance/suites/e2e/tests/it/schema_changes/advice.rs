@@ -38,6 +38,7 @@ const NO_FOLLOW: Action = Edit(FOLLOW, "");
 const SAME: Action = Swap(COLUMNS, "(3, 'c', 1)");
 const WIDER: Action = Swap("k int, n bigint, w text", "(2, 5000000000, 'w')");
 const INSERT: Action = Source("INSERT INTO blue.t VALUES (3, 'a', -1)");
+const STALL: &str = "source.on_history_loss = 'stall'";
 const REJECT: Action = Sink("on_violation = 'reject'");
 const REPLACE: Action = Sink("on_existing = 'replace'");
 const DELETE_DOCUMENT: Action = Http("POST", "/checkpoints", r#"{"deletes": ["e2e"]}"#);
@@ -58,8 +59,9 @@ const HOST: &[&[Action]] = &[
     &[NO_FOLLOW, Start, Source("DROP TABLE blue.t"), Stops("object-dropped", "create it again"),
       Source("CREATE TABLE blue.t (k int, v text, n int) WITH (RETAIN HISTORY FOR '1h')"),
       Set("source.refollow = true")],
-    &[INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
-    &[INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Set("source.on_history_loss = 'resnapshot'")],
+    &[INSERT, LoseHistory],
+    &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
+    &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Edit("'stall'", "'resync'")],
     &[Poison, Stops("stream-poisoned", "resnapshot"), Cure, AdvisedCommand],
     &[Poison, Stops("stream-poisoned", "on_view_error"), Cure, Set("source.on_view_error = 'wait'")],
     &[Set("source.on_key_violation = 'stall'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),

@@ -121,7 +121,7 @@ async fn a_released_component_stops_with_its_target_intact_until_it_is_upgraded(
 }
 
 #[tokio::test]
-async fn a_receiver_gets_the_new_columns_without_a_second_snapshot() {
+async fn a_receiver_gets_each_row_once_more_after_its_columns_were_replaced() {
     let (mut sink, host) = Deployed::start(Kind::Turbopuffer).await;
     stop(host).await;
     sink.create("green.t", "k int, added text", "(1, 'a'), (2, 'b')")
@@ -177,9 +177,10 @@ async fn a_receiver_gets_the_new_columns_without_a_second_snapshot() {
     let events = event_receiver::Record::new(&receiver.received())
         .unwrap()
         .events;
-    let added: Vec<_> = events
+    let mut added: Vec<_> = events
         .iter()
         .map(|event| event.row["added"].as_str())
         .collect();
-    assert_eq!(added, [None, None, Some("c")]);
+    added.sort_unstable();
+    assert_eq!(added, [None, None, Some("a"), Some("b"), Some("c")]);
 }
