@@ -149,6 +149,7 @@ spec:
                   on_history_loss:
                     description: What to do when the history since the last commit is gone.
                     enum:
+                    - resync
                     - stall
                     - resnapshot
                     - skip-to-now

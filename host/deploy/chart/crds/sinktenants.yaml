@@ -208,6 +208,17 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              ledger:
+                description: "Where the ledgers of delivered rows are kept. Default: beside the dead letters in PostgreSQL."
+                properties:
+                  max_size:
+                    description: The largest size of a sink's ledger.
+                    type: string
+                  store:
+                    description: "`postgres:NAME`: tables, over that connection."
+                    type: string
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               limits:
                 description: The limits of the sandbox.
                 properties:
