@@ -97,7 +97,7 @@ impl<D: Disk> FileCheckpoint<D> {
                 Problem::Damaged => format!(
                     "{shown} was edited or is damaged; put {shown}.previous in its place, so that \
                      what came after that is sent again, or delete it to start again with a \
-                     snapshot"
+                     snapshot. If the next start then stops, follow its advice"
                 ),
             })
         })

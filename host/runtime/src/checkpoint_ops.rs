@@ -62,7 +62,8 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
                 && deployment.session().envelope == Envelope::Upsert =>
         {
             "This sink sends events: it sends every row again as it is now, and a delete for each \
-             other key in its ledger."
+             other key in its ledger. It cannot send those deletes for a view whose name or key \
+             has changed; source.name keeps the earlier name."
         }
         Guarantee::AtLeastOnce => {
             "This sink sends events: it sends every row again as it is now, and never what was \

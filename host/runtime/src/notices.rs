@@ -143,9 +143,9 @@ pub fn logger(
         ),
         Notice::LedgerInvalid(status) => tracing::warn!(
             %sink_id,
-            "the ledger {}; a gap cannot be resynced until it is rebuilt",
+            "the ledger {}; a gap cannot be resynced until a snapshot or a rebuild replaces it",
             if *status == Status::Missing {
-                "is missing"
+                "is missing or damaged"
             } else {
                 "does not match the checkpoint"
             }

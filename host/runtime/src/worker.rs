@@ -174,6 +174,8 @@ impl Worker {
         let mut upstream = self.context.upstream.attach(&self.deployment);
         let (ledger, locator) = self.ledger.map(SinkLedger::into_options).unzip();
         upstream.ledger = ledger;
+        upstream.policy.has_read_objects =
+            first.epoch.is_some() || locator.as_ref().is_some_and(|it| it.has_read_objects());
         let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, locator.clone());
         let claimed = locator.clone();
         let tell = move |notice: &Notice| {

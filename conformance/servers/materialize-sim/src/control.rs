@@ -199,7 +199,9 @@ impl Control {
     /// [`SimError::UnknownObject`].
     pub fn limit_replay(&self, name: &str, limit: u64) -> Result<(), SimError> {
         if let Content::Recording(recording) = &self.object(name)?.content {
-            recording.limit.store(limit, std::sync::atomic::Ordering::Relaxed);
+            recording
+                .limit
+                .store(limit, std::sync::atomic::Ordering::Relaxed);
         }
         Ok(())
     }

@@ -339,7 +339,11 @@ impl Object {
 
     /// Deletes the history before `since`.
     pub(crate) fn compact(&self, since: u64) {
-        self.compacted.fetch_max(since, Ordering::Relaxed);
+        let compacted = match &self.content {
+            Content::Recording(recording) => &recording.since,
+            _ => &self.compacted,
+        };
+        compacted.fetch_max(since, Ordering::Relaxed);
     }
 
     pub(crate) fn is_dropped(&self) -> bool {
@@ -382,7 +386,7 @@ impl Object {
             }
             // Retention does not apply to recordings.
             Content::Recording(recording) => Frontiers {
-                since: recording.start.max(self.compacted.load(Ordering::Relaxed)),
+                since: recording.since.load(Ordering::Relaxed),
                 upper: Some(recording.revealed()),
             },
             Content::Bench(bench) => Frontiers {

@@ -114,6 +114,8 @@ pub(crate) struct Recording {
     started: OnceLock<Instant>,
     /// The frontier does not pass this.
     pub(crate) limit: AtomicU64,
+    /// The read frontier.
+    pub(crate) since: AtomicU64,
 }
 
 impl Recording {
@@ -175,6 +177,7 @@ impl Recording {
             speed: options.speed,
             started: OnceLock::new(),
             limit: AtomicU64::new(u64::MAX),
+            since: AtomicU64::new(start),
         })
     }
 

@@ -168,7 +168,7 @@ pub enum SessionError {
         "{object} {}, and this sink has no valid ledger to compute the difference from. If it ran on \
          another machine, start it there or move its ledger here. Otherwise, run `mz-wasm-sink \
          resnapshot` to send every row again, which can miss deletes, or set source.on_history_loss = \
-         \"skip-to-now\" to continue without the changes in between",
+         \"skip-to-now\" and source.hold_limit = \"15m\" to continue without the changes in between",
         match .cause {
             GapCause::HistoryLost => "has lost its history since the last commit",
             GapCause::Swap => "is another object now",

@@ -80,6 +80,9 @@ pub struct SourcePolicy {
     /// Whether the driver executes [`Command::WatchNames`](super::Command::WatchNames). Internal.
     #[doc(hidden)]
     pub watches_names: bool,
+    /// Whether the sink has read these objects before, so that a missing one is not a typo. Internal.
+    #[doc(hidden)]
+    pub has_read_objects: bool,
 }
 
 impl SourcePolicy {

@@ -224,8 +224,12 @@ impl Ledger {
         };
         let rejections = self.rejections.take().filter(|it| it.tag == plan.tag);
         let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
+            // Under the diff envelope, each dead letter counts.
+            let is_keyed = self.envelope == Envelope::Upsert;
+            let repeated = plan.resync_of.iter().filter(|_| is_keyed);
             Arc::new(Rejections::new(
                 plan.tag.clone(),
+                repeated.copied().collect(),
                 prepare.dead_letters.clone(),
             ))
         }));
@@ -334,7 +338,7 @@ impl Ledger {
             Error::Spill(why) => (false, Report::SpillFailed(why)),
             Error::Outdated(_) => (false, Report::Restart(message)),
             Error::CannotResync(_) if must_keep => {
-                let advice = "Otherwise, run `mz-wasm-sink resnapshot` to send every row again";
+                let advice = "To continue with every row instead, run `mz-wasm-sink resnapshot`";
                 (false, Report::Failed(format!("{message}. {advice}")))
             }
             Error::Store(StoreError::Corrupt) | Error::CannotResync(_) => {

@@ -115,6 +115,10 @@ impl Ledger {
             tables.extend(table.await?.map(|table| (view.name.clone(), table)));
         }
 
+        if self.deletes_in_snapshots() {
+            self.warn_of_forgotten_keys(&tables);
+        }
+
         let manifest = &mut self.log.manifest;
         manifest.tables = tables;
         manifest.tags = committed
@@ -158,6 +162,21 @@ impl Ledger {
                 Ok(())
             }
             _ => self.log.clear().await,
+        }
+    }
+
+    /// A delete has to name the view and the key under which its row was sent.
+    fn warn_of_forgotten_keys(&self, next: &BTreeMap<String, Table>) {
+        for (name, table) in &self.log.manifest.tables {
+            let is_kept = |it: &Table| it.layout.has_key_of(&table.layout);
+            if !table.runs.is_empty() && !next.get(name).is_some_and(is_kept) {
+                tracing::warn!(
+                    sink_id = %self.sink_id,
+                    view = %name,
+                    "the view was removed or renamed, or its key has changed, so the rows that were \
+                     sent for it get no deletes; remove them at the receiver"
+                );
+            }
         }
     }
 

@@ -14,14 +14,18 @@ use crate::dead_letter::DeadLetters;
 /// once.
 pub(super) struct Rejections {
     pub(super) tag: String,
+    /// Views whose rejected rows come again with each resync. Their dead letters replace each other,
+    /// like those of snapshots.
+    repeated: Vec<u32>,
     log: Arc<dyn DeadLetters>,
     keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
 }
 
 impl Rejections {
-    pub(super) fn new(tag: String, log: Arc<dyn DeadLetters>) -> Self {
+    pub(super) fn new(tag: String, repeated: Vec<u32>, log: Arc<dyn DeadLetters>) -> Self {
         Self {
             tag,
+            repeated,
             log,
             keys: Mutex::default(),
         }
@@ -45,6 +49,9 @@ impl DeadLetters for Rejections {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.insert((view.name.clone(), key, chunk.timestamps[row]));
         drop(keys);
-        self.log.keep(refused)
+        self.log.keep(&Refused {
+            is_snapshot: refused.is_snapshot || self.repeated.contains(&chunk.view),
+            ..*refused
+        })
     }
 }

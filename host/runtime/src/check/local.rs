@@ -66,7 +66,7 @@ pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> 
     let mut ledger = SinkLedger::locate(deployment)?;
     Ok(match ledger.exists().await {
         Ok(true) => Finding::ok("ledger", &ledger.location(), "can be read"),
-        Ok(false) => Finding::ok("ledger", &ledger.location(), "is created by the first run"),
+        Ok(false) => Finding::ok("ledger", &ledger.location(), "does not exist yet"),
         Err(failure) => Finding::bad("ledger", "", Level::Warning, failure.text()),
     })
 }

@@ -1,6 +1,7 @@
 //! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
 
 use mz_sink_core::check::{self, Finding, Level, Seen};
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Frontier, Guarantee, View};
 use mz_sink_driver::{Sink, open_to_write};
@@ -8,6 +9,7 @@ use mz_sink_driver::{Sink, open_to_write};
 use super::report::Report;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
+use crate::ledger::SinkLedger;
 
 /// Opens the sink and reads its checkpoint; gives the frontier from which a run would resume.
 pub(super) async fn check(
@@ -49,12 +51,18 @@ pub(super) async fn check(
                     so, set checkpoint.store";
         report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
     }
-    let (findings, resumes) = check::checkpoint_with(
-        stored.as_deref(),
-        session,
-        &deployment.source_policy(),
-        seen,
-    );
+    let mut policy = deployment.source_policy();
+    if let Some(stored) = stored.as_deref().filter(|_| policy.keeps_ledger)
+        && Checkpoint::parse(stored, &session.sink_id).is_ok_and(|it| it.frontier.is_some())
+        && !SinkLedger::locate(deployment)?.matches(stored).await
+    {
+        let text = "it is missing or does not match the checkpoint, so a gap cannot be resynced \
+                    until a run has rebuilt it";
+        report.add(Finding::bad("ledger", "", Level::Warning, text))?;
+        policy.keeps_ledger = false;
+        policy.resyncs &= !sends_events;
+    }
+    let (findings, resumes) = check::checkpoint_with(stored.as_deref(), session, &policy, seen);
     for finding in findings {
         report.add(finding)?;
     }

@@ -99,6 +99,11 @@ impl LocalState {
         read(&self.entry_path())?.ledger
     }
 
+    /// Whether the sink has run with these endpoints and objects.
+    pub(super) fn has_read_objects(&self) -> bool {
+        read(&self.entry_path()).is_some_and(|entry| entry.objects == self.own.objects)
+    }
+
     /// The ledgers of all sinks with this id.
     pub(super) fn other_ledgers(&self) -> Vec<PathBuf> {
         let same_id = self
@@ -154,6 +159,9 @@ impl LocalState {
                      configuration file (`mz-wasm-sink init` writes one) with sink_id = {id:?} and \
                      checkpoint.store = {store:?}"
                 ),
+                None if *id == self.own.sink_id => {
+                    ". A sink with this id has run on this machine with another target".into()
+                }
                 None => format!(
                     ". A similar sink has run on this machine; to continue it instead, use its \
                      target and sink_id = {id:?}"

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
 use mz_sink_config::{CheckpointStore, Config, LedgerStore as Setting};
+use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_driver::ledger::{LedgerOptions, LedgerStore, StoreError};
 
 use crate::deployment::Deployment;
@@ -98,6 +99,14 @@ impl SinkLedger {
         }
     }
 
+    /// Whether a resync from this checkpoint could use the ledger.
+    pub async fn matches(&mut self, checkpoint: &str) -> bool {
+        let tag = ledger::tag(checkpoint);
+        let stored = self.store.load(tag.as_deref()).await.ok().flatten();
+        let manifest = stored.and_then(|stored| Manifest::parse(&stored.json).ok());
+        manifest.is_some_and(|it| !it.tables.is_empty() && it.belongs_to(tag.as_deref()))
+    }
+
     /// Whether it is a file that does not exist.
     pub fn is_missing_file(&self) -> bool {
         self.locator.path().is_some_and(|path| !path.exists())
@@ -132,6 +141,11 @@ impl SinkLedger {
 impl Locator {
     fn path(&self) -> Option<PathBuf> {
         self.file.as_ref().map(FileLedger::path)
+    }
+
+    /// Whether the sink has run on this machine with the objects that it names now.
+    pub(crate) fn has_read_objects(&self) -> bool {
+        self.local.as_ref().is_some_and(|it| it.has_read_objects())
     }
 
     /// Records where the sink keeps its state.

@@ -25,10 +25,10 @@ fn status(status: u16) -> Fault {
 
 #[tokio::test]
 async fn an_answer_that_will_not_change_ends_the_run_at_once() {
-    for skip in 0..8 {
+    for skip in 0..9 {
         // When rows are written, the error omits the server's text, because it may quote the rows.
         let words = match skip {
-            5 => "it may contain row values",
+            6 => "it may contain row values",
             _ => "fault injected",
         };
         for (fault, says) in [

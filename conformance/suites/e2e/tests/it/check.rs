@@ -153,9 +153,12 @@ async fn what_is_wrong_with_an_object_is_found() {
             "only the difference",
         ),
         (
-            of(&object, &format!("object = '{t}_short'\non_history_loss = 'resnapshot'")),
+            of(
+                &object,
+                &format!("object = '{t}_short'\non_history_loss = 'resnapshot'"),
+            ),
             "retention",
-            "warning",
+            "error",
             "ALTER TABLE",
         ),
         (

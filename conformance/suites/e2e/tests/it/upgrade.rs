@@ -98,11 +98,12 @@ async fn resume(deployment: &mut Deployment) -> String {
 
     assert_contains(&log, "resuming from the last commit");
     assert!(!log.contains("during the gap"), "{log}");
-    // No release kept a ledger, so one snapshot is read to build it.
+    // No release kept a ledger, so each view is read once to build it.
     let mut snapshots = deployment.control.statements();
     snapshots.retain(|sql| sql.contains("SUBSCRIBE [") && !sql.contains("SNAPSHOT = false"));
     let rebuilds = log.matches("rebuilding the ledger").count();
-    assert_eq!(snapshots.len(), rebuilds, "{log}");
+    let views = log.matches(" found ").count();
+    assert_eq!(snapshots.len(), rebuilds * views, "{log}");
     assert_eq!(rebuilds, usize::from(log.contains("ledger=")), "{log}");
     log
 }

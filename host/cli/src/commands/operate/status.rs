@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::release::resume_as_of;
+use mz_sink_core::session::SessionError;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
+use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
 
@@ -51,16 +54,34 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
             let session = deployment.session();
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-            let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
+            let worker = remote::running(&session.sink_id).await;
+            // The sink cannot be opened without its views, but its worker can say what it waits for.
+            let lacks_view = worker.is_some()
+                && matches!(
+                    standing,
+                    Err(SessionError::Catalog(CatalogError::Unknown(_)))
+                );
+            let standing = match standing {
+                Err(_) if lacks_view => Standing {
+                    stored: None,
+                    objects: Vec::new(),
+                    frontiers: Vec::new(),
+                },
+                found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
+            };
             let mut status = Status::new(&deployment, &standing)?;
-            status.set_worker(remote::running(&status.sink_id).await);
+            status.lacks_view = lacks_view;
+            status.set_worker(worker);
+            if let Some(stored) = standing.stored.as_deref().filter(|_| status.resyncs) {
+                status.resyncs = SinkLedger::locate(&deployment)?.matches(stored).await;
+            }
             let committed = status.found.as_ref().and_then(|found| found.frontier);
             if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
                 let left = checkpoint_ops::history_left(&deployment, &standing, committed).await;
                 status.history_left_ms =
                     left.map_err(|error| checkpoint_ops::session_failure(&error))?;
             }
-            if arguments.rows {
+            if arguments.rows && !lacks_view {
                 let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
                 let rows = mz_sink_driver::count_rows(&mut source, &mut sink, &session).await;
                 status.rows = rows.map_err(mz_sink_runtime::verify::failure)?;
@@ -82,6 +103,8 @@ struct Status {
     sink_id: String,
     /// `None` before the first start.
     found: Option<Checkpoint>,
+    /// Whether `found` could not be read, because a view is missing.
+    lacks_view: bool,
     is_same_component: bool,
     /// How far the objects are ahead of the target. `None` before the first commit.
     lag: Option<Duration>,
@@ -134,6 +157,7 @@ impl Status {
                 .is_none_or(|found| found.component == deployment.inspection.digest),
             margin_ms: margin.filter(|_| committed != Some(CLOSED)),
             found,
+            lacks_view: false,
             lag,
             is_lag_exact: false,
             history_left_ms: None,
@@ -159,7 +183,12 @@ impl Status {
     fn text(&self) -> String {
         let mut rows = vec![("sink id", one_line(&self.sink_id))];
         let Some(found) = &self.found else {
-            rows.push(("frontier", "the sink was never started".into()));
+            if self.lacks_view {
+                rows.push(("frontier", "unknown while a view is missing".into()));
+                rows.extend(self.worker_rows());
+            } else {
+                rows.push(("frontier", "the sink was never started".into()));
+            }
             return table(&rows);
         };
         let frontier = found.frontier.map_or("nothing is committed".into(), time);
@@ -197,19 +226,7 @@ impl Status {
                 ),
             },
         ));
-        if let Some(worker) = &self.worker {
-            let commit = worker.last_commit_ago_ms.map(|ago| {
-                let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
-                format!(", last commit {ago} ago")
-            });
-            let text = format!("{}{}", worker.state, commit.unwrap_or_default());
-            rows.push(("worker", one_line(&text)));
-            if let Some(error) = &worker.last_error {
-                let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
-                let text = format!("{ago} ago: {} ({})", error.text, error.code);
-                rows.push(("last error", one_line(&text)));
-            }
-        }
+        rows.extend(self.worker_rows());
         let waiting = found.views.iter().filter(|view| view.needs_snapshot);
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
         if !waiting.is_empty() {
@@ -230,6 +247,24 @@ impl Status {
         };
         rows.push(("dead letters", one_line(&letters)));
         table(&rows)
+    }
+
+    fn worker_rows(&self) -> Vec<(&'static str, String)> {
+        let mut rows = Vec::new();
+        if let Some(worker) = &self.worker {
+            let commit = worker.last_commit_ago_ms.map(|ago| {
+                let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
+                format!(", last commit {ago} ago")
+            });
+            let text = format!("{}{}", worker.state, commit.unwrap_or_default());
+            rows.push(("worker", one_line(&text)));
+            if let Some(error) = &worker.last_error {
+                let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
+                let text = format!("{ago} ago: {} ({})", error.text, error.code);
+                rows.push(("last error", one_line(&text)));
+            }
+        }
+        rows
     }
 
     /// What the history means for a stop.

@@ -115,11 +115,17 @@ impl Reader {
                 (Err(CatalogError::Unknown(_) | CatalogError::Ambiguous { .. }), _) => true,
                 _ => false,
             };
-            if let Some(known) = known
+            let name = known.map(|known| known.name()).or_else(|| {
+                let configured = config.views.get(view).map(|view| view.object.clone());
+                configured.filter(|_| {
+                    self.policy.has_read_objects && matches!(result, Err(CatalogError::Unknown(_)))
+                })
+            });
+            if let Some(name) = name
                 && is_missing
                 && (self.policy.schema.follows() || config.identity.refollow)
             {
-                let error = CatalogError::Awaited(known.name());
+                let error = CatalogError::Awaited(name);
                 return Err(SourceError::Temporary(error.into()));
             }
             let found = result.map_err(|error| match (error, self.objects.get(view)) {

@@ -172,3 +172,47 @@ async fn a_sink_that_cannot_watch_its_names_says_so_and_catches_up() {
     mirrored.await.unwrap();
     site.stop(host).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_restarts_while_its_view_is_dropped_waits_for_it() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    site.new_events();
+    site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
+    let mut host = site.start("run");
+    logged(&mut host, "waiting for another object", 1).await;
+    let status = site.command("status", 0).await;
+    assert!(status.contains("waiting for another object"), "{status}");
+    site.sql(&["DELETE FROM data.blue WHERE k = 2", CREATE])
+        .await;
+    site.stop(host).await;
+    assert_eq!(site.new_events(), [(2, true)]);
+
+    site.edit("public.orders", "public.typo");
+    assert!(site.command("run", 1).await.contains("unknown-object"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_every_resync_rejects_is_one_dead_letter() {
+    let site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
+    site.receiver
+        .refuse(|request| request.events().unwrap()[0].row["k"].eq(&3).then_some(422));
+    for start in 0..3 {
+        let mut host = site.start("run");
+        let (sent, committed) = (start + 1, site.control.frontier(ORDERS).unwrap().unwrap());
+        until(&mut host, async |_| {
+            let status = site.status().await;
+            let frontier = status["frontier"].as_str().map(str::parse::<u64>);
+            frontier.is_some_and(|it| it.unwrap() > committed)
+        })
+        .await;
+        host.terminate().unwrap();
+        host.end(PATIENCE).await.unwrap();
+        assert_eq!(site.receiver.arrived(), 4 + sent);
+        assert_eq!(site.status().await["dead_letters"], 1);
+        site.world.lose_history(ORDERS).await.unwrap();
+    }
+}

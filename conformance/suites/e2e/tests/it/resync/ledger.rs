@@ -50,8 +50,11 @@ async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
         assert!(output.contains(part), "{output}");
     }
     assert_eq!(site.new_events(), []);
+    assert!(site.command("check", 1).await.contains("resnapshot"));
+    assert!(site.command("status", 0).await.contains("LOST"));
 
     fs::rename(&moved, &ledger).unwrap();
+    assert!(site.command("check", 0).await.contains("the difference"));
     site.stop(site.start("run")).await;
     assert_eq!(site.new_events(), GAP);
 
@@ -63,6 +66,26 @@ async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
     site.command("resnapshot --yes", 0).await;
     site.stop(site.start("run")).await;
     assert_eq!(site.new_events().len(), 5);
+
+    fs::remove_file(&ledger).unwrap();
+    site.world.lose_history(ORDERS).await.unwrap();
+    let skip = "[source]\non_history_loss = 'skip-to-now'\nhold_limit = '15m'";
+    site.edit("[source]", skip);
+    let mut host = site.start("run");
+    logged(&mut host, "the ledger is rebuilt", 1).await;
+    site.stop(host).await;
+    assert_eq!(site.new_events(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_that_a_new_key_makes_impossible_are_reported() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    site.edit(r#"key = ["k"]"#, r#"key = ["k", "v"]"#);
+    let output = site.command("resnapshot --yes", 0).await;
+    assert!(output.contains("cannot send those deletes"), "{output}");
+    logged(&mut site.start("run"), "get no deletes", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
