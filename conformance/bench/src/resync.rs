@@ -227,7 +227,7 @@ impl<'a> Site<'a> {
 
     async fn control_document(&self) -> Result<Value> {
         let query = json!({ "rank_by": ["id", "asc"], "limit": 1, "include_attributes": true });
-        Ok(self.query("bench-control", &query).await?["rows"][0].take())
+        Ok(self.query("bench-control", &query).await?["rows"][0].clone())
     }
 
     /// The committed frontier; 0 before the first commit.

@@ -4,7 +4,7 @@ use crate::bug::Bug;
 use crate::search::Search;
 
 /// A bug must be found within this many seeds.
-pub const WITHIN: u64 = 2000;
+pub const WITHIN: u64 = 4000;
 
 /// The first seed of each search. The searches do not overlap.
 const BEGINNINGS: [u64; 3] = [0, 100_000, 200_000];

@@ -107,6 +107,12 @@ impl Director {
         match state.profile.strike {
             // During an outage, workers are rarely started.
             None if state.world.is_out(self.sim.millis()) => state.dice.chance(20),
+            // A successor needs time to rebuild its ledger before the next one arrives.
+            None if state.profile.reverts => match self.places.iter().flatten().count() {
+                0 => true,
+                1 => state.dice.chance(80),
+                _ => false,
+            },
             None => state.dice.chance(250),
             // The second worker takes over from one that is paused.
             Some(_) => index == 0 || state.workers.iter().any(Worker::is_paused),
@@ -117,6 +123,8 @@ impl Director {
         if self.is_broken() {
             return;
         }
+        // The goal must lie after a leap of the last step.
+        self.tick();
         let mut goal = self.be_calm();
         loop {
             if !self.reaches(goal).await {
@@ -316,6 +324,8 @@ impl Director {
             self.sim.broken(broken);
         } else if self.needs_new_target(id) {
             trouble::start_again(&self.sim);
+        } else {
+            trouble::after_end(&self.sim, id);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
@@ -39,8 +40,12 @@ impl Starting {
     pub(crate) fn new(sim: &Shared, target: TargetId) -> Self {
         let (id, mut dice, config) = {
             let mut state = sim.state();
-            let dice = state.dice.fork();
+            let mut dice = state.dice.fork();
             let mut config = options::session(&state.profile, &state.targets[target].sink_id);
+            if state.profile.reverts {
+                // A successor can then rebuild its ledger before the worker that it has replaced writes.
+                config.commit_interval = Duration::from_secs(dice.pick(&[1, 8]));
+            }
             if state.calm {
                 // An operator would choose this setting so that the sink continues.
                 config.on_key_violation = OnKeyViolation::Reject;

@@ -231,6 +231,8 @@ pub(crate) struct Profile {
     /// The length of occasional large values, which make batches consist of several segments.
     pub(crate) fat_value: usize,
     pub(crate) keys: u64,
+    /// Whether rows return to earlier values, which hides a change from a comparison of states.
+    pub(crate) reverts: bool,
     /// The number of views that never change. These are the first ones.
     pub(crate) constant: usize,
     /// The steps at which the first view is swapped with another object, or back.
@@ -269,10 +271,10 @@ impl Profile {
     pub(crate) fn draw(seed: u64) -> Self {
         let mut dice = Dice::new(seed ^ 0x6c_65_64_67);
         let profile = Self::without_ledger(seed);
-        if dice.chance(400) {
-            profile.with_ledger(&mut dice)
-        } else {
-            profile
+        match dice.below(20) {
+            0..5 => profile.with_ledger(&mut dice),
+            5..8 => Self::reverting(seed, &mut dice),
+            _ => profile,
         }
     }
 
@@ -335,6 +337,7 @@ impl Profile {
             deadly: dice.pick(&[1, 5, 20]),
             fat_value: if fat { 60_000 } else { 0 },
             keys: if fat { 30 } else { dice.pick(&[2, 4, 12]) },
+            reverts: false,
             history,
             commit_interval: Duration::from_millis(dice.pick(&[0, 0, 300, 2_000])),
             idle_commit_interval: Duration::from_millis(dice.pick(&[200, 1_000, 5_000])),

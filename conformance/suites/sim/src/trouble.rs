@@ -1,9 +1,11 @@
 //! Injects faults around the workers, and ends them again.
 
 use crate::dice::Dice;
+use crate::ids::WorkerId;
 use crate::profile::Fault;
 use crate::state::{Shared, State};
 use crate::target::Target;
+use crate::worker::Worker;
 use crate::world::view_name;
 use crate::{launch, ledger};
 
@@ -28,6 +30,25 @@ pub(crate) fn cause(sim: &Shared) {
         sim.state().count(fault.name());
         sim.note(format_args!("{done}"));
     }
+}
+
+/// Where rows revert, a gap often follows the last write of a fenced worker, before its successor has
+/// recorded those rows.
+pub(crate) fn after_end(sim: &Shared, id: WorkerId) {
+    {
+        let state = &mut *sim.state();
+        let has_exited = state.workers[id].outcome.is_some();
+        if !(state.profile.reverts
+            && has_exited
+            && state.may(Fault::Leap)
+            && state.dice.chance(500))
+        {
+            return;
+        }
+        state.workers.iter_mut().for_each(Worker::kill);
+        state.world.leap(60_000);
+    }
+    sim.note(format_args!("all workers are killed, and the clock leaps"));
 }
 
 /// Ends a fault that an operator would soon fix.

@@ -5,6 +5,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The average number of fingerprints behind one entry of the index.
 const BUCKET: usize = 16;
 
+/// The number of lookups whose memory is requested together.
+const PREFETCH: usize = 64;
+
 /// A set of pairs of key and digest, which remembers those that were found.
 ///
 /// A changed row is mistaken for one of `n` delivered rows with a probability of `n / 2^63`.
@@ -17,6 +20,9 @@ pub struct Fingerprints {
 }
 
 impl Fingerprints {
+    /// Matches no row, because it is odd.
+    pub const NONE: u64 = 1;
+
     /// The fingerprint of a row.
     pub fn of(key: &[u8], digest: [u8; 8]) -> u64 {
         xxh3_64_with_seed(key, u64::from_le_bytes(digest)) & !1
@@ -50,16 +56,45 @@ impl Fingerprints {
         (self.index[bucket]..self.index[bucket + 1]).find(|at| self.values[*at] & !1 == fingerprint)
     }
 
-    /// Marks a row as found. Returns whether the set has it.
-    pub fn find(&mut self, fingerprint: u64) -> bool {
-        let position = self.position(fingerprint);
-        position.map(|at| self.values[at] |= 1).is_some()
+    /// Marks rows as found, and removes them from `rows`. The others are not in the set.
+    pub fn take_found(&mut self, rows: &mut Vec<(usize, u64)>) {
+        let mut kept = 0;
+        for start in (0..rows.len()).step_by(PREFETCH) {
+            let group = start..rows.len().min(start + PREFETCH);
+            self.prefetch(&rows[group.clone()]);
+            for at in group {
+                match self.position(rows[at].1) {
+                    Some(position) => self.values[position] |= 1,
+                    None => {
+                        rows[kept] = rows[at];
+                        kept += 1;
+                    }
+                }
+            }
+        }
+        rows.truncate(kept);
     }
 
-    /// Whether [`Self::find`] has found it.
-    pub fn was_found(&self, fingerprint: u64) -> bool {
-        self.position(fingerprint)
-            .is_some_and(|at| self.values[at] & 1 == 1)
+    /// Loads without branches let the cache misses of a group overlap.
+    fn prefetch(&self, rows: &[(usize, u64)]) {
+        let buckets = self.index.len() - 1;
+        let loads = rows.iter().flat_map(|(_, fingerprint)| {
+            let start = self.index[bucket(*fingerprint, buckets)];
+            [start, start + BUCKET / 2].map(|at| self.values.get(at).copied().unwrap_or(0))
+        });
+        std::hint::black_box(loads.fold(0, u64::wrapping_add));
+    }
+
+    /// The rows that were not found. They are usually few, so lookups stay in the cache.
+    #[must_use]
+    pub fn into_missing(mut self) -> Self {
+        self.values.retain(|value| value & 1 == 0);
+        Self::new(self.values)
+    }
+
+    /// Whether the set has a row.
+    pub fn contains(&self, fingerprint: u64) -> bool {
+        self.position(fingerprint).is_some()
     }
 }
 

@@ -174,6 +174,10 @@ fn merging_bounds_the_number_of_runs() {
 fn fingerprints_remember_what_was_found() {
     let of = |n: u32| Fingerprints::of(&n.to_le_bytes(), [0; 8]);
     let mut set = Fingerprints::new((0..1000).map(of).collect());
-    assert!((500..1500).all(|n| set.find(of(n)) == (n < 1000)));
-    assert!((0..1500).all(|n| set.was_found(of(n)) == (500..1000).contains(&n)));
+    let mut rows: Vec<_> = (500..1500).map(|n| (n as usize, of(n))).collect();
+    rows.push((1500, Fingerprints::NONE));
+    set.take_found(&mut rows);
+    assert!(rows.iter().map(|(row, _)| *row).eq(1000..=1500));
+    let missing = set.into_missing();
+    assert!((0..1500).all(|n| missing.contains(of(n)) == (n < 500)));
 }

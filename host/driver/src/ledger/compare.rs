@@ -116,6 +116,7 @@ impl ViewRows<'_> {
             let mut delivered = self.fingerprints(table, is_in_pass).await?;
             self.reader.seek_view(self.index);
             while let Some(chunk) = self.next().await? {
+                let mut differing = Vec::with_capacity(chunk.rows());
                 for row in 0..chunk.rows() {
                     codec.key(&chunk, row, &mut key);
                     if !is_in_pass(&key) {
@@ -126,11 +127,16 @@ impl ViewRows<'_> {
                         all.push(self.log, &key, version).await?;
                     }
                     let old = old_codec.as_mut().map(|codec| codec.version(&chunk, row));
-                    if let State::Present(digest) = old.unwrap_or(version).state
-                        && delivered.find(Fingerprints::of(&key, digest))
-                    {
-                        continue;
-                    }
+                    let fingerprint = match old.unwrap_or(version).state {
+                        State::Present(digest) => Fingerprints::of(&key, digest),
+                        _ => Fingerprints::NONE,
+                    };
+                    differing.push((row, fingerprint));
+                }
+                delivered.take_found(&mut differing);
+                for (row, _) in differing {
+                    codec.key(&chunk, row, &mut key);
+                    let version = codec.version(&chunk, row);
                     marks.push(self.log, &key, version).await?;
                     open.push_from(&chunk, row);
                     open.ordinals.pop();
@@ -140,9 +146,10 @@ impl ViewRows<'_> {
                 }
             }
             spool.take(&mut open)?;
+            let missing = delivered.into_missing();
             let is_kept = |key: &[u8], state| match state {
                 _ if !is_in_pass(key) => true,
-                State::Present(digest) => delivered.was_found(Fingerprints::of(key, digest)),
+                State::Present(digest) => !missing.contains(Fingerprints::of(key, digest)),
                 _ => false,
             };
             let deleted = Deletes {

@@ -144,7 +144,17 @@ impl Ledger {
         if let Some(why) = &self.unavailable {
             return Ok(Status::Unavailable(why.clone()));
         }
-        let tag = stored.as_deref().and_then(ledger::tag);
+        let status = self.compare(stored.as_deref()).await?;
+        if status != Status::Mismatched || stored.is_some() {
+            return Ok(status);
+        }
+        // Another worker may have started since the checkpoint was read.
+        *stored = sink.checkpoint().await?;
+        self.compare(stored.as_deref()).await
+    }
+
+    async fn compare(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
+        let tag = stored.and_then(ledger::tag);
         let manifest = match self.log.store.load(tag.as_deref()).await {
             Ok(loaded) => loaded.and_then(|it| Manifest::parse(&it.json).ok()),
             Err(StoreError::Corrupt) => None,
@@ -157,10 +167,6 @@ impl Ledger {
         if manifest.belongs_to(tag.as_deref()) {
             let latest = manifest.latest;
             return Ok(Status::Valid { latest });
-        }
-        if stored.is_none() {
-            // Another worker may have started since the checkpoint was read.
-            *stored = sink.checkpoint().await?;
         }
         Ok(Status::Mismatched)
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError, SourcePolicy};
 use mz_sink_core::types::Envelope;
 
 use super::{Fault, Faults, Kind, Ledgers, Profile};
@@ -38,6 +38,7 @@ impl Profile {
     pub(crate) fn possible_faults(&self) -> &'static [Fault] {
         let is_focused = |fault: &Fault| !self.faults.has(*fault) || FOCUSED.contains(fault);
         match self.ledgers {
+            Some(_) if self.reverts => Fault::ALL,
             Some(_) if Fault::ALL.iter().all(is_focused) => &FOCUSED,
             Some(_) => Fault::ALL,
             None => Fault::WITHOUT_LEDGER,
@@ -63,6 +64,32 @@ impl Profile {
         self.keeps_holds = false;
         // Little enough for several passes over a ledger.
         self.memory_bytes = self.memory_bytes.max(100);
+    }
+
+    /// A run in which workers often die with rows in flight, and those rows change back during the
+    /// gap. Only the doubts in the ledger can then make a resync send them.
+    pub(super) fn reverting(seed: u64, dice: &mut Dice) -> Self {
+        let mut run = Self::without_ledger(seed);
+        run.kind = dice.pick(&[Kind::Convergent, Kind::Convergent, Kind::AtLeastOnce]);
+        run.stored = run.kind == Kind::AtLeastOnce;
+        (run.envelope, run.netted) = (Envelope::Upsert, !run.stored);
+        (run.policy, run.result_limit) = (SourcePolicy::default(), None);
+        // An event sink would mostly stop on the other machine.
+        run.enable_ledger(match run.stored {
+            true => Ledgers::Shared,
+            false => Ledgers::PerMachine,
+        });
+        (run.views, run.constant, run.swaps_columns) = (1, 0, false);
+        (run.keys, run.fat_value, run.reverts) = (dice.pick(&[4, 12]), 0, true);
+        (run.steps, run.deadly) = (250, dice.pick(&[2, 10]));
+        run.history = 10_000;
+        run.on_failure = OnFailure::Stall;
+        let optional = [Fault::Kill, Fault::Pause];
+        let faults = optional.into_iter().filter(|_| dice.chance(300));
+        run.faults = faults
+            .chain([Fault::Leap, Fault::Rivals])
+            .fold(Faults::default(), Faults::with);
+        run
     }
 
     pub(super) fn with_ledger(mut self, dice: &mut Dice) -> Self {

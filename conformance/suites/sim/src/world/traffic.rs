@@ -14,6 +14,8 @@ pub(crate) struct Traffic {
     pub(crate) unique: bool,
     /// Whether some rows have values that sinks reject.
     pub(crate) refused: bool,
+    /// Whether there are only two values.
+    pub(crate) reverts: bool,
 }
 
 impl Traffic {
@@ -22,6 +24,7 @@ impl Traffic {
             keys: profile.keys,
             unique: !profile.faults.has(Fault::KeyViolation),
             refused: profile.faults.has(Fault::Rejects),
+            reverts: profile.reverts,
         }
     }
 }
@@ -116,8 +119,11 @@ impl World {
         }
     }
 
-    /// Returns a value that no other row has, so that the checks cannot confuse two rows.
+    /// Unless rows revert, no other row has the value, so that the checks cannot confuse two rows.
     fn value(&mut self, traffic: Traffic, dice: &mut Dice) -> Option<Text> {
+        if traffic.reverts {
+            return Some(dice.below(2).to_string().into());
+        }
         self.next_value += 1;
         let number = self.next_value;
         match dice.below(20) {
