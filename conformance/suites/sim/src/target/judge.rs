@@ -236,9 +236,12 @@ impl Target {
                 wrong(&None::<()>)
             };
         }
-        // A resync leaves rows that have not changed as they are.
+        // A resync leaves rows that have not changed as they are, and a receiver may have got the same
+        // row in a fenced worker's later snapshot.
         let is_unchanged = shown.as_ref().zip(must).is_some_and(|(shown, must)| {
-            self.has_ledger && must.0 == expected.snapshot && shown.1 == must.1
+            self.has_ledger
+                && (must.0 == expected.snapshot || shown.0 > must.0)
+                && shown.1 == must.1
         });
         if is_unchanged || shown.as_ref() == must {
             Ok(())
