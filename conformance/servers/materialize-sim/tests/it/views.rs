@@ -70,9 +70,10 @@ async fn a_cheap_hold_does_not_load_a_generated_table() {
         rows: 1_000_000_000,
         ..BenchOptions::default()
     };
-    // The generated table's last closed time must not precede the other table.
     let client = prepared(&server, &[T, "BEGIN"]).await;
     server.control().create_bench("big", options).unwrap();
+    // The other table's first time can be a few milliseconds ahead of the clock.
+    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     let sql = "SELECT mz_now() FROM big WHERE true OR EXISTS (SELECT FROM t) LIMIT 1";
     assert_eq!(rows(&client, sql).await.unwrap().len(), 1);
     assert_eq!(server.control().holds(), 1);
