@@ -231,3 +231,35 @@ async fn the_official_javascript_client_writes_and_reads() {
     host.kill_9().unwrap();
     fixture.succeeds("verify").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real server: cargo xtask test --only meilisearch"]
+async fn lost_history_is_resynced_without_clearing_the_index() {
+    let mut fixture = Fixture::start().await;
+    fixture
+        .sql("INSERT INTO TABLE VALUES (1, 'a'), (2, 'b')")
+        .await;
+    let host = fixture.spawn("run");
+    fixture.has(&["a", "b"], Some(&host)).await;
+    fixture.await_commits(2).await;
+    host.kill_9().unwrap();
+    // Clearing the index would remove this document.
+    let url = format!("{}/indexes/{}/documents", fixture.url, fixture.table);
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let path = format!("indexes/{}", fixture.table);
+    let index = fixture.request(Method::GET, &path).await.unwrap();
+    let primary_key = index["primaryKey"].as_str().unwrap();
+    let other = serde_json::json!([{ primary_key: "other", "v": "other" }]);
+    let request = client.post(url).bearer_auth(KEY).json(&other);
+    request.send().await.unwrap().error_for_status().unwrap();
+    fixture.has(&["a", "b", "other"], None).await;
+
+    fixture.sql("DELETE FROM TABLE WHERE id = 2").await;
+    fixture.sql("INSERT INTO TABLE VALUES (3, 'c')").await;
+    let control = fixture.world.control().unwrap();
+    control.set_retention(&fixture.table, 1000).unwrap();
+    fixture.world.lose_history(&fixture.table).await.unwrap();
+    let host = fixture.spawn("run");
+    fixture.has(&["a", "c", "other"], Some(&host)).await;
+    assert!(host.output().contains("resyncing"), "{}", host.output());
+}
