@@ -189,6 +189,7 @@ IMPORT("changes", "[method]batch.origin")
 void mz_host_batch_origin(int32_t, uint32_t, optional_text *);
 // New in 0.1.2.
 IMPORT("changes", "[method]batch.is-resync") int32_t mz_host_batch_is_resync(int32_t, uint32_t);
+IMPORT("changes", "[method]batch.acknowledge") void mz_host_batch_acknowledge(int32_t, uint64_t, uint64_t);
 IMPORT("changes", "[method]batch.rewind") void mz_host_batch_rewind(int32_t);
 IMPORT("changes", "[method]batch.reject")
 void mz_host_batch_reject(int32_t, uint64_t, const char *, size_t, const char *, size_t,
@@ -337,6 +338,10 @@ mz_text mz_origin(const mz_batch *batch, uint32_t view) {
 
 bool mz_is_resync(const mz_batch *batch, uint32_t view) {
   return mz_host_batch_is_resync(batch->handle, view) != 0;
+}
+
+void mz_acknowledge(const mz_batch *batch, uint64_t first_row, uint64_t rows) {
+  mz_host_batch_acknowledge(batch->handle, first_row, rows);
 }
 
 void mz_rewind(const mz_batch *batch) { mz_host_batch_rewind(batch->handle); }

@@ -303,6 +303,9 @@ mz_text mz_origin(const mz_batch *batch, uint32_t view);
 // current contents, after a gap in its history. Apply them as ordinary changes. The world must
 // import `materialize:sink/changes@0.1.2` or later.
 bool mz_is_resync(const mz_batch *batch, uint32_t view);
+/* Reports that the receiver has accepted these rows. If the host skips the batch after its retries,
+ * only the others become dead letters. */
+void mz_acknowledge(const mz_batch *batch, uint64_t first_row, uint64_t rows);
 // Back to the first row.
 void mz_rewind(const mz_batch *batch);
 // Refuses one row, with a category such as `too-large`; the rest is committed.

@@ -33,6 +33,10 @@ func Origin(batch *Batch, view *View) string {
 	return ""
 }
 
+// Acknowledge reports that the receiver has accepted count changes from the position first on. If
+// the host skips the batch after its retries, only the others become dead letters.
+func Acknowledge(batch *Batch, first, count uint64) { acknowledge(batch.handle, first, count) }
+
 // IsResync reports whether a view's rows are a resync: the net difference between what was
 // delivered and the view's current contents, after a gap in its history. Apply them as ordinary
 // changes. The world must import materialize:sink/changes@0.1.2 or later.

@@ -58,6 +58,8 @@ func isResync(_ int32, view uint32) bool {
 	return int(view) < len(fake.views) && slices.Contains(fake.ResyncOf, fake.views[view].Name)
 }
 
+func acknowledge(int32, uint64, uint64) {}
+
 func rewind(int32) { fake.pulled = 0 }
 
 func reject(_ int32, position uint64, _, _ string) error {

@@ -25,6 +25,9 @@ func hostOrigin(batch int32, view uint32, result area)
 //go:wasmimport materialize:sink/changes@0.1.2 [method]batch.is-resync
 func hostIsResync(batch int32, view uint32) uint32
 
+//go:wasmimport materialize:sink/changes@0.1.2 [method]batch.acknowledge
+func acknowledge(batch int32, firstRow, rows uint64)
+
 //go:wasmimport materialize:sink/changes@0.1.0 [method]batch.rewind
 func rewind(batch int32)
 

@@ -212,6 +212,11 @@ export interface Batch extends Iterable<Change> {
   origin(view: View): string | undefined;
   /** Goes back to the first row. */
   rewind(): void;
+  /**
+   * Reports that the receiver has accepted `count` consecutive changes, from `change` on. If the host
+   * skips the batch after its retries, only the others become dead letters.
+   */
+  acknowledge?(change: Change, count?: number): void;
   /** Rejects one row; the rest may still be committed. Neither text may contain a row value. */
   reject(change: Change<any>, category: string, message: string): void;
 }

@@ -62,6 +62,13 @@ void mz_host_batch_origin(int32_t handle, uint32_t view, optional_text *origin) 
   CHECK(handle == 7);
   *origin = (optional_text){view == 0, given("u1")};
 }
+static uint64_t acknowledged_until;
+
+void mz_host_batch_acknowledge(int32_t handle, uint64_t first_row, uint64_t rows) {
+  (void)handle;
+  acknowledged_until = first_row + rows;
+}
+
 int32_t mz_host_batch_is_resync(int32_t handle, uint32_t view) {
   CHECK(handle == 7);
   return view == 1;
@@ -320,6 +327,8 @@ static void test_resync(void) {
   mz_batch batch = {.handle = 7};
   CHECK(!mz_is_resync(&batch, 0));
   CHECK(mz_is_resync(&batch, 1));
+  mz_acknowledge(&batch, 2, 3);
+  CHECK(acknowledged_until == 5);
 }
 
 #include "optional_test.c"

@@ -130,6 +130,11 @@ export class Batch {
     return index < 0 ? undefined : this.#host.origin(index);
   }
 
+  acknowledge(change, count = 1) {
+    // Before contract 0.1.2, the host's batch does not have the method.
+    this.#host.acknowledge?.(BigInt(change.position), BigInt(count));
+  }
+
   rewind() {
     this.#host.rewind();
   }

@@ -128,6 +128,7 @@ function eventSink(definition) {
         const resync = resyncOf.includes(view);
         const events = changes.map((change) => new SinkEvent(change, snapshot, resync));
         await checked('send', () => definition.send(events, { settings, view }));
+        batch.acknowledge?.(changes[0], changes.length);
       }
     },
   };

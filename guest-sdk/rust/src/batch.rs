@@ -47,6 +47,12 @@ pub trait Batch {
         false
     }
 
+    /// Reports that the receiver has accepted `rows` rows from position `first_row` on. If the host
+    /// skips the batch after its retries, only the other rows become dead letters.
+    fn acknowledge(&mut self, first_row: u64, rows: u64) {
+        let _ = (first_row, rows);
+    }
+
     /// Returns the next rows, about `max_bytes` at most; `None` at the end.
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError>;
 

@@ -202,6 +202,10 @@ impl Batch for wire::Batch {
         u32::try_from(view).is_ok_and(|view| changes::Batch::is_resync(self, view))
     }
 
+    fn acknowledge(&mut self, first_row: u64, rows: u64) {
+        changes::Batch::acknowledge(self, first_row, rows);
+    }
+
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {
         changes::Batch::next(self, max_bytes)?
             .map(chunk)

@@ -35,9 +35,10 @@ pub(crate) fn for_each_call(
     while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
         let rows = json_rows(&chunk)?;
         let of_views = rows.chunk_by(|a, b| a.view == b.view);
-        of_views
-            .flat_map(|rows| rows.chunks(BATCH_ROWS))
-            .try_for_each(&mut call)?;
+        for rows in of_views.flat_map(|rows| rows.chunks(BATCH_ROWS)) {
+            call(rows)?;
+            batch.acknowledge(rows[0].position, rows.len() as u64);
+        }
     }
     Ok(())
 }

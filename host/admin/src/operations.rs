@@ -48,6 +48,12 @@ pub trait Operations: Send + Sync + 'static {
     /// Asks for a new snapshot of some views, or of all if none is named.
     fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_>;
 
+    /// Accepts the environment that the sink's configuration leads to, with a snapshot of all views.
+    #[doc(hidden)]
+    fn accept_environment(&self, name: Name) -> Work<'_> {
+        self.resnapshot(name, Vec::new())
+    }
+
     /// The dead letters of a sink.
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>>;
 

@@ -1,9 +1,12 @@
 //! Where the host keeps the ledger of what a sink has delivered.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use mz_sink_core::evolution::address;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::Config;
 use crate::values::bytes;
@@ -75,6 +78,37 @@ impl Config {
             .next()
             .and_then(|rest| rest.split('?').next());
         let postgres: Vec<_> = self.postgres_for_sink().map(|(_, it)| &it.url).collect();
-        serde_json::json!([server, self.sink, postgres, self.capabilities.0]).to_string()
+        json!([server, self.sink, postgres, self.capabilities.0]).to_string()
+    }
+
+    /// The addresses of the databases that the sink may use, by setting. Internal.
+    #[doc(hidden)]
+    pub fn target_addresses(&self) -> BTreeMap<String, String> {
+        fn urls(path: String, value: &Value, found: &mut BTreeMap<String, String>) {
+            match value {
+                Value::String(url) if url.contains("://") => {
+                    // The query has options such as `sslmode`.
+                    found.insert(path, address(url.split('?').next().unwrap_or(url)));
+                }
+                Value::Object(entries) => entries
+                    .iter()
+                    .for_each(|(name, value)| urls(format!("{path}.{name}"), value, found)),
+                _ => {}
+            }
+        }
+        let mut found = BTreeMap::new();
+        for (name, connection) in self.postgres_for_sink() {
+            urls(
+                format!("postgres.{name}.url"),
+                &json!(connection.url),
+                &mut found,
+            );
+        }
+        urls(
+            "capabilities".into(),
+            &json!(self.capabilities.0),
+            &mut found,
+        );
+        found
     }
 }

@@ -1,5 +1,6 @@
 //! What a sink is given: a batch of closed changes, pulled in chunks.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -93,6 +94,12 @@ pub trait BatchRows: Send {
     /// # Errors
     /// [`PullError`] when spilled rows cannot be read back.
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError>;
+
+    /// Reports that these rows have reached the target, so that they do not become dead letters if the
+    /// batch is skipped. Positions beyond the batch are ignored.
+    fn acknowledge(&mut self, rows: Range<u64>) {
+        let _ = rows;
+    }
 
     /// Back to the first row.
     fn rewind(&mut self);

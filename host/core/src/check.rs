@@ -276,7 +276,7 @@ pub fn checkpoint_with(
         Some(CLOSED) => Finding::ok(
             "checkpoint",
             "",
-            "everything is committed: a run ends at once",
+            "everything is committed, and the views can never change",
         ),
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
             let text = format!(

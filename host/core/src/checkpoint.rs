@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::CatalogError;
+use crate::evolution::Annotations;
 use crate::types::{Envelope, Frontier};
 
 /// The newest format that this version reads. It writes each checkpoint in the oldest format that can
@@ -158,6 +160,35 @@ impl Checkpoint {
         Some(view.shard.unwrap_or(view.id))
     }
 
+    /// Refuses another environment than the recorded one. Older releases record none. Internal.
+    ///
+    /// # Errors
+    /// Returns an error if both are known and differ.
+    #[doc(hidden)]
+    pub fn check_environment(&self, now: Option<&str>) -> Result<(), CatalogError> {
+        match (Annotations::of(self).environment, now) {
+            (Some(then), Some(now)) if then != now => Err(CatalogError::OtherEnvironment {
+                then: then
+                    .chars()
+                    .filter(char::is_ascii_graphic)
+                    .take(2 * SHOWN)
+                    .collect(),
+                now: now.into(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the environment, unless another one is recorded and `replaces` is false. Internal.
+    #[doc(hidden)]
+    pub fn record_environment(&mut self, now: &str, replaces: bool) {
+        Annotations::update(self, |annotations| {
+            if replaces || annotations.environment.is_none() {
+                annotations.environment = Some(now.into());
+            }
+        });
+    }
+
     /// Reads a stored text.
     ///
     /// # Errors
@@ -195,6 +226,12 @@ impl Checkpoint {
         if checkpoint.epoch >= COUNTER_END || checkpoint.generation >= COUNTER_END {
             return Err(CheckpointError::Unreadable(
                 "its epoch or generation is out of range".into(),
+            ));
+        }
+        // Ignoring them would turn off the checks of the environment and of the settings.
+        if Annotations::parse(&checkpoint.nonce).is_err() {
+            return Err(CheckpointError::Unreadable(
+                "the annotations in its nonce are damaged".into(),
             ));
         }
         if checkpoint.views.is_empty() {
@@ -259,7 +296,7 @@ mod tests {
             counter.clone(),
             counter,
             prop::option::of(any::<u64>()),
-            text,
+            "[^ ]{0,12}",
             prop::collection::vec(view, 1..3),
         )
             .prop_map(|(epoch, generation, frontier, nonce, views)| Checkpoint {

@@ -18,6 +18,10 @@ mod tests;
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
 
+/// Ends the message of a row that was rejected in a resync. Internal.
+#[doc(hidden)]
+pub const IN_RESYNC: &str = " (in a resync)";
+
 /// A row that never reaches the target.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused<'a> {

@@ -12,7 +12,7 @@ mod tests;
 use serde::Deserialize;
 
 pub(crate) use annotations::Annotations;
-pub use settings::StoredSettings;
+pub use settings::{StoredSettings, address};
 
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};

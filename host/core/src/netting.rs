@@ -3,10 +3,12 @@
 //! This is for sinks that only want the final state. An older change of a key can be dropped
 //! because the newer one, with its greater timestamp, is in the same batch.
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::chunk::{Chunk, Value};
 use crate::planted::{self, Planted};
+use crate::release::Segment;
 
 #[cfg(test)]
 mod tests;
@@ -60,6 +62,68 @@ pub fn net(chunks: &[Arc<Chunk>], key: &[usize]) -> Vec<Chunk> {
     out
 }
 
+/// The memory of an entry in the index of [`last_changes`], without its key.
+const ENTRY_BYTES: usize = 96;
+
+/// Nets segments of one view that do not fit into memory, and keeps their order. Returns for each
+/// segment which of its rows are the last change of their key. Internal.
+///
+/// It indexes about `memory` bytes of keys at a time, and loads every segment once for each index.
+///
+/// # Errors
+/// Those of `load`.
+#[doc(hidden)]
+pub fn last_changes<E>(
+    segments: &[&Segment],
+    key: &[usize],
+    memory: usize,
+    mut load: impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
+) -> Result<Vec<Vec<bool>>, E> {
+    let write_key = |chunk: &Chunk, row: usize, out: &mut Vec<u8>| {
+        out.clear();
+        for column in key {
+            write_ordered(chunk.columns[*column].get(row), out);
+        }
+    };
+    // A timestamp has each key once, so a repeated key also occurs outside the largest one.
+    let mut sizes = BTreeMap::new();
+    for segment in segments.iter().filter(|it| it.min == it.max) {
+        *sizes.entry(segment.min).or_insert(0) += segment.rows;
+    }
+    let largest = sizes.into_iter().max_by_key(|(_, rows)| *rows);
+    let is_of_largest =
+        |it: &Segment| largest.is_some_and(|(time, _)| (it.min, it.max) == (time, time));
+    let mut unindexed = segments.iter().filter(|it| !is_of_largest(it)).peekable();
+
+    let mut is_last: Vec<_> = segments.iter().map(|it| vec![true; it.rows]).collect();
+    let mut bytes = Vec::new();
+    while unindexed.peek().is_some() {
+        let (mut latest, mut used) = (HashMap::new(), 0);
+        while let Some(segment) = unindexed.next_if(|_| used <= memory) {
+            let chunk = load(segment)?;
+            for row in 0..chunk.rows() {
+                write_key(&chunk, row, &mut bytes);
+                if latest.insert(bytes.clone(), None).is_none() {
+                    used += bytes.len() + ENTRY_BYTES;
+                }
+            }
+        }
+        for (index, segment) in segments.iter().enumerate() {
+            let chunk = load(segment)?;
+            for row in 0..chunk.rows() {
+                write_key(&chunk, row, &mut bytes);
+                let earlier = latest
+                    .get_mut(&bytes)
+                    .and_then(|it| it.replace((index, row)));
+                if let Some((index, row)) = earlier {
+                    is_last[index][row] = false;
+                }
+            }
+        }
+    }
+    Ok(is_last)
+}
+
 /// Bytes that compare as the values do, and of which none is a prefix of another.
 fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
     let bytes = |b: &[u8], out: &mut Vec<u8>| {
@@ -78,15 +142,8 @@ fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
         Value::Int(n) => out.extend_from_slice(&(n as u64 ^ 1 << 63).to_be_bytes()),
         Value::Uint(n) => out.extend_from_slice(&n.to_be_bytes()),
         Value::Float(x) => {
-            // The two zeros are one key, and so are all NaNs.
-            let x = if x == 0.0 {
-                0.0
-            } else if x.is_nan() {
-                f64::NAN
-            } else {
-                x
-            };
-            let bits = x.to_bits();
+            // All NaNs are one key, but the two zeros are two (recording `float_zero_keys`).
+            let bits = if x.is_nan() { f64::NAN } else { x }.to_bits();
             let ordered = if bits >> 63 == 1 {
                 !bits
             } else {

@@ -4,10 +4,10 @@
 //! does not write the row that was kept. It writes the row that the object has for the key just
 //! below the committed frontier `F`, so that the target then equals `SELECT ... AS OF F - 1` for
 //! this key. A key that changed at `F - 1` itself has to wait, unless that change is the dead
-//! letter. With the diff envelope, a replay writes the change itself, with its own time, ordinal
-//! and ids.
+//! letter. With the diff envelope, [`CountedReplay`] corrects the row's count in the same way. An event
+//! sink gets the [events] themselves, with their own times, ordinals and ids.
 //!
-//! In both cases the frontier does not move. The replay takes an epoch as a worker does, and gives the
+//! In all cases the frontier does not move. The replay takes an epoch as a worker does, and gives the
 //! sink back with its last write, so that a running worker goes on.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,20 +15,27 @@ use std::sync::Arc;
 
 use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, CheckpointError};
-use crate::chunk::{Chunk, Value};
+use crate::chunk::Chunk;
 use crate::dead_letter::Entry;
 use crate::decode::{DecodeError, Decoded, Decoder, Fields};
 use crate::evolution::Annotations;
 use crate::keys;
 use crate::netting;
 use crate::release::{StreamError, resume_as_of};
-use crate::types::{Envelope, Frontier, Op, Timestamp, View};
+use crate::types::{Envelope, Frontier, Timestamp, View};
+use crate::verify::PageError;
 
+mod counted;
+mod events;
 mod kept;
+mod outcome;
 #[cfg(test)]
 mod tests;
 
+pub use counted::CountedReplay;
+pub use events::{EventKind, events};
 pub use kept::wrong_row;
+pub use outcome::{Refusal, Replayed};
 
 /// Why dead letters cannot be replayed. Never contains values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +79,10 @@ pub enum ReplayError {
     /// The stream is not what was asked for.
     #[error(transparent)]
     Stream(#[from] StreamError),
+    /// The sink has read back something else than rows.
+    #[doc(hidden)]
+    #[error("a page of the target cannot be read: {0}")]
+    Page(#[from] PageError),
     /// The checkpoint cannot be written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
@@ -99,6 +110,9 @@ pub enum Stays {
     NullKey,
     /// Its key has a newer change at the same time that the replay gives to its rows.
     JustChanged,
+    /// The sink refused the same event again.
+    #[doc(hidden)]
+    EventRefused,
 }
 
 impl std::fmt::Display for Stays {
@@ -110,6 +124,10 @@ impl std::fmt::Display for Stays {
             Self::Refused => {
                 "the sink rejected it again; if you have fixed the object, run the sink until it \
                  has committed that change"
+            }
+            Self::EventRefused => {
+                "the sink rejected the event again; fix the receiver, or discard the event if a \
+                 later one has replaced it"
             }
             Self::NullKey => {
                 "the object still holds a row with NULL in its key; change that, or discard it"
@@ -135,8 +153,8 @@ pub struct Writes {
     pub release: String,
     /// The committed frontier, which does not change.
     pub frontier: Frontier,
-    epoch: u64,
-    generation: u64,
+    claimed: Checkpoint,
+    command: u64,
 }
 
 impl Writes {
@@ -151,13 +169,16 @@ impl Writes {
         command: u64,
     ) -> Result<Self, ReplayError> {
         let frontier = found.frontier.ok_or(ReplayError::NothingCommitted)?;
+        let claimed = Checkpoint {
+            epoch: found.epoch + 1,
+            component: component.into(),
+            ..found.clone()
+        };
         let text = |holds: bool, attempt: u32| {
             let next = Checkpoint {
-                epoch: found.epoch + 1,
                 nonce: Annotations::of(found)
                     .append_to(Checkpoint::nonce_of_command(holds, command, attempt)),
-                component: component.into(),
-                ..found.clone()
+                ..claimed.clone()
             };
             next.encode()
         };
@@ -167,9 +188,21 @@ impl Writes {
             next: text(false, 2)?,
             release: text(false, 3)?,
             frontier,
-            epoch: found.epoch + 1,
-            generation: found.generation,
+            claimed,
+            command,
         })
+    }
+
+    /// The text after write number `write` of several, which still holds the sink. Internal.
+    #[doc(hidden)]
+    pub fn held(&self, write: usize) -> Result<String, ReplayError> {
+        let mut held = self.claimed.clone();
+        held.nonce = Annotations::of(&held).append_to(Checkpoint::nonce_of_command(
+            true,
+            self.command,
+            u32::try_from(write).unwrap_or(u32::MAX).saturating_add(4),
+        ));
+        Ok(held.encode()?)
     }
 
     /// What the sink gets to know about the batch. The rows are below the committed frontier.
@@ -179,8 +212,8 @@ impl Writes {
             lower: first.copied().unwrap_or(self.frontier),
             upper: self.frontier,
             committed: Some(self.frontier),
-            generation: self.generation,
-            epoch: self.epoch,
+            generation: self.claimed.generation,
+            epoch: self.claimed.epoch,
             rows: rows.iter().map(|c| c.rows() as u64).sum(),
             bytes: rows.iter().map(|c| c.byte_len() as u64).sum(),
             snapshot_of: Vec::new(),
@@ -323,7 +356,7 @@ impl ViewReplay {
             return Err(StreamError::EndedBeforeStart.into());
         }
         let entries = std::mem::take(&mut self.entries);
-        let mut chunks = match self.envelope {
+        let chunks = match self.envelope {
             Envelope::Upsert => {
                 self.delete_missing(&entries);
                 self.one_row_per_key()
@@ -333,14 +366,7 @@ impl ViewReplay {
                 vec![self.rows]
             }
         };
-        chunks.retain(|chunk| chunk.rows() > 0);
-        Ok(Replayed {
-            entries,
-            stays: self.stays,
-            rows: chunks.into_iter().map(Arc::new).collect(),
-            view: self.index,
-            refused: 0,
-        })
+        Ok(Replayed::new(self.index, entries, chunks, self.stays))
     }
 
     /// The last row of each key that does not stay, at the last committed time.
@@ -378,18 +404,9 @@ impl ViewReplay {
         let mut entries: Vec<_> = entries.iter().collect();
         entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
         for entry in entries {
-            let sign = if entry.change.op == "put" { "" } else { "-" };
-            let diff = format!("{sign}{}", entry.change.count);
-            match self.push(entry, entry.change.time, &diff) {
-                Ok(()) => {
-                    let place = u32::try_from(entry.change.ordinal).unwrap_or(u32::MAX);
-                    if let Some(ordinal) = self.rows.ordinals.last_mut() {
-                        *ordinal = place;
-                    }
-                }
-                Err(stays) => {
-                    self.stays.insert(entry.id.clone(), stays);
-                }
+            if let Err(stays) = kept::push_change(&mut self.rows, &self.view, self.envelope, entry)
+            {
+                self.stays.insert(entry.id.clone(), stays);
             }
         }
     }
@@ -398,79 +415,5 @@ impl ViewReplay {
     fn push(&mut self, entry: &Entry, time: Timestamp, does: &str) -> Result<(), Stays> {
         let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
         kept::push(&mut self.rows, &self.view, self.envelope, text, time, does)
-    }
-}
-
-/// The result of a replay for the dead letters of one view.
-#[derive(Clone, Debug)]
-pub struct Replayed {
-    /// Those that were chosen.
-    pub entries: Vec<Entry>,
-    /// What is to be written.
-    pub rows: Vec<Arc<Chunk>>,
-    /// By key (upsert) or id (diff).
-    stays: BTreeMap<String, Stays>,
-    view: u32,
-    refused: usize,
-}
-
-/// A row that the sink refused again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    view: u32,
-    /// Its key (upsert), or its possible ids (diff).
-    names: Vec<String>,
-    has_null_key: bool,
-    is_delete: bool,
-}
-
-impl Refusal {
-    /// Of row `row` in `chunk`.
-    pub fn new(sink_id: &str, view: &View, envelope: Envelope, chunk: &Chunk, row: usize) -> Self {
-        let id = |is_snapshot| keys::idempotency_key(sink_id, view, chunk, row, is_snapshot);
-        let is_null = |column: &usize| matches!(chunk.columns[*column].get(row), Value::Null);
-        let is_upsert = envelope == Envelope::Upsert;
-        Self {
-            view: chunk.view,
-            names: match envelope {
-                Envelope::Upsert => vec![keys::correlation_key(sink_id, view, chunk, row)],
-                // It is no longer known whether the row was part of a snapshot.
-                Envelope::Diff => [false, true].map(id).to_vec(),
-            },
-            has_null_key: is_upsert && view.key.iter().any(is_null),
-            is_delete: chunk.op(row) == Op::Delete,
-        }
-    }
-}
-
-impl Replayed {
-    /// The sink refused a row of this key, or with this id.
-    pub fn refuse(&mut self, refused: &Refusal) {
-        if refused.view != self.view {
-            return;
-        }
-        self.refused += 1;
-        let stays = match (refused.has_null_key, refused.is_delete) {
-            (false, _) => Stays::Refused,
-            (true, false) => Stays::NullKey,
-            // The object has no row for the key. If the sink refuses even the delete, the target
-            // has none either, so the dead letter is done.
-            (true, true) => return,
-        };
-        for name in &refused.names {
-            self.stays.insert(name.clone(), stays);
-        }
-    }
-
-    /// How many rows were written, once they are.
-    pub fn rows_written(&self) -> usize {
-        let rows: usize = self.rows.iter().map(|chunk| chunk.rows()).sum();
-        rows.saturating_sub(self.refused)
-    }
-
-    /// Why a dead letter is kept; `None` if it is done.
-    pub fn stays(&self, entry: &Entry) -> Option<Stays> {
-        let of = |name| self.stays.get(name).copied();
-        of(&entry.key).or_else(|| of(&entry.id))
     }
 }

@@ -133,6 +133,25 @@ pub fn accept_changes(
     ask_for_snapshot(&next, views, operator)
 }
 
+/// [`accept_changes`] of all views, for objects in another environment. Internal.
+///
+/// # Errors
+/// As [`accept_changes`], but nothing need be committed.
+#[doc(hidden)]
+pub fn accept_environment(
+    found: &Checkpoint,
+    configured: &[ViewIdentity],
+    operator: Operator,
+) -> Result<Checkpoint, SteerError> {
+    match accept_changes(found, configured, &[], operator) {
+        Err(SteerError::NothingCommitted) => Ok(operator.sign(Checkpoint {
+            epoch: found.epoch + 1,
+            ..found.clone()
+        })),
+        accepted => accepted,
+    }
+}
+
 /// Goes on from a checkpoint that was exported. `stored` is the text in the target, which may be
 /// damaged; `views` are those of the configuration. If rows are counted in the target, changes must not
 /// come twice, so a snapshot follows.
@@ -171,8 +190,9 @@ pub fn import(
     // there must still be completed.
     let mut annotations = Annotations::of(&given);
     annotations.ledger = None;
-    let pending = stored.map(Annotations::of_text).unwrap_or_default().resync;
-    annotations.resync.extend(pending);
+    let of_target = stored.map(Annotations::of_text).unwrap_or_default();
+    annotations.resync.extend(of_target.resync);
+    annotations.snapshots.extend(of_target.snapshots);
     given.nonce = annotations.append_to(String::new());
     Ok(operator.sign(Checkpoint {
         epoch: epoch.max(given.epoch) + 1,

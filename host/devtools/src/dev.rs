@@ -120,9 +120,7 @@ impl DevSession {
         for name in config.capability_names() {
             lines += &format!("The target is the REAL server in [capabilities.{name}]\n");
         }
-        if isolation::has_real_target(config)
-            && self.deployment.inspection.guarantee == Guarantee::AtLeastOnce
-        {
+        if self.sends_real_events() {
             lines += "Its events reach that server like those of a deployed sink. For HTTP, `--target receiver` keeps them here.\n";
         }
         if isolation::has_real_target(config) {
@@ -138,6 +136,13 @@ impl DevSession {
             );
         }
         Ok(lines)
+    }
+
+    /// Whether the session sends events to a real server, where they cannot be taken back. Internal.
+    #[doc(hidden)]
+    pub fn sends_real_events(&self) -> bool {
+        isolation::has_real_target(self.config())
+            && self.deployment.inspection.guarantee == Guarantee::AtLeastOnce
     }
 
     /// The rows of each view in the emulators.

@@ -1,6 +1,7 @@
 //! The rows of one write as a sink pulls them, from memory and from the spill file.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -16,8 +17,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 use crate::spill::Spill;
+pub(crate) use acknowledged::Acknowledged;
 use streamed::{RowRequests, Streamed};
 
+mod acknowledged;
 mod streamed;
 #[cfg(test)]
 mod tests;
@@ -28,6 +31,9 @@ pub(crate) struct Prepare {
     pub(crate) spill: Spill,
     pub(crate) requests: RowRequests,
     pub(crate) dead_letters: Arc<dyn DeadLetters>,
+    pub(crate) acknowledged: Acknowledged,
+    /// `buffer.memory`.
+    pub(crate) memory: usize,
 }
 
 enum Part {
@@ -35,6 +41,12 @@ enum Part {
     Spilled {
         id: SegmentId,
         view: u32,
+        rows: usize,
+    },
+    /// The rows of a part that netting has kept.
+    Filtered {
+        part: Box<Part>,
+        is_kept: Vec<bool>,
         rows: usize,
     },
 }
@@ -51,6 +63,17 @@ impl Part {
         }
     }
 
+    fn filtered(segment: &Segment, is_kept: Vec<bool>) -> Self {
+        match is_kept.iter().filter(|is_kept| **is_kept).count() {
+            rows if rows == segment.rows => Self::of(segment),
+            rows => Self::Filtered {
+                part: Box::new(Self::of(segment)),
+                is_kept,
+                rows,
+            },
+        }
+    }
+
     fn is_streamed(&self) -> bool {
         matches!(self, Self::Spilled { id: STREAMED, .. })
     }
@@ -59,13 +82,14 @@ impl Part {
         match self {
             Self::Memory(chunk) => chunk.view,
             Self::Spilled { view, .. } => *view,
+            Self::Filtered { part, .. } => part.view(),
         }
     }
 
     fn rows(&self) -> usize {
         match self {
             Self::Memory(chunk) => chunk.rows(),
-            Self::Spilled { rows, .. } => *rows,
+            Self::Spilled { rows, .. } | Self::Filtered { rows, .. } => *rows,
         }
     }
 }
@@ -73,6 +97,7 @@ impl Part {
 impl Prepare {
     pub(crate) fn batch(&self, write: &Write) -> Result<BatchReader, SinkError> {
         let mut info = write.info.clone();
+        self.acknowledged.begin(write);
         let parts = if write.net {
             let parts = self.net(write).map_err(lost)?;
             info.rows = parts.iter().map(|p| p.rows() as u64).sum();
@@ -107,15 +132,26 @@ impl Prepare {
     /// The last change per key, view by view.
     fn net(&self, write: &Write) -> Result<Vec<Part>, PullError> {
         let mut netted = Vec::new();
+        let fits = write.segments.iter().map(|s| s.bytes).sum::<usize>() <= self.memory;
         for (view, index) in write.views.iter().zip(0..) {
-            let segments = write.segments.iter().filter(|s| s.view == index);
-            if segments.clone().any(|segment| segment.id == STREAMED) {
+            let segments: Vec<_> = write.segments.iter().filter(|s| s.view == index).collect();
+            if segments.iter().any(|segment| segment.id == STREAMED) {
                 // A snapshot has each key once.
-                netted.extend(segments.map(Part::of));
+                netted.extend(segments.into_iter().map(Part::of));
+                continue;
+            }
+            let load = |segment: &Segment| load(&Part::of(segment), &self.spill);
+            if !fits {
+                let is_last =
+                    blocking(|| netting::last_changes(&segments, &view.key, self.memory, load))?;
+                let parts = segments.into_iter().zip(is_last);
+                let parts = parts.map(|(segment, is_last)| Part::filtered(segment, is_last));
+                netted.extend(parts.filter(|part| part.rows() > 0));
                 continue;
             }
             let chunks = segments
-                .map(|segment| load(&Part::of(segment), &self.spill))
+                .into_iter()
+                .map(load)
                 .collect::<Result<Vec<_>, _>>()?;
             let chunks = netting::net(&chunks, &view.key);
             netted.extend(chunks.into_iter().map(|c| Part::Memory(Arc::new(c))));
@@ -136,11 +172,12 @@ impl Prepare {
         bytes + size_of::<DeadLetter>() + dead.message.len()
     }
 
-    /// Puts rows into the dead-letter log. May wait for a disk.
+    /// Puts the rows that the sink has not acknowledged into the dead-letter log. May wait for a disk.
     pub(crate) fn dead_letter(&self, dead: &DeadLetter) -> io::Result<()> {
+        let mut is_acknowledged = self.acknowledged.of(&dead.segments).into_iter();
         for segment in &dead.segments {
             let chunk = load(&Part::of(segment), &self.spill).map_err(io::Error::other)?;
-            for row in 0..chunk.rows() {
+            for row in (0..chunk.rows()).filter(|_| is_acknowledged.next() != Some(true)) {
                 let view = &dead.views[chunk.view as usize];
                 self.dead_letters.keep(&refused(
                     view,
@@ -179,6 +216,14 @@ fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> {
         Part::Spilled { id, .. } => spill
             .read(*id)
             .map_err(|e| PullError::SourceLost(e.to_string())),
+        Part::Filtered { part, is_kept, .. } => {
+            let all = load(part, spill)?;
+            let mut kept = all.empty_like();
+            for row in (0..all.rows()).filter(|row| is_kept[*row]) {
+                kept.push_from(&all, row);
+            }
+            Ok(Arc::new(kept))
+        }
     }
 }
 
@@ -356,6 +401,10 @@ impl BatchRows for BatchReader {
         Ok(Some((at, pulled)))
     }
 
+    fn acknowledge(&mut self, rows: Range<u64>) {
+        self.prepare.acknowledged.insert(rows);
+    }
+
     fn rewind(&mut self) {
         self.position = 0;
         self.pulls.part = None;
@@ -370,9 +419,11 @@ impl BatchRows for BatchReader {
                 is_snapshot: self.info.snapshot_of.contains(&chunk.view),
                 ..refused(view, &chunk, index, category, message)
             };
-            return blocking(|| self.prepare.dead_letters.keep(&refused)).map_err(|e| {
+            let bytes = blocking(|| self.prepare.dead_letters.keep(&refused)).map_err(|e| {
                 PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
-            });
+            })?;
+            self.prepare.acknowledged.insert(row..row + 1);
+            return Ok(bytes);
         }
         Err(PullError::Limit(format!(
             "row {row} cannot be rejected: this batch has {} rows",

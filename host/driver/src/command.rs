@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::replay::{Refusal, Writes};
+use mz_sink_core::replay::{EventKind, Refusal, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, View};
 
@@ -71,13 +71,13 @@ pub(crate) async fn write(
     }
 }
 
-/// Gives the sink back without rows after a failure. If this fails, too, a waiting worker goes on after
-/// a minute.
-pub(crate) async fn release(sink: &mut impl Sink, nothing: Rows, writes: &Writes) {
+/// Gives the sink back without rows after a failure, if `held` is stored. If this fails, too, a waiting
+/// worker goes on after a minute.
+pub(crate) async fn release(sink: &mut impl Sink, nothing: Rows, held: &str, writes: &Writes) {
     // The instance may have trapped.
     let stored = sink.open(&nothing.views).await;
-    if stored.is_ok_and(|stored| stored.as_ref() == Some(&writes.claim)) {
-        drop(write(sink, nothing, Some(&writes.claim), &writes.release).await);
+    if stored.is_ok_and(|stored| stored.as_deref() == Some(held)) {
+        drop(write(sink, nothing, Some(held), &writes.release).await);
     }
 }
 
@@ -96,6 +96,7 @@ pub(crate) struct Rows {
     /// Rejected rows by their position, because a sink may reject the same row again after a
     /// rewind.
     refused: Refused,
+    resync_of: Vec<u32>,
 }
 
 impl Rows {
@@ -113,7 +114,21 @@ impl Rows {
             envelope: config.envelope,
             views: views.to_vec(),
             refused: Arc::default(),
+            resync_of: Vec::new(),
         }
+    }
+
+    /// Presents the rows of one view as the events that they were.
+    pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
+        let views = self.chunks.first().map(|chunk| chunk.view);
+        match kind {
+            EventKind::Snapshot => self.info.snapshot_of.extend(views),
+            EventKind::Resync => self.resync_of.extend(views),
+            _ => {}
+        }
+        // A rejection is about one event, and not about its key.
+        self.envelope = Envelope::Diff;
+        self
     }
 
     /// What will be rejected.
@@ -125,6 +140,10 @@ impl Rows {
 impl BatchRows for Rows {
     fn info(&self) -> &BatchInfo {
         &self.info
+    }
+
+    fn resync_of(&self) -> &[u32] {
+        &self.resync_of
     }
 
     fn next(&mut self, _: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {

@@ -48,14 +48,14 @@ pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
-pub use replay::{ReplayFailure, replay};
+pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
 pub use retire::{Belongings, Retire, belongings, retire};
 pub use run::{Options, SourceOptions, run, run_with};
 pub use shared_catalog::SharedCatalog;
 pub use sink::{Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
-pub use steer::{Standing, SteerFailure, standing, steer};
+pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{
     Page, ReadBack, Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify,
 };

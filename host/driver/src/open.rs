@@ -30,6 +30,20 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
+    /// The id of the environment that the objects are in.
+    pub(crate) fn environment(&self) -> Option<&str> {
+        self.objects.first()?.environment.as_deref()
+    }
+
+    /// Refuses a checkpoint of another environment. A damaged one is left to the caller.
+    pub(crate) fn check_environment(&self, config: &SessionConfig) -> Result<(), CatalogError> {
+        let stored = self.stored.as_deref();
+        match stored.map(|text| Checkpoint::parse(text, &config.sink_id)) {
+            Some(Ok(found)) => found.check_environment(self.environment()),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads the checkpoint again, because opening can take longer than the time between two commits.
     /// A sink whose target is damaged fails here, and must still accept commands.
     pub(crate) async fn refresh(&mut self, sink: &mut impl Sink) -> Result<(), SessionError> {
@@ -46,8 +60,18 @@ impl Seen {
     }
 }
 
-/// Looks the objects up and opens the sink, without a look at the checkpoint.
+/// Looks the objects up and opens the sink. Of the checkpoint, only the environment is checked.
 pub(crate) async fn see(
+    source: &mut impl Source,
+    sink: &mut impl Sink,
+    config: &SessionConfig,
+) -> Result<Seen, SessionError> {
+    let seen = see_any_environment(source, sink, config).await?;
+    seen.check_environment(config)?;
+    Ok(seen)
+}
+
+pub(crate) async fn see_any_environment(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,

@@ -1,24 +1,20 @@
 //! Replays dead letters into a target. A running worker waits meanwhile.
 
+mod read;
+
 use std::sync::PoisonError;
 
-use mz_sink_core::catalog;
+use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::decode::{Decoder, Fields};
-use mz_sink_core::release::Start;
-use mz_sink_core::replay::{ReplayError, Replayed, ViewReplay, Writes};
-use mz_sink_core::scan::Scan;
+use mz_sink_core::replay::{EventKind, ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
-use mz_sink_core::slice::Relation;
-use mz_sink_core::statements;
-use mz_sink_core::types::{Envelope, Timestamp, View};
 
 use crate::command::{CommandFailure, Rows, TRIES, release, write};
-use crate::cursor::{Consumer, Cursor};
-use crate::look_up::run;
 use crate::open::{Opened, open};
 use crate::sink::Sink;
 use crate::source::Source;
+use crate::verify::{Page, ReadBack};
+use read::{PageReader, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +31,19 @@ pub enum ReplayFailure {
     Write(#[from] CommandFailure),
 }
 
+/// What a sink has declared about replays. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReplayOptions {
+    /// Whether the receiver of an at-least-once sink stores the latest row of each key.
+    pub stores_state: bool,
+    /// Whether an at-least-once sink accepts a part of a snapshot as a snapshot.
+    pub replays_snapshots: bool,
+    /// Whether nothing is written.
+    pub is_rehearsal: bool,
+}
+
 /// Reads what is to be written for `entries` and, unless `is_rehearsal`, writes it. `seed` must
 /// differ between any two replays.
 ///
@@ -48,52 +57,120 @@ pub async fn replay(
     entries: Vec<Entry>,
     is_rehearsal: bool,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    let outcome = attempt(source, sink, config, seed, entries, is_rehearsal).await;
+    struct NoPages;
+    impl<S: Sink> PageReader<S> for NoPages {
+        async fn page(_: &mut S, _: u32, _: Option<Vec<u8>>) -> Result<Option<Page>, SinkError> {
+            Ok(None)
+        }
+    }
+    let options = ReplayOptions {
+        is_rehearsal,
+        ..ReplayOptions::default()
+    };
+    let outcome = attempt::<_, NoPages>(source, sink, config, seed, entries, options).await;
     sink.close().await;
     source.disconnect().await;
     outcome
 }
 
-async fn attempt(
+/// [`replay`] that reads the target back if it counts rows. Internal.
+///
+/// # Errors
+/// [`ReplayFailure`].
+#[doc(hidden)]
+pub async fn replay_with(
     source: &mut impl Source,
-    sink: &mut impl Sink,
+    sink: &mut impl ReadBack,
     config: &SessionConfig,
     seed: u64,
     entries: Vec<Entry>,
-    is_rehearsal: bool,
+    options: ReplayOptions,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    if is_rehearsal {
-        let (opened, writes) = begin(source, sink, config, seed).await?;
-        let entries = by_view(&opened.views, config, entries)?;
-        return read_all(source, config, &opened, &writes, entries).await;
+    const PAGE_ROWS: u32 = 1000;
+    struct Pages;
+    impl<S: ReadBack> PageReader<S> for Pages {
+        async fn page(
+            sink: &mut S,
+            view: u32,
+            after: Option<Vec<u8>>,
+        ) -> Result<Option<Page>, SinkError> {
+            sink.rows(view, after, PAGE_ROWS).await
+        }
+    }
+    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options).await;
+    sink.close().await;
+    source.disconnect().await;
+    outcome
+}
+
+async fn attempt<S: Sink, R: PageReader<S>>(
+    source: &mut impl Source,
+    sink: &mut S,
+    config: &SessionConfig,
+    seed: u64,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+) -> Result<Vec<Replayed>, ReplayFailure> {
+    if options.is_rehearsal {
+        let (opened, _) = begin(source, sink, config, seed).await?;
+        return read_all::<S, R>(source, sink, config, &opened, entries, options).await;
     }
     let (opened, writes) = hold(source, sink, config, seed).await?;
-    let rows =
-        |chunks: &[_]| Rows::new(writes.info(chunks), chunks.to_vec(), config, &opened.views);
-    let read = match by_view(&opened.views, config, entries) {
-        Ok(entries) => read_all(source, config, &opened, &writes, entries).await,
-        Err(error) => Err(error.into()),
-    };
-    let mut replayed = match read {
-        Ok(replayed) => replayed,
-        Err(error) => {
-            release(sink, rows(&[]), &writes).await;
-            return Err(error);
+    let mut held = writes.claim.clone();
+    let outcome = async {
+        let mut replayed =
+            read_all::<S, R>(source, sink, config, &opened, entries, options).await?;
+        // Events come first, because current rows are newer.
+        replayed.sort_by_key(|it| it.events.is_none());
+        let events = replayed.partition_point(|it| it.events.is_some());
+        let (events, current) = replayed.split_at_mut(events);
+        for (number, run) in events.chunks_mut(1).enumerate() {
+            let next = writes.held(number)?;
+            write_rows(sink, config, &opened, &writes, run, options, (&held, &next)).await?;
+            held = next;
+            // An instance must not take the next write for a retry of this one.
+            let reopened = sink.open(&opened.views).await;
+            reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
-    };
-    let chunks: Vec<_> = replayed.iter().flat_map(|r| r.rows.clone()).collect();
-    let all = rows(&chunks);
-    let refused = all.refused();
-    let written = write(sink, all, Some(&writes.claim), &writes.next).await;
-    if let Err(CommandFailure::Session(_)) = &written {
-        release(sink, rows(&[]), &writes).await;
+        let texts = (held.as_str(), writes.next.as_str());
+        write_rows(sink, config, &opened, &writes, current, options, texts).await?;
+        Ok(replayed)
     }
-    written?;
+    .await;
+    if outcome.is_err() {
+        let nothing = Rows::new(writes.info(&[]), Vec::new(), config, &opened.views);
+        release(sink, nothing, &held, &writes).await;
+    }
+    outcome
+}
+
+/// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
+async fn write_rows(
+    sink: &mut impl Sink,
+    config: &SessionConfig,
+    opened: &Opened,
+    writes: &Writes,
+    replayed: &mut [Replayed],
+    options: ReplayOptions,
+    (expected, next): (&str, &str),
+) -> Result<(), CommandFailure> {
+    let chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
+    let rows = Rows::new(writes.info(&chunks), chunks, config, &opened.views);
+    let rows = match replayed.first().and_then(|it| it.events) {
+        // Any other sink may replace its receiver's rows when it gets a snapshot.
+        Some(EventKind::Snapshot) if !options.replays_snapshots => {
+            rows.into_events(EventKind::Change)
+        }
+        Some(kind) => rows.into_events(kind),
+        None => rows,
+    };
+    let refused = rows.refused();
+    write(sink, rows, Some(expected), next).await?;
     let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
     for refusal in refused.values() {
-        replayed.iter_mut().for_each(|r| r.refuse(refusal));
+        replayed.iter_mut().for_each(|it| it.refuse(refusal));
     }
-    Ok(replayed)
+    Ok(())
 }
 
 /// Opens the sink, and prepares the checkpoints of this command.
@@ -133,105 +210,5 @@ async fn hold(
             Err(failure) if failure.is_outdated() && attempt < TRIES => {}
             Err(error) => return Err(error.into()),
         }
-    }
-}
-
-/// Reads what is to be written for the entries of each view.
-async fn read_all(
-    source: &mut impl Source,
-    config: &SessionConfig,
-    opened: &Opened,
-    writes: &Writes,
-    entries: Vec<(usize, Vec<Entry>)>,
-) -> Result<Vec<Replayed>, ReplayFailure> {
-    let mut replayed = Vec::new();
-    for (index, entries) in entries {
-        let (view, found) = (&opened.views[index], &opened.objects[index]);
-        let object = &found.object;
-        let mut replay = ViewReplay::new(
-            &config.sink_id,
-            index as u32,
-            view,
-            config.envelope,
-            writes.frontier,
-            entries,
-        )?;
-        if found.awaits_refresh_at(writes.frontier) {
-            replay.read_no_later_than(present(source, &object.full_name).await?);
-        }
-        if let Some(as_of) = replay.reads_at() {
-            let scan = Scan::new(
-                Relation::new(object, view, config),
-                Start::SnapshotAt(as_of),
-                Some(writes.frontier),
-            );
-            let mut cursor = Cursor::open(source, scan).await?;
-            let mut rows = CurrentRows {
-                view,
-                decoder: None,
-                replay: &mut replay,
-            };
-            while cursor.step(&mut rows).await? {}
-        }
-        replayed.push(replay.finish()?);
-    }
-    Ok(replayed)
-}
-
-/// A time at which an object is still readable for the next statement, and soon complete.
-async fn present(source: &mut impl Source, name: &[String; 3]) -> Result<Timestamp, SessionError> {
-    const LEAD_MS: u64 = 2000;
-    for statement in statements::hold_readable([name]) {
-        run(source, &statement).await?;
-    }
-    let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
-    run(source, "COMMIT").await?;
-    Ok(now.saturating_add(LEAD_MS))
-}
-
-/// The entries of each view that has some.
-fn by_view(
-    views: &[View],
-    config: &SessionConfig,
-    entries: Vec<Entry>,
-) -> Result<Vec<(usize, Vec<Entry>)>, ReplayError> {
-    let mut of: Vec<Vec<Entry>> = views.iter().map(|_| Vec::new()).collect();
-    for entry in entries {
-        if entry.sink_id != config.sink_id {
-            return Err(ReplayError::OtherSink {
-                found: entry.sink_id,
-                expected: config.sink_id.clone(),
-            });
-        }
-        match views.iter().position(|view| view.name == entry.view) {
-            Some(index) => of[index].push(entry),
-            None => return Err(ReplayError::OtherView { view: entry.view }),
-        }
-    }
-    let of = of.into_iter().enumerate();
-    Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())
-}
-
-/// Passes a snapshot, and the changes that follow, to a replay.
-struct CurrentRows<'a> {
-    view: &'a View,
-    decoder: Option<Decoder>,
-    replay: &'a mut ViewReplay,
-}
-
-impl Consumer for CurrentRows<'_> {
-    type Error = ReplayFailure;
-
-    fn columns(&mut self, names: &[String]) -> Result<(), ReplayFailure> {
-        self.decoder =
-            Some(Decoder::new(self.view, Envelope::Upsert, names).map_err(ReplayError::from)?);
-        Ok(())
-    }
-
-    fn row(&mut self, row: &impl Fields) -> Result<(), ReplayFailure> {
-        if let Some(decoder) = &self.decoder {
-            self.replay.accept(decoder, row)?;
-        }
-        Ok(())
     }
 }

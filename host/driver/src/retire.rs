@@ -169,10 +169,14 @@ async fn hold(
             )
         }
     };
-    let next = Checkpoint {
+    let mut next = Checkpoint {
         nonce: Checkpoint::nonce_of_command(true, operator.command, attempt),
         ..next
     };
+    // An interrupted retirement must not leave the target open to another environment.
+    if let Some(environment) = seen.environment() {
+        next.record_environment(environment, false);
+    }
     let text = next.encode().map_err(SteerError::from)?;
     let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);
     write(sink, nothing, stored, &text).await?;

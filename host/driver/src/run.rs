@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::batch::Prepare;
+use crate::batch::{Acknowledged, Prepare};
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
 use crate::holds::HoldLease;
@@ -135,6 +135,8 @@ pub async fn run_with<S: Source>(
     let prepare = Prepare {
         requests,
         spill: spill.clone(),
+        acknowledged: Acknowledged::default(),
+        memory: most_waiting,
         dead_letters: Arc::new(Counted {
             kept_by: options.dead_letters,
             progress: options.progress.clone(),

@@ -11,7 +11,7 @@ use mz_sink_core::steer::SteerError;
 
 use crate::command::{CommandFailure, Rows, TRIES, write};
 use crate::look_up::run;
-use crate::open::{Seen, see};
+use crate::open::{Seen, see, see_any_environment};
 use crate::sink::Sink;
 use crate::source::Source;
 
@@ -95,15 +95,30 @@ pub async fn steer(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
+    decide: impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
+) -> Result<Checkpoint, SteerFailure> {
+    steer_with(source, sink, config, false, decide).await
+}
+
+/// [`steer`] that can move the sink to the environment of `source`. Internal.
+///
+/// # Errors
+/// [`SteerFailure`].
+#[doc(hidden)]
+pub async fn steer_with(
+    source: &mut impl Source,
+    sink: &mut impl Sink,
+    config: &SessionConfig,
+    accepts_environment: bool,
     mut decide: impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let mut steered = attempt(source, sink, config, &mut decide).await;
+    let mut steered = attempt(source, sink, config, accepts_environment, &mut decide).await;
     for _ in 1..TRIES {
         match &steered {
             Err(SteerFailure::Write(failure)) if failure.is_outdated() => {}
             _ => break,
         }
-        steered = attempt(source, sink, config, &mut decide).await;
+        steered = attempt(source, sink, config, accepts_environment, &mut decide).await;
     }
     sink.close().await;
     source.disconnect().await;
@@ -114,11 +129,21 @@ async fn attempt(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
+    accepts_environment: bool,
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let mut seen = see(source, sink, config).await?;
+    let mut seen = see_any_environment(source, sink, config).await?;
     seen.refresh(sink).await?;
-    let next = decide(seen.stored.as_deref(), identities(&seen, config))?;
+    if !accepts_environment {
+        seen.check_environment(config).map_err(SessionError::from)?;
+    }
+    let mut next = decide(seen.stored.as_deref(), identities(&seen, config))?;
+    if let Some(environment) = seen.environment() {
+        next.record_environment(environment, accepts_environment);
+    }
+    // An imported checkpoint can be from another environment, too.
+    next.check_environment(seen.environment())
+        .map_err(SessionError::from)?;
     let text = next.encode().map_err(SteerError::from)?;
     let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);
     write(sink, nothing, seen.stored.as_deref(), &text).await?;

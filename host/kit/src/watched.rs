@@ -198,6 +198,10 @@ impl BatchRows for Pulled {
         self.rows.next(max_bytes)
     }
 
+    fn acknowledge(&mut self, rows: std::ops::Range<u64>) {
+        self.rows.acknowledge(rows);
+    }
+
     fn rewind(&mut self) {
         self.rows.rewind();
     }

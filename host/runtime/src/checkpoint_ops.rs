@@ -4,9 +4,9 @@ use std::time::SystemTime;
 
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::SessionError;
-use mz_sink_core::steer::{Operator, SteerError, accept_changes};
+use mz_sink_core::steer::{self, Operator, SteerError, accept_changes};
 use mz_sink_core::types::{Envelope, Guarantee};
-use mz_sink_driver::{CommandFailure, SteerFailure};
+use mz_sink_driver::{CommandFailure, SteerFailure, steer_with};
 use mz_sink_driver::{Source as _, look_up};
 
 use crate::deployment::Deployment;
@@ -28,15 +28,34 @@ pub async fn request_snapshot(
         let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
         accept_changes(&found, &configured, views, operator())
     });
-    let asked = asked.await?;
-    let views = asked.views.iter().filter(|view| view.needs_snapshot);
+    Ok(snapshot_summary(deployment, &asked.await?))
+}
+
+/// Moves the sink to the environment that the configuration leads to, and requests a snapshot of all
+/// views there. Returns a summary. Internal.
+///
+/// # Errors
+/// Returns an error if there is no checkpoint or it cannot be written.
+#[doc(hidden)]
+pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failure> {
+    let asked = update_with(deployment, true, |stored, configured| {
+        let found = stored.ok_or(SteerError::NothingCommitted)?;
+        let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
+        steer::accept_environment(&found, &configured, operator())
+    });
+    Ok(snapshot_summary(deployment, &asked.await?))
+}
+
+fn snapshot_summary(deployment: &Deployment, asked: &Checkpoint) -> String {
+    let views = asked.views.iter();
+    let views = views.filter(|view| view.needs_snapshot || asked.frontier.is_none());
     let views: Vec<_> = views.map(|view| view.name.as_str()).collect();
-    Ok(format!(
+    format!(
         "a new snapshot of {} starts with the next commit of the sink (within commit.idle_interval), or when \
          it is started. {}",
         one_line(&views.join(", ")),
         snapshot_effect(deployment)
-    ))
+    )
 }
 
 /// Replaces the checkpoint of a sink by what `decide` returns.
@@ -44,9 +63,23 @@ pub async fn update(
     deployment: &Deployment,
     decide: impl Fn(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, Failure> {
+    update_with(deployment, false, decide).await
+}
+
+async fn update_with(
+    deployment: &Deployment,
+    accepts_environment: bool,
+    decide: impl Fn(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
+) -> Result<Checkpoint, Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let session = deployment.session();
-    let steered = mz_sink_driver::steer(&mut source, &mut sink, &session, decide);
+    let steered = steer_with(
+        &mut source,
+        &mut sink,
+        &session,
+        accepts_environment,
+        decide,
+    );
     steered.await.map_err(|error| match &error {
         SteerFailure::Session(cause) => session_failure(cause),
         SteerFailure::Write(cause) => write_failure(cause),

@@ -1,5 +1,6 @@
 //! Lists, replays and discards dead letters.
 
+mod default_file;
 mod store;
 
 use std::collections::BTreeSet;
@@ -10,13 +11,14 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
-use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure};
+use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure, ReplayOptions};
 
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::random::random_seed;
 
+pub use default_file::keep_by_default;
 pub(crate) use store::table;
 pub use store::{LetterStore, lock, read};
 
@@ -150,13 +152,17 @@ async fn replay(
 ) -> Result<Vec<Replayed>, Failure> {
     let deployment = Deployment::load(component, config, None).await?;
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    mz_sink_driver::replay(
+    let mut options = ReplayOptions::default();
+    options.stores_state = deployment.declares("mz:stores-state");
+    options.replays_snapshots = deployment.declares("mz:replays-snapshots");
+    options.is_rehearsal = is_dry_run;
+    mz_sink_driver::replay_with(
         &mut source,
         &mut sink,
         &deployment.session(),
         random_seed(),
         chosen,
-        is_dry_run,
+        options,
     )
     .await
     .map_err(replay_failure)

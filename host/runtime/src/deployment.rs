@@ -95,16 +95,27 @@ impl Deployment {
     /// How the worker deals with short history, keys and view errors.
     pub fn source_policy(&self) -> SourcePolicy {
         let mut policy = self.config.source_policy(self.inspection.guarantee);
-        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
-        let schema = schema.unwrap_or_default();
-        policy.marks_violations = schema["mz:key-violations"] == true;
+        policy.marks_violations = self.declares("mz:key-violations");
         // Events that were lost with a checkpoint may have been consumed already.
         policy.is_target_volatile =
-            schema["mz:volatile"] == true && self.inspection.guarantee != Guarantee::AtLeastOnce;
+            self.declares("mz:volatile") && self.inspection.guarantee != Guarantee::AtLeastOnce;
         // A cache can lose rows at any time, which only a snapshot restores.
         policy.keeps_ledger &= !policy.is_target_volatile || self.config.asks_for_resync();
         policy.schema = schema_policy(&self.config, &self.inspection);
+        // Under `serve`, nobody would start a finished sink again.
+        policy.outlives_objects = self.config.checkpoint.is_offered;
         policy
+    }
+
+    /// Whether the configuration schema has `keyword` set to true, or to settings that all apply.
+    pub(crate) fn declares(&self, keyword: &str) -> bool {
+        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
+        match &schema.unwrap_or_default()[keyword] {
+            serde_json::Value::Object(settings) => settings
+                .iter()
+                .all(|(name, value)| self.config.sink[name] == *value),
+            declared => *declared == true,
+        }
     }
 
     /// The configuration of the protocol core.
@@ -139,7 +150,11 @@ pub async fn load_component(
 /// Which changes of views and settings a component follows with this configuration.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     let on_change = config.source_policy(inspection.guarantee).schema.on_change;
-    SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink)
+    let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
+    if checkpoints::is_leased(inspection) {
+        policy.settings.bind_to_target(config.target_addresses());
+    }
+    policy
 }
 
 /// The connection options for Materialize.

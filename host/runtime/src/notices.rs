@@ -49,6 +49,10 @@ pub fn logger(
         Notice::AwaitingRefresh { frontier } => {
             tracing::trace!(%sink_id, frontier, "waiting for the next refresh");
         }
+        Notice::AwaitingReplacement => tracing::info!(
+            %sink_id,
+            "everything is committed and the views can never change; watching their names for a replacement"
+        ),
         Notice::ViewFailed { object } => tracing::warn!(
             %sink_id,
             %object,
@@ -207,7 +211,7 @@ pub fn logger(
             rows,
             lower,
             upper,
-            "a batch was skipped, and its rows are dead letters: {}",
+            "a batch was skipped, and its undelivered rows are dead letters: {}",
             one_line(&error.to_string())
         ),
         Notice::ComponentChanged { from, to } => {

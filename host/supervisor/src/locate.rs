@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::load::{self, CONFIG_FILE};
-use mz_sink_runtime::{Builtin, Failure};
+use mz_sink_runtime::{Builtin, Failure, dead_letters};
 
 use crate::directory::read_directory;
 use crate::launches::Launch;
@@ -30,13 +30,13 @@ impl LocatedSink {
     /// A sink without a configuration file. `text` must contain no secrets.
     pub fn derived(component: ComponentPlace, config: Config, text: String) -> Self {
         Self {
-            config,
-            component: Some(component),
             derived: Some(text),
+            ..Self::new(Some(component), config)
         }
     }
 
-    fn new(component: Option<ComponentPlace>, config: Config) -> Self {
+    fn new(component: Option<ComponentPlace>, mut config: Config) -> Self {
+        dead_letters::keep_by_default(&mut config);
         let component = component.or_else(|| config.named_component().cloned());
         Self {
             config,
@@ -245,9 +245,8 @@ fn reload(
     let component = ComponentPlace::read(component.into())
         .map_err(|error| Failure::usage("component", error))?;
     Ok(LocatedSink {
-        config,
-        component: Some(component),
         derived: derived.map(String::from),
+        ..LocatedSink::new(Some(component), config)
     })
 }
 

@@ -223,7 +223,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             };
             match action {
                 Action::Done => {
-                    self.progress.settle(&event.change);
+                    self.progress.settle(self.batch, &event.change);
                     self.consecutive_backoffs = 0;
                 }
                 Action::Reject => {

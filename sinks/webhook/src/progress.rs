@@ -44,7 +44,8 @@ impl Progress {
         self.settled.get(change.position as usize) == Some(&true)
     }
 
-    pub fn settle(&mut self, change: &Change) {
+    pub fn settle(&mut self, batch: &mut dyn Batch, change: &Change) {
+        batch.acknowledge(change.position, 1);
         if let Some(settled) = self.settled.get_mut(change.position as usize) {
             *settled = true;
         }
@@ -54,7 +55,7 @@ impl Progress {
     pub fn reject(&mut self, batch: &mut dyn Batch, change: &Change, why: &Rejection) -> Result {
         if !self.is_settled(change) {
             batch.reject(change.position, &why.category, &why.message)?;
-            self.settle(change);
+            self.settle(batch, change);
         }
         Ok(())
     }

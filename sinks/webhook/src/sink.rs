@@ -83,6 +83,9 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             views,
         } = &self.context;
         let snapshots = batch.info().snapshot_of;
+        // A later snapshot stands for changes that were never sent, so it cannot be ignored.
+        let ignores_snapshot =
+            config.snapshot == Selection::Ignore && batch.info().committed.is_none();
         let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
         let change_of = |row: &JsonRow| {
             let view = views
@@ -92,7 +95,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             Change::new(row, sink_id, view, is_snapshot, resyncs[row.view])
         };
         let is_ignored = |change: &Change| {
-            (change.is_snapshot && config.snapshot == Selection::Ignore)
+            (change.is_snapshot && ignores_snapshot)
                 || (change.op == Op::Delete && config.deletes == Selection::Ignore)
         };
         let per_key = config.request_per == RequestPer::Key;
@@ -107,7 +110,11 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             if per_key {
                 changes = last_of_each_key(changes)?;
             }
-            for change in changes.into_iter().filter(|change| !is_ignored(change)) {
+            for change in changes {
+                if is_ignored(&change) {
+                    delivery.batch.acknowledge(change.position, 1);
+                    continue;
+                }
                 let endpoint = match &self.delete_endpoint {
                     Some(endpoint) if change.op == Op::Delete => endpoint,
                     _ => &self.endpoint,

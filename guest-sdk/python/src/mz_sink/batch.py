@@ -86,6 +86,13 @@ class Batch:
         names = [layout.view.name for layout in self._layouts]
         return self._host.origin(names.index(view.name)) if view.name in names else None
 
+    def acknowledge(self, change: Change, count: int = 1) -> None:
+        """Reports that the receiver has accepted `count` consecutive changes, from `change` on. If
+        the host skips the batch after its retries, only the others become dead letters."""
+        # Test doubles that were written for an earlier release do not have the method.
+        if acknowledge := getattr(self._host, "acknowledge", None):
+            acknowledge(change.position, count)
+
     def rewind(self) -> None:
         """Goes back to the first row."""
         self._host.rewind()

@@ -54,6 +54,10 @@ class HostBatch:
         # Before contract 0.1.2, the host's batch does not have the method.
         return hasattr(self._batch, "is_resync") and self._batch.is_resync(view)
 
+    def acknowledge(self, first_row: int, rows: int) -> None:
+        if hasattr(self._batch, "acknowledge"):
+            self._batch.acknowledge(first_row, rows)
+
     def rewind(self) -> None:
         self._batch.rewind()
 

@@ -179,6 +179,7 @@ class EventSink(_SimpleSink):
     def write(self, batch: Batch, expected: str | None, next: str) -> None:
         for events in _groups(batch):
             self._call("send", events[0].view, events)
+            batch.acknowledge(events[0], len(events))
 
 
 def _groups(batch: Batch) -> Iterator[list[Change]]:

@@ -29,6 +29,9 @@ pub(super) struct Done {
 pub(super) struct Views {
     /// Their names; all views if there are none.
     views: Vec<String>,
+    /// Accept that the sink now reads another Materialize environment. This covers all views.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    accept_environment: bool,
 }
 
 /// The dead letters that are meant.
@@ -215,13 +218,17 @@ pub(super) async fn restart(action: Action) -> Answer {
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Views,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn resnapshot(
-    _: Operator,
-    action: Action,
-    Body(Views { views }): Body<Views>,
-) -> Answer {
-    let ((operations, name), about) = (action.of(), views.join(" "));
-    let work = async move { operations.resnapshot(name, views).await };
+pub(super) async fn resnapshot(_: Operator, action: Action, Body(request): Body<Views>) -> Answer {
+    let (operations, name) = action.of();
+    if request.accept_environment {
+        let work = async move { operations.accept_environment(name).await };
+        return action
+            .audited
+            .run("resnapshot", "accept_environment", work)
+            .await;
+    }
+    let about = request.views.join(" ");
+    let work = async move { operations.resnapshot(name, request.views).await };
     action.audited.run("resnapshot", &about, work).await
 }
 

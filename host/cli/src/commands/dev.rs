@@ -12,6 +12,7 @@ use mz_sink_devtools::{DevSession, Emulation};
 use mz_sink_runtime::Failure;
 use tokio::sync::mpsc;
 
+use crate::commands::confirm::confirm;
 use crate::commands::emulated;
 use crate::commands::runtime::block_on;
 use crate::commands::test::locate;
@@ -41,6 +42,9 @@ pub struct Arguments {
     /// Write to a server in memory in place of all that is granted.
     #[arg(long, value_name = "NAME", value_parser = emulated::argument())]
     target: Option<Emulator>,
+    /// Do not ask before sending events to a real server. It only asks on a terminal.
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// Runs the sink, and the statements on standard input, until there are no more.
@@ -51,10 +55,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let (component, file) = locate(&arguments.sink, arguments.config.as_deref())?;
     let emulation = Emulation::read(&file, arguments.target)?;
-    block_on(interact(component, &emulation))
+    block_on(interact(component, &emulation, arguments.yes))
 }
 
-async fn interact(component: ComponentPlace, emulation: &Emulation) -> Result<(), Failure> {
+async fn interact(
+    component: ComponentPlace,
+    emulation: &Emulation,
+    is_sure: bool,
+) -> Result<(), Failure> {
     let on_failure = |error: Failure| {
         // There is no other place to report it.
         let _ = output::tell(&format!(
@@ -65,6 +73,12 @@ async fn interact(component: ComponentPlace, emulation: &Emulation) -> Result<()
     };
     let mut session = DevSession::start(component, emulation, on_failure).await?;
     output::print(&greeting(session.config(), &session.targets()?))?;
+    // A script's standard input holds its statements, and it has chosen its configuration.
+    let is_sure = is_sure || !std::io::stdin().is_terminal();
+    let question = "send the rows that you invent to the REAL server? This cannot be undone.";
+    if session.sends_real_events() && !confirm(question, is_sure)? {
+        return output::print("nothing was sent\n");
+    }
     let mut interrupted = signals::watch(CLEAN_UP)?;
     let result = tokio::select! {
         result = execute_input(&mut session) => result,

@@ -223,9 +223,9 @@ pub enum CatalogError {
     /// A checkpoint that is ahead of the object.
     #[error(
         "the checkpoint is at {frontier}, but {object} has only reached {write}. Possible causes: \
-         this is another Materialize, it was restored from a backup, the checkpoint was edited, or \
-         the object is new and still being filled. Nothing would be written before {frontier}; to \
-         start over, run `mz-wasm-sink retire`, which deletes the sink's data and checkpoint"
+         Materialize was restored from a backup, the checkpoint was edited, or the object is new \
+         and still hydrating. Nothing would be written before {frontier}; to continue from the \
+         object's current contents, run `mz-wasm-sink resnapshot`"
     )]
     CheckpointAhead {
         /// The object.
@@ -252,10 +252,23 @@ pub enum CatalogError {
     /// An object that was complete has changes again.
     #[error(
         "the checkpoint says that {0} is complete and never changes again, but it has changed: it \
-         is another object; to start over, run `mz-wasm-sink retire`, which deletes the sink's data and \
-         checkpoint"
+         is another object; to continue from its current contents, run `mz-wasm-sink resnapshot`"
     )]
     GoesOn(String),
+    /// The checkpoint was written from another Materialize environment.
+    #[doc(hidden)]
+    #[error(
+        "this sink's target was written from the Materialize environment {then}, but materialize.url \
+         (or MATERIALIZE_URL) leads to {now}; nothing was changed. Correct the URL or the target. To \
+         replace the target's rows with those of this environment, run `mz-wasm-sink resnapshot \
+         --accept-environment`"
+    )]
+    OtherEnvironment {
+        /// In the checkpoint.
+        then: String,
+        /// Of the connection.
+        now: String,
+    },
 }
 
 /// Quotes an argument of an advised command where a shell needs it.

@@ -199,9 +199,10 @@ impl Detail {
                 "SELECT strategy, value, id FROM mz_internal.mz_history_retention_strategies \
                  WHERE id IN ({list})"
             ),
-            // This also lists clusters without an index, to see whether the session's exists.
+            // This also lists clusters without an index, to see whether the session's exists. So
+            // it always has a row, which carries the environment too.
             Self::Index => format!(
-                "SELECT i.name, c.name, i.on_id FROM mz_catalog.mz_clusters c \
+                "SELECT i.name, c.name, i.on_id, mz_environment_id() FROM mz_catalog.mz_clusters c \
                  LEFT JOIN mz_catalog.mz_indexes i ON i.cluster_id = c.id AND i.on_id IN ({list}) \
                  ORDER BY c.name"
             ),
@@ -248,6 +249,7 @@ impl Detail {
                 object.index = in_cluster
                     .find_map(|row| table.text(row, 0))
                     .map(Into::into);
+                found.environment = table.text(0, 3).map(Into::into);
             }
             Self::Frontiers => object.frontiers = frontiers(table)?.remove(id),
             Self::Timeline => {

@@ -27,6 +27,9 @@ pub struct ResolvedObject {
     pub kind: String,
     /// When it changes.
     pub refresh: Refresh,
+    /// The id of its Materialize environment. Internal.
+    #[doc(hidden)]
+    pub environment: Option<String>,
     /// Sets of column positions that are proved unique.
     keys: Vec<Vec<usize>>,
 }
@@ -38,6 +41,7 @@ impl ResolvedObject {
             object,
             kind,
             refresh: Refresh::OnCommit,
+            environment: None,
             keys: Vec::new(),
         }
     }

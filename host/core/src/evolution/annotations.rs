@@ -1,4 +1,4 @@
-//! What a checkpoint records about settings, accepted changes, the ledger and gaps.
+//! What a checkpoint records about the environment, settings, accepted changes, the ledger and gaps.
 //!
 //! It is JSON after a space at the end of the nonce. Releases refuse unknown fields but ignore that part of the
 //! nonce, so they can still resume from such a checkpoint.
@@ -11,10 +11,14 @@ use serde_json::json;
 use super::settings::{Digests, StoredSettings, changed, digest};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::Gap;
+use crate::types::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotations {
+    /// The id of the Materialize environment that the rows come from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) environment: Option<String>,
     /// The digest of the sink's `mz:stored-settings`.
     #[serde(skip_serializing_if = "Option::is_none")]
     paths: Option<String>,
@@ -31,6 +35,9 @@ pub(crate) struct Annotations {
     /// The views whose resync may have begun.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
+    /// Under the diff envelope, the time of each view's last snapshot. It supersedes earlier dead letters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) snapshots: BTreeMap<String, Timestamp>,
     /// The last gap, for `status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
@@ -47,12 +54,23 @@ fn fingerprint(view: &ViewIdentity) -> String {
 }
 
 impl Annotations {
-    pub(crate) fn of(checkpoint: &Checkpoint) -> Self {
-        let json = checkpoint
-            .nonce
+    pub(crate) fn parse(nonce: &str) -> serde_json::Result<Self> {
+        nonce
             .split_once(' ')
-            .map_or("", |(_, json)| json);
-        serde_json::from_str(json).unwrap_or_default()
+            .map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
+    }
+
+    /// [`Checkpoint::parse`] has refused annotations that do not parse.
+    pub(crate) fn of(checkpoint: &Checkpoint) -> Self {
+        Self::parse(&checkpoint.nonce).unwrap_or_default()
+    }
+
+    /// Changes the annotations of a checkpoint.
+    pub(crate) fn update(checkpoint: &mut Checkpoint, change: impl FnOnce(&mut Self)) {
+        let mut annotations = Self::of(checkpoint);
+        change(&mut annotations);
+        let nonce = checkpoint.nonce.split(' ').next().unwrap_or_default();
+        checkpoint.nonce = annotations.append_to(nonce.to_owned());
     }
 
     pub(crate) fn of_text(checkpoint: &str) -> Self {
@@ -78,7 +96,10 @@ impl Annotations {
         let digests = views
             .iter()
             .map(|view| (view.name.clone(), settings.of_view(view)));
+        let mut snapshots = self.snapshots.clone();
+        snapshots.retain(|name, _| views.iter().any(|view| view.name == *name));
         Self {
+            snapshots,
             paths: settings.paths_digest(),
             settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
             accepted,

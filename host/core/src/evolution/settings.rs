@@ -11,6 +11,9 @@ use crate::checkpoint::ViewIdentity;
 const MAX_PATHS: usize = 64;
 const MAX_PATH_BYTES: usize = 128;
 
+/// Marks a setting's full name among paths.
+const FULL_NAME: &str = "=";
+
 /// By path, the digest of what it selects. A path that selects nothing is absent.
 pub(super) type Digests = BTreeMap<String, String>;
 
@@ -19,6 +22,8 @@ pub(super) type Digests = BTreeMap<String, String>;
 pub struct StoredSettings {
     paths: BTreeSet<String>,
     values: Value,
+    /// The settings that locate a leased sink's target, by their full names.
+    target: Digests,
 }
 
 /// Leaves out the values.
@@ -44,7 +49,33 @@ impl StoredSettings {
         Self {
             paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
             values: values.into(),
+            target: Digests::new(),
         }
+    }
+
+    /// Adds the settings that locate the target of a leased sink, whose checkpoint is stored elsewhere
+    /// and so would not notice another target. `connections` are the addresses of its databases, by
+    /// setting. Internal.
+    #[doc(hidden)]
+    pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
+        // Without a declaration, any string may be the name of an index, a bucket or a prefix.
+        let is_declared = !self.paths.is_empty();
+        let mut target: Map<_, _> = connections
+            .into_iter()
+            .map(|(name, address)| (format!("{FULL_NAME}{name}"), address.into()))
+            .collect();
+        for (name, value) in self.values.as_object().into_iter().flatten() {
+            let mut strings = Vec::new();
+            locations(name, value, is_declared, &mut strings);
+            if !strings.is_empty() {
+                target.insert(format!("{FULL_NAME}sink.{name}"), strings.into());
+            }
+        }
+        self.target = target
+            .iter()
+            .map(|(name, value)| (name.clone(), digest(value)))
+            .collect();
+        self.paths.insert(FULL_NAME.into());
     }
 
     /// The names of the settings that differ in `other` for a view whose columns are not known.
@@ -79,8 +110,39 @@ impl StoredSettings {
                 digest(&select(&self.values, &segments, view, is_column)?),
             ))
         };
-        self.paths.iter().filter_map(of_path).collect()
+        let declared = self.paths.iter().filter_map(of_path);
+        declared.chain(self.target.clone()).collect()
     }
+}
+
+/// Collects the parts of a setting that may locate a target.
+fn locations(name: &str, value: &Value, only_urls: bool, found: &mut Vec<String>) {
+    match value {
+        Value::String(url) if url.contains("://") => found.push(address(url)),
+        Value::String(text) if !only_urls => found.push(text.clone()),
+        Value::Number(port) if name == "port" => found.push(port.to_string()),
+        Value::Array(values) => {
+            for value in values {
+                locations(name, value, only_urls, found);
+            }
+        }
+        Value::Object(values) => {
+            // The order of a table's entries must not count.
+            for (name, value) in values.iter().collect::<BTreeMap<_, _>>() {
+                locations(name, value, only_urls, found);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// A URL without its credentials and its trailing slash. Internal.
+#[doc(hidden)]
+pub fn address(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let authority = rest.find(['/', '?']).unwrap_or(rest.len());
+    let host = rest[..authority].rfind('@').map_or(0, |at| at + 1);
+    format!("{scheme}://{}", rest[host..].trim_end_matches('/'))
 }
 
 fn select(
@@ -127,6 +189,9 @@ fn select(
 pub(super) fn changed(view: &str, then: &Digests, now: &Digests) -> Vec<String> {
     let paths: BTreeSet<_> = then.keys().chain(now.keys()).collect();
     let name = |path: &String| {
+        if let Some(name) = path.strip_prefix(FULL_NAME) {
+            return name.to_owned();
+        }
         let segments: Vec<_> = path
             .split('/')
             .filter(|segment| !["*", "{column}"].contains(segment))

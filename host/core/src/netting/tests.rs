@@ -84,13 +84,13 @@ proptest! {
 }
 
 #[test]
-fn the_two_zeros_are_one_key_and_so_are_all_nans() {
+fn the_two_zeros_are_two_keys_and_all_nans_are_one() {
     let ordered = |x| {
         let mut out = Vec::new();
         write_ordered(Value::Float(x), &mut out);
         out
     };
-    assert_eq!(ordered(0.0), ordered(-0.0));
+    assert!(ordered(-0.0) < ordered(0.0));
     assert_eq!(ordered(f64::NAN), ordered(-f64::NAN));
     assert!(ordered(f64::NEG_INFINITY) < ordered(-1.0));
     assert!(ordered(f64::INFINITY) < ordered(f64::NAN));

@@ -9,6 +9,9 @@ use crate::decode::Decoder;
 use crate::keys;
 use crate::types::{Envelope, Timestamp, View};
 
+/// The category of [`wrong_row`].
+pub(super) const WRONG: &str = "wrong";
+
 /// Stands for a row of the target that is not right, so that a replay writes its key again. `key` has
 /// the texts of the key columns. `None` if they are not those of the view.
 pub fn wrong_row(
@@ -24,7 +27,7 @@ pub fn wrong_row(
         sink_id: sink_id.into(),
         view: view.name.clone(),
         key: name,
-        category: "wrong".into(),
+        category: WRONG.into(),
         message: "the row in the target is not that of the view".into(),
         change: Change {
             time: 0,
@@ -37,6 +40,34 @@ pub fn wrong_row(
         text: Some(key),
         line: String::new(),
     })
+}
+
+/// Adds the change of a dead letter as it was.
+pub(super) fn push_change(
+    rows: &mut Chunk,
+    view: &View,
+    envelope: Envelope,
+    entry: &Entry,
+) -> Result<(), Stays> {
+    let Change {
+        time,
+        ordinal,
+        op,
+        count,
+        ..
+    } = &entry.change;
+    let does = match (envelope, op.as_str()) {
+        (Envelope::Upsert, "put") => "upsert".into(),
+        (Envelope::Upsert, _) => "delete".into(),
+        (Envelope::Diff, "put") => count.to_string(),
+        (Envelope::Diff, _) => format!("-{count}"),
+    };
+    let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
+    push(rows, view, envelope, text, *time, &does)?;
+    if let Some(last) = rows.ordinals.last_mut() {
+        *last = u32::try_from(*ordinal).unwrap_or(u32::MAX);
+    }
+    Ok(())
 }
 
 /// Adds a row from texts, with the same decoder that reads the stream.
@@ -56,7 +87,7 @@ pub(super) fn push(
     let mut values = vec![Some(time.to_string()), Some("f".into()), Some(does.into())];
     for (column, index) in view.columns.iter().zip(0..) {
         // A delete has the key alone.
-        let has_value = envelope == Envelope::Diff || view.key.contains(&index);
+        let has_value = does != "delete" || view.key.contains(&index);
         let value = match has_value {
             true => text.get(&column.name).ok_or(Stays::OtherColumns)?.clone(),
             false => None,

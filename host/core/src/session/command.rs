@@ -280,6 +280,9 @@ pub enum Notice {
         /// The time of that refresh.
         frontier: Frontier,
     },
+    /// Everything is committed and the objects can never change, so only their names are watched.
+    #[doc(hidden)]
+    AwaitingReplacement,
     /// The object computes an error. It is read again once it is healthy.
     ViewFailed {
         /// The object.

@@ -236,6 +236,7 @@ impl SessionError {
                 CatalogError::ConfigurationChanged { .. }
                 | CatalogError::OtherViews { .. }
                 | CatalogError::SameName(_) => "configuration-changed",
+                CatalogError::OtherEnvironment { .. } => "environment-changed",
                 CatalogError::OwnTimeline(_) => "own-timeline",
                 CatalogError::Over { .. } => "up-to-passed",
                 CatalogError::NoCluster { .. } => "unknown-cluster",

@@ -20,6 +20,11 @@ impl Session {
             self.writer.identify(seen);
             return Ok(());
         };
+        let claimed = self.writer.environment.as_deref();
+        if claimed.is_some() && claimed != self.reader.environment() {
+            self.must_reopen = true;
+            return Ok(());
+        }
         let then = self.writer.identities().to_vec();
         let objects = self.reader.objects().iter().zip(&then).zip(seen);
         let now = objects.map(|((found, then), seen)| {
@@ -31,6 +36,9 @@ impl Session {
             Ok(now) if now.iter().map(|now| &now.view).eq(views.iter()) => {
                 self.apply(&then, &now);
                 self.writer.identify(now);
+                // Only a claim may move the frontier back.
+                let from = self.reader.lower().max(self.writer.committed());
+                self.must_reopen |= from.is_some_and(|from| self.reader.must_rewind(from));
             }
             Err(error)
                 if !self.schema.follows()
@@ -133,7 +141,7 @@ impl Session {
     }
 
     /// The sink is open: takes over what the target holds, and claims the next epoch.
-    pub(super) fn adopt(&mut self, found: Option<Checkpoint>) -> Result<(), SessionError> {
+    pub(super) fn adopt(&mut self, mut found: Option<Checkpoint>) -> Result<(), SessionError> {
         if found.is_none() && self.writer.is_watching() {
             // Somebody has retired the sink. A new snapshot would bring it back.
             return Err(SessionError::CheckpointLost);
@@ -141,6 +149,7 @@ impl Session {
         self.reader.forget_expired();
         self.stored = found.as_ref().and_then(|found| found.frontier);
         if let Some(found) = &found {
+            found.check_environment(self.reader.environment())?;
             if self.is_lookup_stale(found) {
                 self.writer.forget_opened();
                 self.reader.look_up_again(&mut self.commands);
@@ -172,7 +181,7 @@ impl Session {
                     self.writer.forget_opened();
                     return Ok(());
                 }
-                if frontier >= self.config.end() && self.reader.expired.is_empty() {
+                if frontier >= self.config.end() && !self.continues_after_end(found.as_ref())? {
                     self.writer.nothing_left(frontier);
                     self.end(Outcome::Finished);
                     return Ok(());
@@ -181,8 +190,13 @@ impl Session {
         }
         let (config, out) = (&self.config, &mut self.commands);
         self.writer.adopt_ledger(config, out)?;
+        if let Some(found) = &mut found {
+            self.rewind_if_ahead(found);
+        }
+        self.writer.environment = self.reader.environment().map(Into::into);
         let snapshots = self.reader.expired.snapshots();
-        self.writer.claim(found, snapshots, config, out)
+        self.writer
+            .claim(found, snapshots, &self.config, &mut self.commands)
     }
 
     /// Whether the objects have reached a frontier that was committed. Another worker may have

@@ -22,6 +22,7 @@
 mod command;
 mod config;
 mod connection;
+mod end;
 mod error;
 mod identify;
 mod key_watch;
@@ -375,7 +376,7 @@ impl Session {
             && self.reader.is_ended()
             && self.writer.is_complete(self.config.end())
         {
-            self.end(Outcome::Finished);
+            self.finish();
         }
         if let Some(outcome) = &self.ending {
             let is_late = self.ends_by.is_some_and(|by| by <= self.now);
@@ -441,7 +442,7 @@ impl Session {
             }
         }
         if self.writer.is_complete(self.config.end()) {
-            self.end(Outcome::Finished);
+            self.finish();
             self.pump();
             return;
         }

@@ -83,6 +83,10 @@ pub struct SourcePolicy {
     /// Whether the sink has read these objects before, so that a missing one is not a typo. Internal.
     #[doc(hidden)]
     pub has_read_objects: bool,
+    /// Whether the session keeps watching the names after its objects have ended, even if it would not
+    /// follow another object. Internal.
+    #[doc(hidden)]
+    pub outlives_objects: bool,
 }
 
 impl SourcePolicy {
@@ -114,6 +118,12 @@ impl SourcePolicy {
         } else {
             config.on_history_loss
         }
+    }
+
+    /// Whether the session waits for other objects to take the names once its own can never change.
+    pub(crate) fn awaits_replacement(&self, config: &SessionConfig) -> bool {
+        let is_wanted = self.outlives_objects || self.schema.follows() || config.identity.refollow;
+        is_wanted && self.watches_names && config.up_to.is_none()
     }
 
     /// What a sink that [resyncs](Self::resyncs) does after a gap, for messages.

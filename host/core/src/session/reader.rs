@@ -57,6 +57,8 @@ enum Phase {
         until: Now,
     },
     Ended,
+    /// Everything is committed, and only another object under a view's name can change that.
+    AwaitingReplacement,
     Stopped,
 }
 
@@ -192,6 +194,11 @@ impl Reader {
     /// Whether nothing more will come.
     pub(super) fn is_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
+    }
+
+    /// The id of the environment that the objects are in.
+    pub(super) fn environment(&self) -> Option<&str> {
+        self.objects.first()?.environment.as_deref()
     }
 
     /// Whether anything was subscribed to yet.

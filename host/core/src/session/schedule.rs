@@ -17,16 +17,17 @@ impl Session {
         if self.writer.has_unrecorded_gap() {
             return Some(self.writer.last_commit());
         }
+        let heartbeat = self.config.idle_interval().max(MIN_HEARTBEAT);
+        let heartbeat = self.writer.last_commit().saturating_add(heartbeat);
+        if self.reader.is_awaiting_replacement() {
+            return Some(heartbeat);
+        }
         let closed = self.reader.closed()?;
         // A snapshot replaces rows even if it does not advance the frontier.
         let has_snapshot = self.reader.has_snapshot();
         if !has_snapshot && self.reader.lower().is_some_and(|lower| closed <= lower) {
             // Between refreshes nothing advances, so a heartbeat takes the place of idle commits.
-            let interval = self.config.idle_interval().max(MIN_HEARTBEAT);
-            return self
-                .reader
-                .awaits_refresh()
-                .then(|| self.writer.last_commit().saturating_add(interval));
+            return self.reader.awaits_refresh().then_some(heartbeat);
         }
         // Three commits do not wait: a snapshot, the last one, and one with full buffers.
         let at_once = has_snapshot || self.reader.is_ended() || self.reader.is_full(&self.config);
@@ -72,7 +73,10 @@ impl Session {
         } else if let Some((taken, lower, reload)) = self.reader.take(config.max_commit_bytes, out)
         {
             self.writer.write(taken, lower, reload, config, out)
-        } else if self.reader.awaits_refresh() || self.writer.has_unrecorded_gap() {
+        } else if self.reader.awaits_refresh()
+            || self.reader.is_awaiting_replacement()
+            || self.writer.has_unrecorded_gap()
+        {
             self.writer.heartbeat(config, out)
         } else {
             return;

@@ -123,6 +123,8 @@ pub(super) struct Writer {
     announced: BTreeSet<usize>,
     settings: StoredSettings,
     annotations: Annotations,
+    /// The environment that this worker has claimed the sink for.
+    pub(super) environment: Option<String>,
     ledger: LedgerState,
     epoch: u64,
     generation: u64,
@@ -164,6 +166,7 @@ impl Writer {
             announced: BTreeSet::new(),
             settings,
             annotations: Annotations::default(),
+            environment: None,
             ledger: LedgerState::default(),
             epoch: 0,
             generation: 0,

@@ -88,6 +88,8 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
         spill,
         requests,
         dead_letters: letters,
+        acknowledged: Acknowledged::default(),
+        memory: usize::MAX,
     };
     prepare.batch(&write).unwrap()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::dead_letter::{IN_RESYNC, Refused};
 use mz_sink_core::ledger::{Layout, RowCodec};
 use mz_sink_core::types::{Envelope, Timestamp};
 
@@ -49,8 +49,12 @@ impl DeadLetters for Rejections {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.insert((view.name.clone(), key, chunk.timestamps[row]));
         drop(keys);
+        if !self.repeated.contains(&chunk.view) {
+            return self.log.keep(refused);
+        }
         self.log.keep(&Refused {
-            is_snapshot: refused.is_snapshot || self.repeated.contains(&chunk.view),
+            is_snapshot: true,
+            message: &format!("{}{IN_RESYNC}", refused.message),
             ..*refused
         })
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::session::{Notice, Outcome};
+use mz_sink_core::types::CLOSED;
 use mz_sink_health::{Activity, Observation};
 use tokio::time::Instant;
 
@@ -153,7 +154,10 @@ impl Progress {
                     .failing_since
                     .map(since)
                     .max(course.names_unchecked_since.map(since)),
-                silent: self.ago(&self.last_news, now).unwrap_or(since(self.began)),
+                silent: match self.committed.load(Relaxed) {
+                    CLOSED => Duration::ZERO,
+                    _ => self.ago(&self.last_news, now).unwrap_or(since(self.began)),
+                },
                 unwritten: self.ago(&self.unwritten_since, now),
                 margin_ms,
             },
@@ -321,6 +325,7 @@ impl Progress {
                     lock(&self.course).committed(now);
                 }
             }
+            Notice::AwaitingReplacement => lock(&self.course).committed(now),
             notice => {
                 if let Notice::Retrying { error, .. } = notice {
                     *lock(&self.retries).entry(error.code()).or_insert(0) += 1;

@@ -291,6 +291,20 @@ impl changes::HostBatch for State {
         Ok(hashes)
     }
 
+    fn acknowledge(
+        &mut self,
+        batch: Resource<BatchHandle>,
+        first_row: u64,
+        rows: u64,
+    ) -> wasmtime::Result<()> {
+        if let Ok(lent) = self.open(&batch) {
+            // A guest cannot have delivered rows that it has not pulled.
+            let end = first_row.saturating_add(rows).min(lent.furthest);
+            lent.rows.acknowledge(first_row..end);
+        }
+        Ok(())
+    }
+
     fn rewind(&mut self, batch: Resource<BatchHandle>) -> wasmtime::Result<()> {
         // After `write` there is nothing to go back to; the next pull says so.
         if let Ok(lent) = self.open(&batch) {

@@ -5,6 +5,8 @@ mod report;
 mod source;
 mod target;
 
+use mz_sink_driver::look_up;
+
 use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
@@ -49,7 +51,13 @@ pub async fn run(
             report.skipped(&["target", "checkpoint"], "the views are not known")?;
             None
         }
-        (Some(seen), false) => target::check(deployment, &session, seen, report).await?,
+        (Some(seen), false) => {
+            let table = look_up::run(&mut source, "SELECT mz_environment_id()").await;
+            let environment = table
+                .ok()
+                .and_then(|it| it.rows.into_iter().flatten().next()?);
+            target::check(deployment, &session, seen, environment.as_deref(), report).await?
+        }
     };
     match &seen {
         Some(seen) => {

@@ -16,6 +16,7 @@ pub(super) async fn check(
     deployment: &Deployment,
     session: &SessionConfig,
     seen: &[Seen],
+    environment: Option<&str>,
     report: &mut Report,
 ) -> Result<Option<Frontier>, Failure> {
     let mut sink = match deployment.sink() {
@@ -50,6 +51,14 @@ pub(super) async fn check(
         let text = "this sink sends events and may not be able to keep a checkpoint; if a run says \
                     so, set checkpoint.store";
         report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
+    }
+    if let Some(Ok(found)) = stored
+        .as_ref()
+        .map(|it| Checkpoint::parse(it, &session.sink_id))
+        && let Err(error) = found.check_environment(environment)
+    {
+        report.add(check::failed("checkpoint", "", &error.into()))?;
+        return Ok(None);
     }
     let mut policy = deployment.source_policy();
     if let Some(stored) = stored.as_deref().filter(|_| policy.keeps_ledger)

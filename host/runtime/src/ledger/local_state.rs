@@ -37,7 +37,7 @@ pub(super) struct LocalState {
     own: Entry,
 }
 
-fn state_directory() -> Option<PathBuf> {
+pub(crate) fn state_directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     // systemd sets the first for a unit with `StateDirectory=`.
     let of_unit = variable("STATE_DIRECTORY").and_then(|paths| env::split_paths(&paths).next());

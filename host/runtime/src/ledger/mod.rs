@@ -14,6 +14,7 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::load;
 use local_state::LocalState;
+pub(crate) use local_state::state_directory;
 
 /// The ledger of a deployment. Nothing is opened yet.
 pub struct SinkLedger {

@@ -85,6 +85,31 @@ impl SinkOperations {
         self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Without `views`, this accepts another environment.
+    async fn request_snapshot(
+        &self,
+        name: Name,
+        views: Option<Vec<String>>,
+    ) -> Result<String, Problem> {
+        let sink = self.get(&name)?;
+        let engine = self.engine.clone();
+        let requested = self.blocking(move || async move {
+            let config = sink.config.clone();
+            let deployment = Deployment::load(&sink.component, config, engine.as_ref()).await?;
+            match views {
+                Some(views) => checkpoint_ops::request_snapshot(&deployment, &views).await,
+                None => checkpoint_ops::accept_environment(&deployment).await,
+            }
+        });
+        let message = requested.await?;
+        // The version that needed the snapshot has stopped, or was rolled back.
+        let failed = self.fleet.get(&name);
+        if let Some(record) = failed.filter(|record| record.rollout().failed.is_some()) {
+            record.restart();
+        }
+        Ok(message)
+    }
+
     fn deployer(&self) -> Result<&Deployer, Problem> {
         self.deployer.as_ref().ok_or_else(Problem::no_uploads)
     }
@@ -200,22 +225,11 @@ impl Operations for SinkOperations {
     }
 
     fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
-        Box::pin(async move {
-            let sink = self.get(&name)?;
-            let engine = self.engine.clone();
-            let requested = self.blocking(move || async move {
-                let config = sink.config.clone();
-                let deployment = Deployment::load(&sink.component, config, engine.as_ref()).await?;
-                checkpoint_ops::request_snapshot(&deployment, &views).await
-            });
-            let message = requested.await?;
-            // The version that needed the snapshot has stopped, or was rolled back.
-            let failed = self.fleet.get(&name);
-            if let Some(record) = failed.filter(|record| record.rollout().failed.is_some()) {
-                record.restart();
-            }
-            Ok(message)
-        })
+        Box::pin(self.request_snapshot(name, Some(views)))
+    }
+
+    fn accept_environment(&self, name: Name) -> Work<'_> {
+        Box::pin(self.request_snapshot(name, None))
     }
 
     fn has_dead_letters(&self, sink: &Record) -> bool {

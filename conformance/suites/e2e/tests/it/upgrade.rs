@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use e2e::release::{BEFORE_UPGRADE, Deployment, fixtures};
 use e2e::{API_KEY, PATIENCE, component, edited, guest, program};
@@ -93,6 +94,15 @@ async fn resume(deployment: &mut Deployment) -> String {
     deployment.caught_up(&mut host).await.unwrap();
     deployment.execute(AFTER_UPGRADE).await.unwrap();
     deployment.caught_up(&mut host).await.unwrap();
+    if host.output().contains("ledger=") {
+        // A rebuild begins after a commit, and only a later time can end its snapshots.
+        let started = Instant::now();
+        while !host.output().contains("the ledger is rebuilt") {
+            assert!(started.elapsed() < PATIENCE, "{}", host.output());
+            deployment.execute(&["SELECT 1"]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
     host.terminate().unwrap();
     let log = host.end(PATIENCE).await.unwrap().assert_clean();
 

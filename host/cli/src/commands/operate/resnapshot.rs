@@ -18,6 +18,9 @@ pub struct Arguments {
     /// Only this view. Can be repeated.
     #[arg(long, value_name = "NAME")]
     view: Vec<String>,
+    /// Accept that the sink now reads another Materialize environment, whose rows replace the target's.
+    #[arg(long, conflicts_with = "view")]
+    accept_environment: bool,
     /// Do not ask.
     #[arg(long, short)]
     yes: bool,
@@ -30,6 +33,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let what = match &arguments.view[..] {
+        [] if arguments.accept_environment => "another environment's views".into(),
         [] => "all views".into(),
         views => views.join(", "),
     };
@@ -37,7 +41,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let question = format!("take a new snapshot of {what} of {name}?");
         return match confirm(&question, arguments.yes)? {
             true => {
-                let details = json!({ "views": arguments.view });
+                let mut details = json!({ "views": arguments.view });
+                // An older process refuses unknown fields.
+                if arguments.accept_environment {
+                    details["accept_environment"] = true.into();
+                }
                 output::print(&remote::ask_running(name, "resnapshot", &details)?)
             }
             false => output::print("nothing was changed\n"),
@@ -51,6 +59,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             arguments.yes,
         )? {
             return Ok(None);
+        }
+        if arguments.accept_environment {
+            return checkpoint_ops::accept_environment(&deployment)
+                .await
+                .map(Some);
         }
         checkpoint_ops::request_snapshot(&deployment, &arguments.view)
             .await

@@ -23,7 +23,7 @@ impl Expired {
         self.gaps.keys().chain(&self.snapshots).copied().collect()
     }
 
-    pub(super) fn contains(&self, view: usize) -> bool {
+    pub(in crate::session) fn contains(&self, view: usize) -> bool {
         self.gaps.contains_key(&view) || self.snapshots.contains(&view)
     }
 

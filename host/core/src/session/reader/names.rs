@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Phase, Reader};
 use crate::catalog::Names;
-use crate::session::command::Command;
+use crate::session::command::{Command, Notice};
 
 #[derive(Debug, Default)]
 pub(super) struct NameWatch {
@@ -42,6 +42,21 @@ impl Reader {
         {
             self.look_up_again(out);
         }
+    }
+
+    /// Releases everything but the name watch.
+    pub(in crate::session) fn await_replacement(&mut self, out: &mut VecDeque<Command>) {
+        self.disconnect(out);
+        self.recovered();
+        if std::mem::take(&mut self.is_holding) {
+            out.push_back(Command::HoldHistory(Vec::new()));
+        }
+        out.push_back(Command::Tell(Notice::AwaitingReplacement));
+        self.phase = Phase::AwaitingReplacement;
+    }
+
+    pub(in crate::session) fn is_awaiting_replacement(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingReplacement)
     }
 
     pub(super) fn is_renamed(&self, names: &Names) -> bool {

@@ -14,7 +14,7 @@ use crate::session::command::{Command, Notice};
 use crate::session::key_watch::KeyWatch;
 use crate::session::{KeyCheck, Now, SessionConfig};
 use crate::slice::Relation;
-use crate::types::{Envelope, Frontier, Guarantee, Timestamp, View};
+use crate::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 
 /// How often the times of a source advance by default.
 const TICK: Duration = Duration::from_secs(1);
@@ -101,10 +101,27 @@ impl Reader {
         }
     }
 
-    /// Refuses a committed frontier that an object has not reached.
+    /// Refuses a committed frontier that an object has not reached, unless it is read whole anyway.
     pub(in crate::session) fn check_not_ahead(&self, from: Frontier) -> Result<(), CatalogError> {
-        let mut objects = self.objects.iter().map(|found| &found.object);
-        objects.try_for_each(|object| object.check_reached(from))
+        let objects = self.objects.iter().enumerate();
+        objects
+            .filter(|(view, _)| !self.expired.contains(*view))
+            .try_for_each(|(_, found)| found.object.check_reached(from))
+    }
+
+    /// Whether an object that must be read whole cannot be read at a committed frontier.
+    pub(in crate::session) fn must_rewind(&self, from: Frontier) -> bool {
+        let objects = self.objects.iter().enumerate();
+        objects
+            .filter(|(view, _)| self.expired.contains(*view))
+            .any(|(_, found)| from == CLOSED || found.object.check_reached(from).is_err())
+    }
+
+    /// A recent time that is not in the future; 0 if all objects are constant.
+    pub(in crate::session) fn present(&self) -> Timestamp {
+        let frontiers = self.objects.iter().filter_map(|it| it.object.frontiers);
+        let readable = frontiers.map(|it| it.read).filter(|read| *read != CLOSED);
+        readable.min().unwrap_or_default()
     }
 
     /// Refuses an `up_to` that an object has already passed.
@@ -133,13 +150,16 @@ impl Reader {
             && as_of.saturating_add(1) < from
             && !self.is_scheduled()
         {
-            // A new object may need a moment to reach the time of the others.
+            // A new object may need a moment to reach the time of the others, or the next refresh of
+            // its predecessor. A frontier that is far ahead was refused or moved back.
             let error = CatalogError::CheckpointAhead {
                 object: config.views[0].object.clone(),
                 frontier: from,
                 write: as_of.saturating_add(1),
             };
-            return self.again(now, true, error.into(), config, out);
+            let wait = Duration::from_millis(from - as_of).clamp(TICK, 60 * TICK);
+            self.wait(now, wait, error.into(), out);
+            return Outcome::Nothing;
         }
         if self.is_second_snapshot_of_events(&plan, config) || !self.expired.resyncs().is_empty() {
             let earliest = match plan.from {

@@ -7,11 +7,12 @@ use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, FORMAT};
 use crate::cut::Taken;
 use crate::evolution::Annotations;
+use crate::ledger::Mode;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::session::command::{Command, Notice, Write};
 use crate::session::{SessionConfig, SessionError};
-use crate::types::{Envelope, Frontier};
+use crate::types::{Envelope, Frontier, Guarantee, Timestamp};
 
 impl Writer {
     /// Gives a batch to the sink.
@@ -199,10 +200,15 @@ impl Writer {
         in_flight.unknown = None;
         self.annotations = self.annotations.next(&self.settings, &in_flight.next.views);
         self.annotations.ledger.clone_from(&in_flight.tag);
+        if self.environment.is_some() {
+            self.annotations.environment.clone_from(&self.environment);
+        }
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
-        in_flight.next.nonce = self
-            .annotations
-            .append_to(format!("{}-{}", self.worker, self.attempt));
+        let mut annotations = self.annotations.clone();
+        annotations
+            .snapshots
+            .extend(self.counted_snapshots(&in_flight, config));
+        in_flight.next.nonce = annotations.append_to(format!("{}-{}", self.worker, self.attempt));
         if planted::is(Planted::NoNonce) {
             in_flight.next.nonce.clear();
         }
@@ -225,6 +231,28 @@ impl Writer {
         });
         self.state = State::Writing(in_flight);
         Ok(())
+    }
+
+    /// The names and the time of a write's snapshots, if the target counts rows.
+    pub(super) fn counted_snapshots(
+        &self,
+        in_flight: &InFlight,
+        config: &SessionConfig,
+    ) -> Vec<(String, Timestamp)> {
+        if config.envelope != Envelope::Diff || config.guarantee == Guarantee::AtLeastOnce {
+            return Vec::new();
+        }
+        // A resync keeps the counts, including what is missing from them.
+        let is_resync = |view| {
+            let plan = in_flight.plan.as_ref();
+            plan.is_some_and(|plan| plan.mode == Mode::Rebuild || plan.resync_of.contains(view))
+        };
+        let views = in_flight.info.snapshot_of.iter();
+        views
+            .filter(|view| !is_resync(view))
+            .map(|view| self.identities[*view as usize].name.clone())
+            .map(|name| (name, in_flight.info.upper.saturating_sub(1)))
+            .collect()
     }
 
     pub(super) fn send_again(

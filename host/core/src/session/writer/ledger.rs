@@ -100,6 +100,14 @@ impl Writer {
         Ok(())
     }
 
+    /// Makes the ledger invalid with the next write. The next snapshot of all views starts a new one.
+    pub(in crate::session) fn discard_ledger(&mut self) {
+        self.ledger.stored_tag = None;
+        if self.ledger_latest().is_some() {
+            self.ledger.status = Some(Status::Mismatched);
+        }
+    }
+
     /// Decides how the ledger records a batch.
     pub(super) fn plan_ledger(&mut self, info: &BatchInfo, reload: Reload) -> Option<Plan> {
         let mode = match self.ledger.status.as_mut()? {

@@ -231,6 +231,8 @@ impl Writer {
             true => self.retries.reset(),
             false => self.retries.reset_if_old(&config.retry, now),
         }
+        let snapshots = self.counted_snapshots(&in_flight, config);
+        self.annotations.snapshots.extend(snapshots);
         self.ledger_committed(&text, &mut in_flight, out);
         self.expected = Some(text);
         self.last_commit = now;

@@ -113,7 +113,7 @@ const POSTGRES: &[&[Action]] = &[
       Sql("UPDATE mz_wasm_sink SET checkpoint = (SELECT checkpoint FROM backup)"),
       Stops("checkpoint-went-back", "Restart")],
     &[Sql(r#"UPDATE mz_wasm_sink SET checkpoint = replace(checkpoint, 'frontier":"', 'frontier":"1')"#),
-      Stops("checkpoint-ahead", "retire"), AdvisedCommand],
+      Stops("checkpoint-ahead", "resnapshot"), AdvisedCommand],
 ];
 
 #[rustfmt::skip]

@@ -1,0 +1,200 @@
+//! Replays dead letters into a target that counts rows (the diff envelope).
+//!
+//! Adding a dead letter's change would be wrong if a snapshot has brought the row since, or if the row
+//! was deleted from a target that did not have it. So a replay writes the difference between the view's
+//! count and the target's.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{ReplayError, Replayed, Stays, kept};
+use crate::checkpoint::Checkpoint;
+use crate::chunk::Chunk;
+use crate::dead_letter::Entry;
+use crate::decode::{Decoded, Decoder, Fields};
+use crate::evolution::Annotations;
+use crate::keys;
+use crate::release::{StreamError, resume_as_of};
+use crate::types::{Envelope, Op, Timestamp, View};
+use crate::verify::{Form, PageError, Row};
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// The positions of its dead letters.
+    entries: Vec<usize>,
+    /// The sum of those that the last snapshot has not superseded.
+    rejected: i64,
+    in_view: i64,
+    in_target: i64,
+}
+
+/// The replay of one view's dead letters. Internal.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CountedReplay {
+    sink_id: String,
+    view: View,
+    form: Form,
+    reads_target: bool,
+    /// The last committed time.
+    last: Timestamp,
+    started: bool,
+    entries: Vec<Entry>,
+    counts: HashMap<Row, Counts>,
+    /// Empty between calls.
+    scratch: Chunk,
+    stays: BTreeMap<String, Stays>,
+}
+
+fn signed_count(chunk: &Chunk, row: usize) -> i64 {
+    let count = i64::try_from(chunk.count(row)).unwrap_or(i64::MAX);
+    if chunk.op(row) == Op::Put {
+        count
+    } else {
+        -count
+    }
+}
+
+impl CountedReplay {
+    /// `first_page` is the first page of the target's rows, if the sink can read them back.
+    ///
+    /// # Errors
+    /// Returns an error if a dead letter is not below the committed frontier.
+    pub fn new(
+        found: &Checkpoint,
+        index: u32,
+        view: &View,
+        first_page: Option<&str>,
+        entries: Vec<Entry>,
+    ) -> Result<Self, ReplayError> {
+        let frontier = found.frontier.ok_or(ReplayError::NothingCommitted)?;
+        // Without all columns, different rows of the view would look alike.
+        let of_target = first_page
+            .and_then(|page| Form::new(view, Envelope::Diff, page).ok())
+            .filter(|form| form.left_out().is_empty());
+        let reads_target = of_target.is_some();
+        let form = of_target.map_or_else(|| Form::new(view, Envelope::Diff, "[]"), Ok)?;
+        let snapshot_at = Annotations::of(found).snapshots.remove(&view.name);
+        let mut scratch = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
+        let (mut counts, mut stays) = (HashMap::<_, Counts>::new(), BTreeMap::new());
+        for (position, entry) in entries.iter().enumerate() {
+            let time = entry.change.time;
+            if time >= frontier {
+                return Err(ReplayError::TooEarly { frontier, time });
+            }
+            // The snapshot has written the row, or has rejected it in a dead letter of its own.
+            let is_superseded = snapshot_at.is_some_and(|at| (time, entry.snapshot) < (at, true));
+            match kept::push_change(&mut scratch, view, Envelope::Diff, entry) {
+                Ok(()) => {
+                    let counts = counts.entry(form.of_chunk(&scratch, 0)).or_default();
+                    counts.entries.push(position);
+                    if !is_superseded {
+                        counts.rejected = counts.rejected.saturating_add(signed_count(&scratch, 0));
+                    }
+                    scratch.pop();
+                }
+                Err(_) if is_superseded => {}
+                Err(why) => drop(stays.insert(entry.id.clone(), why)),
+            }
+        }
+        Ok(Self {
+            sink_id: found.sink_id.clone(),
+            view: view.clone(),
+            form,
+            reads_target,
+            last: resume_as_of(frontier),
+            started: false,
+            entries,
+            counts,
+            scratch,
+            stays,
+        })
+    }
+
+    /// Whether every page of the target must be passed to [`Self::accept_page`].
+    pub fn reads_target(&self) -> bool {
+        self.reads_target
+    }
+
+    /// Counts the rows in a page of the target.
+    ///
+    /// # Errors
+    /// Returns an error if it is not a page of rows.
+    pub fn accept_page(&mut self, page: &str) -> Result<(), PageError> {
+        for row in self.form.of_page(page)? {
+            if let Some(counts) = self.counts.get_mut(&row) {
+                counts.in_target += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a row of a snapshot below the committed frontier, or of the changes that follow it.
+    ///
+    /// # Errors
+    /// Returns an error if the stream is malformed.
+    pub fn accept(
+        &mut self,
+        decoder: &Decoder,
+        row: &(impl Fields + ?Sized),
+    ) -> Result<(), ReplayError> {
+        let decoded = decoder.decode(row, &mut self.scratch);
+        let time = match decoded.map_err(|e| StreamError::from(e).at(decoder, row))? {
+            Decoded::Progress(_) => {
+                self.started = true;
+                return Ok(());
+            }
+            _ if !self.started => return Err(StreamError::NoStart.into()),
+            Decoded::Change(time) | Decoded::KeyViolation(time) => time,
+        };
+        let counts = self.counts.get_mut(&self.form.of_chunk(&self.scratch, 0));
+        if let Some(counts) = counts.filter(|_| time <= self.last) {
+            counts.in_view = counts
+                .in_view
+                .saturating_add(signed_count(&self.scratch, 0));
+        }
+        self.scratch.pop();
+        Ok(())
+    }
+
+    /// The changes that give the target the view's counts.
+    ///
+    /// # Errors
+    /// Returns an error if the stream had no beginning.
+    pub fn finish(mut self) -> Result<Replayed, ReplayError> {
+        if !self.started {
+            return Err(StreamError::EndedBeforeStart.into());
+        }
+        let mut all: Vec<_> = self.counts.into_values().collect();
+        all.sort_by_key(|counts| {
+            let change = &self.entries[counts.entries[0]].change;
+            (change.time, change.ordinal)
+        });
+        let (mut rows, mut stands_for) = (self.scratch, BTreeMap::new());
+        for counts in all {
+            let diff = if self.reads_target {
+                counts.in_view - counts.in_target
+            } else {
+                counts.rejected.min(counts.in_view)
+            };
+            if diff == 0 {
+                continue;
+            }
+            let ids = counts.entries.iter().map(|at| self.entries[*at].id.clone());
+            // With a dead letter's time and ordinal, the change has an id that was never applied.
+            let mut change = self.entries[counts.entries[0]].clone();
+            let at = rows.rows();
+            change.change.op = if diff > 0 { "put" } else { "delete" }.into();
+            change.change.count = diff.unsigned_abs();
+            match kept::push_change(&mut rows, &self.view, Envelope::Diff, &change) {
+                Ok(()) => {
+                    let id = keys::idempotency_key(&self.sink_id, &self.view, &rows, at, false);
+                    stands_for.insert(id, ids.collect());
+                }
+                Err(why) => self.stays.extend(ids.map(|id| (id, why))),
+            }
+        }
+        let mut replayed = Replayed::new(rows.view, self.entries, vec![rows], self.stays);
+        replayed.stands_for = stands_for;
+        Ok(replayed)
+    }
+}

@@ -1,0 +1,62 @@
+//! Repeats the events of dead letters, with their payloads and idempotency keys.
+
+use std::collections::BTreeMap;
+
+use super::{Replayed, kept};
+use crate::chunk::Chunk;
+use crate::dead_letter::{Entry, IN_RESYNC};
+use crate::types::{Envelope, View};
+
+/// The kind of batch that an event was in. Its key and its payload depend on that. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EventKind {
+    /// Ordinary changes.
+    Change,
+    /// A snapshot.
+    Snapshot,
+    /// A resync.
+    Resync,
+}
+
+impl EventKind {
+    fn of(entry: &Entry) -> Self {
+        match (entry.snapshot, entry.message.ends_with(IN_RESYNC)) {
+            (false, _) => Self::Change,
+            (true, false) => Self::Snapshot,
+            (true, true) => Self::Resync,
+        }
+    }
+}
+
+/// Returns the events of one view in their original order, as runs of one kind. Also returns the dead
+/// letters that have no event to repeat, whose keys get their current rows instead. Internal.
+#[doc(hidden)]
+pub fn events(
+    index: u32,
+    view: &View,
+    envelope: Envelope,
+    mut entries: Vec<Entry>,
+) -> (Vec<Replayed>, Vec<Entry>) {
+    entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
+    let (mut runs, mut others) = (Vec::new(), Vec::new());
+    for run in entries.chunk_by(|a, b| EventKind::of(a) == EventKind::of(b)) {
+        let mut rows = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
+        let mut repeated = Vec::new();
+        for entry in run {
+            let is_event = !matches!(entry.category.as_str(), "key-violation" | kept::WRONG);
+            if is_event && kept::push_change(&mut rows, view, envelope, entry).is_ok() {
+                repeated.push(entry.clone());
+            } else {
+                others.push(entry.clone());
+            }
+        }
+        if let Some(kind) = repeated.first().map(EventKind::of) {
+            let mut replayed = Replayed::new(index, repeated, vec![rows], BTreeMap::new());
+            replayed.events = Some(kind);
+            runs.push(replayed);
+        }
+    }
+    (runs, others)
+}

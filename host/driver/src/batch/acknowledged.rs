@@ -1,0 +1,58 @@
+//! Remembers which rows of the current batch are settled, across the attempts to write it.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_core::release::{Segment, SegmentId};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::Timestamp;
+
+#[derive(Default)]
+struct State {
+    /// Identifies the batch.
+    segments: Vec<(SegmentId, Timestamp, usize)>,
+    /// By position.
+    rows: Vec<bool>,
+}
+
+/// Clones share the record.
+#[derive(Clone, Default)]
+pub(crate) struct Acknowledged(Arc<Mutex<State>>);
+
+fn identify(segments: &[Segment]) -> Vec<(SegmentId, Timestamp, usize)> {
+    segments.iter().map(|it| (it.id, it.min, it.rows)).collect()
+}
+
+impl Acknowledged {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts a new record, unless this is another attempt at the same batch.
+    pub(super) fn begin(&self, write: &Write) {
+        let (mut state, segments) = (self.state(), identify(&write.segments));
+        // A snapshot is never skipped, and netting changes the positions.
+        if write.net || !write.info.snapshot_of.is_empty() {
+            *state = State::default();
+        } else if state.segments != segments {
+            let rows = vec![false; write.segments.iter().map(|it| it.rows).sum()];
+            *state = State { segments, rows };
+        }
+    }
+
+    pub(super) fn insert(&self, rows: Range<u64>) {
+        let all = &mut self.state().rows;
+        let end = rows.end.min(all.len() as u64);
+        all[rows.start.min(end) as usize..end as usize].fill(true);
+    }
+
+    /// Whether each row is settled; empty if these are not the segments of the current batch.
+    pub(super) fn of(&self, segments: &[Segment]) -> Vec<bool> {
+        let state = self.state();
+        if state.segments == identify(segments) {
+            state.rows.clone()
+        } else {
+            Vec::new()
+        }
+    }
+}

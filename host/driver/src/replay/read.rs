@@ -1,0 +1,218 @@
+//! Reads what a replay writes: the original events, or what the views have now.
+
+use std::collections::HashSet;
+
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::catalog;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::decode::{Decoder, Fields};
+use mz_sink_core::release::{Start, resume_as_of};
+use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::Relation;
+use mz_sink_core::statements;
+use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
+use mz_sink_core::verify::PageError;
+
+use super::{ReplayFailure, ReplayOptions};
+use crate::cursor::{Consumer, Cursor};
+use crate::look_up::run;
+use crate::open::Opened;
+use crate::source::Source;
+use crate::verify::Page;
+
+/// Reads the target back; `None` if the sink cannot.
+pub(super) trait PageReader<S> {
+    fn page(
+        sink: &mut S,
+        view: u32,
+        after: Option<Vec<u8>>,
+    ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
+}
+
+pub(super) async fn read_all<S, R: PageReader<S>>(
+    source: &mut impl Source,
+    sink: &mut S,
+    config: &SessionConfig,
+    opened: &Opened,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+) -> Result<Vec<Replayed>, ReplayFailure> {
+    let frontier = opened.found.frontier.ok_or(ReplayError::NothingCommitted)?;
+    let sends_events = config.guarantee == Guarantee::AtLeastOnce && !options.stores_state;
+    let mut replayed = Vec::new();
+    for (index, mut entries) in by_view(&opened.views, config, entries)? {
+        let view = &opened.views[index];
+        if let Some(time) = entries.iter().map(|entry| entry.change.time).max()
+            && time >= frontier
+        {
+            return Err(ReplayError::TooEarly { frontier, time }.into());
+        }
+        if sends_events {
+            let (runs, others) = events(index as u32, view, config.envelope, entries);
+            replayed.extend(runs);
+            entries = others;
+        }
+        if entries.is_empty() {
+            continue;
+        }
+        let found = &opened.objects[index];
+        let latest = if frontier == CLOSED || found.awaits_refresh_at(frontier) {
+            present(source, &found.object.full_name).await?
+        } else {
+            CLOSED
+        };
+        let scan = |as_of| {
+            let relation = Relation::new(&found.object, view, config);
+            let end = Some(frontier).filter(|end| *end != CLOSED);
+            Scan::new(relation, Start::SnapshotAt(as_of), end)
+        };
+        if config.envelope == Envelope::Diff && !sends_events {
+            let page = R::page(sink, index as u32, None).await.map_err(unread)?;
+            let first = page.as_ref().map(|page| page.rows.as_str());
+            let mut replay = CountedReplay::new(&opened.found, index as u32, view, first, entries)?;
+            let scan = scan(resume_as_of(frontier).min(latest));
+            read_view(source, scan, view, config.envelope, &mut replay).await?;
+            if replay.reads_target() {
+                read_target::<S, R>(sink, index as u32, page, &mut replay).await?;
+            }
+            replayed.push(replay.finish()?);
+        } else {
+            let mut replay = view_replay(config, index, view, frontier, entries)?;
+            replay.read_no_later_than(latest);
+            if let Some(as_of) = replay.reads_at() {
+                read_view(source, scan(as_of), view, config.envelope, &mut replay).await?;
+            }
+            replayed.push(replay.finish()?);
+        }
+    }
+    Ok(replayed)
+}
+
+fn view_replay(
+    config: &SessionConfig,
+    index: usize,
+    view: &View,
+    frontier: Frontier,
+    entries: Vec<Entry>,
+) -> Result<ViewReplay, ReplayError> {
+    let (sink_id, envelope) = (&config.sink_id, config.envelope);
+    ViewReplay::new(sink_id, index as u32, view, envelope, frontier, entries)
+}
+
+fn unread(error: SinkError) -> SessionError {
+    SessionError::of_sink("read-back", error)
+}
+
+async fn read_target<S, R: PageReader<S>>(
+    sink: &mut S,
+    view: u32,
+    mut page: Option<Page>,
+    replay: &mut CountedReplay,
+) -> Result<(), ReplayFailure> {
+    let mut begun = HashSet::new();
+    while let Some(Page { rows, next }) = page {
+        replay.accept_page(&rows).map_err(ReplayError::from)?;
+        let Some(next) = next else { break };
+        // The sink goes in circles.
+        if !begun.insert(next.clone()) {
+            return Err(ReplayError::from(PageError::NoRows).into());
+        }
+        page = R::page(sink, view, Some(next)).await.map_err(unread)?;
+    }
+    Ok(())
+}
+
+async fn read_view(
+    source: &mut impl Source,
+    scan: Scan,
+    view: &View,
+    envelope: Envelope,
+    replay: &mut impl AcceptsRows,
+) -> Result<(), ReplayFailure> {
+    let mut cursor = Cursor::open(source, scan).await?;
+    let mut rows = CurrentRows {
+        view,
+        envelope,
+        decoder: None,
+        replay,
+    };
+    while cursor.step(&mut rows).await? {}
+    Ok(())
+}
+
+/// A time at which an object is still readable for the next statement, and soon complete.
+async fn present(source: &mut impl Source, name: &[String; 3]) -> Result<Timestamp, SessionError> {
+    const LEAD_MS: u64 = 2000;
+    for statement in statements::hold_readable([name]) {
+        run(source, &statement).await?;
+    }
+    let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
+    run(source, "COMMIT").await?;
+    Ok(now.saturating_add(LEAD_MS))
+}
+
+/// The entries of each view that has some.
+fn by_view(
+    views: &[View],
+    config: &SessionConfig,
+    entries: Vec<Entry>,
+) -> Result<Vec<(usize, Vec<Entry>)>, ReplayError> {
+    let mut of: Vec<Vec<Entry>> = views.iter().map(|_| Vec::new()).collect();
+    for entry in entries {
+        if entry.sink_id != config.sink_id {
+            return Err(ReplayError::OtherSink {
+                found: entry.sink_id,
+                expected: config.sink_id.clone(),
+            });
+        }
+        match views.iter().position(|view| view.name == entry.view) {
+            Some(index) => of[index].push(entry),
+            None => return Err(ReplayError::OtherView { view: entry.view }),
+        }
+    }
+    let of = of.into_iter().enumerate();
+    Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())
+}
+
+trait AcceptsRows: Send {
+    fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError>;
+}
+
+impl AcceptsRows for ViewReplay {
+    fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError> {
+        Self::accept(self, decoder, row)
+    }
+}
+
+impl AcceptsRows for CountedReplay {
+    fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError> {
+        Self::accept(self, decoder, row)
+    }
+}
+
+/// Passes a snapshot, and the changes that follow, to a replay.
+struct CurrentRows<'a, R> {
+    view: &'a View,
+    envelope: Envelope,
+    decoder: Option<Decoder>,
+    replay: &'a mut R,
+}
+
+impl<R: AcceptsRows> Consumer for CurrentRows<'_, R> {
+    type Error = ReplayFailure;
+
+    fn columns(&mut self, names: &[String]) -> Result<(), ReplayFailure> {
+        let decoder = Decoder::new(self.view, self.envelope, names);
+        self.decoder = Some(decoder.map_err(ReplayError::from)?);
+        Ok(())
+    }
+
+    fn row(&mut self, row: &impl Fields) -> Result<(), ReplayFailure> {
+        if let Some(decoder) = &self.decoder {
+            self.replay.accept(decoder, row)?;
+        }
+        Ok(())
+    }
+}
