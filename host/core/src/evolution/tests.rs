@@ -176,3 +176,50 @@ fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
         );
     }
 }
+
+#[test]
+fn damaged_annotations_are_refused() {
+    let mut stored = stored(&SchemaPolicy::following());
+    for nonce in ["w-1 {", r#"w-1 {"settings":1}"#, "w-1 "] {
+        stored.nonce = nonce.into();
+        let error = Checkpoint::parse(&stored.encode().unwrap(), "s").unwrap_err();
+        assert!(error.to_string().contains("annotations"), "{error}");
+    }
+}
+
+#[test]
+fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
+    let policy = |schema: &Value, settings: &Value, database: &str| {
+        let mut policy =
+            SchemaPolicy::declared(OnSchemaChange::Stop, &schema.to_string(), settings);
+        let connections = [("postgres.main.url".to_owned(), database.to_owned())];
+        policy.settings.bind_to_target(connections.into());
+        policy
+    };
+    let first = json!({"url": "https://u:p@a/", "index": "i", "batch": 1});
+    let (undeclared, declared) = (json!({}), json!({"mz:stored-settings": ["format"]}));
+    for (schema, name, value, expected) in [
+        (&undeclared, "url", json!("https://u:rotated@a"), "resume"),
+        (&undeclared, "batch", json!(2), "resume"),
+        (&undeclared, "url", json!("https://b"), "settings-changed"),
+        (&undeclared, "index", json!("j"), "settings-changed"),
+        (&undeclared, "prefix", json!("new"), "settings-changed"),
+        (&declared, "index", json!("j"), "resume"),
+        (&declared, "url", json!("https://b"), "settings-changed"),
+    ] {
+        let (stored, mut settings) = (stored(&policy(schema, &first, "d")), first.clone());
+        settings[name] = value;
+        let now = policy(schema, &settings, "d");
+        assert_eq!(
+            outcome(&now, &stored, OLD, &config()),
+            expected,
+            "{settings}"
+        );
+        let moved = policy(schema, &first, "other");
+        assert_eq!(outcome(&moved, &stored, OLD, &config()), "settings-changed");
+    }
+    // A checkpoint of an earlier release says nothing about the target.
+    let earlier = stored(&SchemaPolicy::default());
+    let now = policy(&undeclared, &first, "d");
+    assert_eq!(outcome(&now, &earlier, OLD, &config()), "resume");
+}

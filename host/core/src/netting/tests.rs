@@ -95,3 +95,29 @@ fn the_two_zeros_are_two_keys_and_all_nans_are_one() {
     assert!(ordered(f64::NEG_INFINITY) < ordered(-1.0));
     assert!(ordered(f64::INFINITY) < ordered(f64::NAN));
 }
+
+proptest! {
+    #[test]
+    fn netting_in_little_memory_keeps_the_same_rows(
+        times in prop::collection::vec(prop::collection::btree_set(0..30i64, 0..30), 0..6),
+        rows_per_segment in 1..20usize,
+        memory in 0..2000usize,
+    ) {
+        let (decoder, mut all, mut model) = (decoder(), empty(), BTreeMap::new());
+        for (keys, time) in times.iter().zip(1..) {
+            for key in keys {
+                model.insert(*key, all.rows());
+                decoder.decode(&change(time, *key, "v"), &mut all).unwrap();
+            }
+        }
+        let segment = |first: usize| {
+            let end = all.rows().min(first + rows_per_segment);
+            Segment::alone(Arc::new(all.slice(first..end)))
+        };
+        let segments: Vec<_> = (0..all.rows()).step_by(rows_per_segment).map(segment).collect();
+        let load = |segment: &Segment| segment.chunk.clone().ok_or(());
+        let is_last = last_changes(&Vec::from_iter(&segments), &[0], memory, load).unwrap();
+        let expected = (0..all.rows()).map(|row| model.values().any(|last| *last == row));
+        prop_assert_eq!(is_last.concat(), Vec::from_iter(expected));
+    }
+}

@@ -153,3 +153,51 @@ fn rows_before_a_part_that_cannot_be_read_arrive_and_then_the_error() {
         assert!(matches!(error, PullError::SourceLost(_)), "{error}");
     }
 }
+
+#[test]
+fn netting_leaves_a_large_batch_on_the_disk() {
+    let spill = Spill::new(Arc::new(SpillFiles::open(std::env::temp_dir()).unwrap()));
+    // One small change, and then a large timestamp that replaces it.
+    let segments = [(4, 150..152), (5, 0..100), (5, 100..151)];
+    let segments = segments.into_iter().zip(0..).map(|((time, ids), id)| {
+        let rows = ids.clone().count();
+        let mut chunk = Chunk::new(0, &[ColumnType::Int64]);
+        chunk.timestamps = vec![time; rows];
+        chunk.ops = vec![Op::Put as u8; rows];
+        chunk.ordinals = vec![0; rows];
+        chunk.columns[0].values = Values::Ints(ids.collect());
+        let bytes = chunk.byte_len();
+        spill.add(id, Arc::new(chunk));
+        spill.write(id).unwrap();
+        Segment {
+            id,
+            view: 0,
+            rows,
+            bytes,
+            min: time,
+            max: time,
+            chunk: None,
+        }
+    });
+    let other = reader(Arc::default());
+    let write = Write {
+        info: other.info.clone(),
+        views: other.views.clone(),
+        segments: segments.collect(),
+        net: true,
+        expected: None,
+        next: String::new(),
+    };
+    let prepare = Prepare {
+        spill,
+        memory: 1000,
+        ..other.prepare
+    };
+    let mut reader = prepare.batch(&write).unwrap();
+    let is_in_memory = |placed: &Placed| matches!(placed.part, Part::Memory(_));
+    assert!(!reader.parts.iter().any(is_in_memory));
+    assert_eq!(reader.info.rows, 152);
+    let (_, chunk) = reader.next(usize::MAX).unwrap().unwrap();
+    let ids: Vec<_> = (0..chunk.rows()).map(|row| id(&chunk, row)).collect();
+    assert_eq!(ids, Vec::from_iter([151].into_iter().chain(0..151)));
+}

@@ -33,9 +33,8 @@ enum Command {
     Show(list::ShowArguments),
     /// Write rows to the target after their cause was fixed.
     ///
-    /// With the upsert envelope, this writes the row that the object has for the key at the
-    /// committed frontier, and never an older row. With the diff envelope, it writes the change
-    /// itself. A running worker waits meanwhile. A dead letter is kept if the sink rejects it
+    /// A sink that stores rows gets what the view has at the committed frontier. An event sink gets
+    /// the event itself, with its idempotency key. A running worker waits meanwhile. A dead letter is kept if the sink rejects it
     /// again, or if several rows still have its key.
     Replay(replay::Arguments),
     /// Remove dead letters, and give up their rows.

@@ -163,3 +163,28 @@ async fn the_checkpoint_file_and_the_dead_letters_are_not_touched() {
     assert!(real.received().is_empty());
     assert!(!kit.file("checkpoint").exists() && !kit.file("letters").exists());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_is_asked_before_events_go_to_a_real_server() {
+    let real = event_receiver::Server::start().await.unwrap();
+    let url = real.url();
+    let config = format!(
+        "sink_id = 's'\ncheckpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\n\
+         source = {{ object = 'items', key = ['id'] }}\nsink.url = '{url}'"
+    );
+    let kit = Kit::new("webhook", &config);
+    let (program, file) = (program().unwrap(), kit.file("kit.toml"));
+    let dev = format!("{program:?} dev {:?} --config {file:?}", kit.component);
+    // `script` provides the terminal.
+    let mut terminal = Command::new("script")
+        .args(["--quiet", "--return", "--command", &dev, "/dev/null"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let typed = b"n\nCREATE TABLE items (id int);\nINSERT INTO items VALUES (1);\n";
+    terminal.stdin.as_mut().unwrap().write_all(typed).unwrap();
+    says(&end(terminal).await, 0, &["[y/N]", "nothing was sent"]);
+    assert_eq!(real.arrived(), 0);
+}

@@ -9,7 +9,7 @@ use super::{ORDERS, Site, logged, until};
 impl Site {
     /// Waits for a commit after the present, checks the target with `verify`, and stops the worker.
     /// Returns the namespace that readers use.
-    async fn verified(&self, mut host: Host) -> String {
+    pub(super) async fn verified(&self, mut host: Host) -> String {
         let present = self.control.frontier(ORDERS).unwrap().unwrap();
         until(&mut host, async |_| {
             let frontier = self.status().await["frontier"]
@@ -28,9 +28,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
     let site = Site::new().await;
-    let url = site.world.turbopuffer.url();
-    let sink = format!("turbopuffer --from public.orders --key k --to {url}");
-    site.init(&sink, "").await;
+    site.init(&site.turbopuffer(), "").await;
     let generation = site.verified(site.start("run")).await;
 
     site.gap().await;
@@ -63,7 +61,9 @@ async fn postgres_keeps_a_ledger_only_on_request() {
     );
     fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
     site.verified(site.start("run")).await;
-    assert!(!site.world.file("user-state").exists());
+    let state = fs::read_dir(site.world.file("user-state/mz-wasm-sink")).unwrap();
+    let mut names = state.map(|file| file.unwrap().file_name().into_string().unwrap());
+    assert!(names.all(|name| !name.contains(".ledger")));
 
     site.edit("[source]", "[source]\non_history_loss = 'resync'");
     site.world.lose_history(ORDERS).await.unwrap();

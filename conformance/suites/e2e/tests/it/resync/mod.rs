@@ -1,7 +1,10 @@
 //! Restarts and deployments on a Materialize with default flags: only the difference is sent.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod dead_letters;
 mod events;
+mod future;
+mod identity;
 mod keyed;
 mod ledger;
 
@@ -30,8 +33,12 @@ struct Site {
 
 impl Site {
     async fn new() -> Self {
+        Self::with_stock_flags(true).await
+    }
+
+    async fn with_stock_flags(stock: bool) -> Self {
         let options = Options {
-            stock: true,
+            stock,
             ..Options::default()
         };
         let world = World::simulated(options).await.unwrap();
@@ -62,6 +69,19 @@ impl Site {
     fn webhook(&self) -> String {
         let url = self.receiver.url();
         format!("webhook --from public.orders --key k --to {url}/hook")
+    }
+
+    /// The arguments that name the turbopuffer sink without a file.
+    fn turbopuffer(&self) -> String {
+        let url = self.world.turbopuffer.url();
+        format!("turbopuffer --from public.orders --key k --to {url}")
+    }
+
+    /// Replaces the view, as dbt does.
+    async fn recreate(&self, definition: &str) {
+        let create = format!("CREATE MATERIALIZED VIEW public.orders {definition}");
+        self.sql(&["DROP MATERIALIZED VIEW public.orders", &create])
+            .await;
     }
 
     fn start(&self, line: &str) -> Host {

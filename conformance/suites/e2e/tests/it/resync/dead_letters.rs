@@ -1,0 +1,193 @@
+//! Dead letters meet snapshots, resyncs and skipped batches.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::{Arc, Mutex};
+
+use e2e::{Host, PATIENCE};
+use event_receiver::Received;
+
+use super::{FAST, Site, logged, until};
+
+/// The idempotency key and the body of a request.
+type Event = (String, String);
+
+fn event(request: &Received) -> Event {
+    let body = String::from_utf8_lossy(&request.body).into_owned();
+    (request.header("idempotency-key").into(), body)
+}
+
+async fn terminate(host: Host) {
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap().assert_clean();
+}
+
+impl Site {
+    /// Refuses the value `bad` with this status, and records those events.
+    fn refuse_bad(&self, status: u16) -> Arc<Mutex<BTreeSet<Event>>> {
+        let refused = Arc::<Mutex<BTreeSet<_>>>::default();
+        let record = refused.clone();
+        self.receiver.refuse(move |request| {
+            let event = event(request);
+            event.1.contains("bad").then(|| {
+                record.lock().unwrap().insert(event);
+                status
+            })
+        });
+        refused
+    }
+
+    /// Replays everything into a healthy receiver, and returns what it gets.
+    async fn replayed(&self, sink: &str) -> Vec<Event> {
+        self.receiver.refuse(|_| None);
+        let before = self.receiver.received().len();
+        self.command(&format!("dlq replay {sink}--all --yes"), 0)
+            .await;
+        self.receiver.received()[before..]
+            .iter()
+            .map(event)
+            .collect()
+    }
+
+    /// Waits for a commit after the present.
+    async fn committed(&self, host: &mut Host, sink: &str) {
+        let present = self.control.frontier(super::ORDERS).unwrap().unwrap();
+        until(host, async |_| {
+            let output = self.command(&format!("status {sink}--json"), 0).await;
+            let status: serde_json::Value =
+                serde_json::from_str(&output[output.find('{').unwrap()..]).unwrap();
+            status["frontier"].as_str().map(|it| it.parse().unwrap()) > Some(present)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_events_are_kept_without_a_file_and_replayed_as_they_were() {
+    let site = Site::new().await;
+    let (sink, refused) = (site.webhook() + " ", site.refuse_bad(422));
+    let run = format!("run {}", site.webhook());
+    site.sql(&["UPDATE data.blue SET v = 'bad in a snapshot' WHERE k = 1"])
+        .await;
+    let mut host = site.start(&run);
+    logged(&mut host, "does not reach the target", 1).await;
+    site.sql(&[
+        "UPDATE data.blue SET v = 'good' WHERE k = 1",
+        "UPDATE data.blue SET v = 'bad in a change' WHERE k = 2",
+        "DELETE FROM data.blue WHERE k = 2",
+    ])
+    .await;
+    site.mirrored(&mut host).await;
+    terminate(host).await;
+    site.sql(&["UPDATE data.blue SET v = 'bad in a resync' WHERE k = 3"])
+        .await;
+    site.world.lose_history(super::ORDERS).await.unwrap();
+    let mut host = site.start(&run);
+    logged(&mut host, "resynced", 1).await;
+    terminate(host).await;
+
+    let replayed = site.replayed(&sink).await;
+    assert_eq!(replayed.len(), 3);
+    assert_eq!(BTreeSet::from_iter(replayed), *refused.lock().unwrap());
+    let view = site.world.contents(super::ORDERS).await.unwrap();
+    assert_eq!(e2e::mirror(&site.receiver).unwrap(), view);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_undelivered_events_of_a_skipped_batch_are_dead_letters() {
+    let site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.edit("attempts = 100", "attempts = 1\non_failure = 'skip'");
+    let mut host = site.start("run");
+    site.mirrored(&mut host).await;
+    let refused = site.refuse_bad(503);
+    let row = |k| format!("({k}, '{}')", if k == 30 { "bad" } else { "good" });
+    let rows: Vec<_> = (10..50).map(row).collect();
+    site.sql(&[&format!("INSERT INTO data.blue VALUES {}", rows.join(","))])
+        .await;
+    logged(&mut host, "a batch was skipped", 1).await;
+    site.committed(&mut host, "").await;
+    terminate(host).await;
+
+    let replayed = site.replayed("").await;
+    assert!(
+        refused
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|it| replayed.contains(it))
+    );
+    let mut keys: Vec<_> = e2e::deliveries(&site.receiver).unwrap();
+    keys.sort();
+    let keys: Vec<_> = keys.iter().map(|it| it.key).collect();
+    assert_eq!(keys, Vec::from_iter((1..6).chain(10..50)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_of_states_gets_the_current_row_and_a_requested_snapshot_is_not_ignored() {
+    let mut site = Site::with_stock_flags(false).await;
+    site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+        .await;
+    site.init(&site.webhook(), "").await;
+    site.edit("[sink]", "[sink]\nrequest_per = 'key'\nsnapshot = 'ignore'");
+    site.refuse_bad(422);
+    let mut host = site.start("run");
+    site.committed(&mut host, "").await;
+    assert_eq!(site.new_events(), []);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
+        .await;
+    logged(&mut host, "does not reach the target", 1).await;
+    site.sql(&["UPDATE data.blue SET v = 'good' WHERE k = 1"])
+        .await;
+    site.committed(&mut host, "").await;
+    terminate(host).await;
+    let replayed = site.replayed("").await;
+    assert!(matches!(&replayed[..], [(_, body)] if body.contains("good")));
+
+    site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
+    site.command("resnapshot --yes", 0).await;
+    site.stop(site.start("run")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_key_gets_the_counts_that_the_view_has_now() {
+    let site = Site::with_stock_flags(false).await;
+    site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+        .await;
+    let database = postgres_server::database().await.unwrap();
+    let config = format!(
+        "sink_id = 's'\ncomponent.file = 'builtin:postgres'\nsink.on_violation = 'reject'\n{FAST}\n\
+         [postgres.main]\nurl = '{}'\n[source]\nobject = 'public.orders'\nenvelope = 'diff'\n",
+        database.url()
+    );
+    fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
+    let postgres = database.connect().await.unwrap();
+    let mut host = site.start("run");
+    site.committed(&mut host, "").await;
+    for takes_snapshot in [true, false] {
+        let check = "ALTER TABLE orders ADD CONSTRAINT good CHECK (v <> 'bad') NOT VALID";
+        postgres.batch_execute(check).await.unwrap();
+        for statement in [
+            "DELETE FROM data.blue WHERE v = 'bad'",
+            "INSERT INTO data.blue VALUES (7, 'bad'), (7, 'bad'), (8, 'bad'), (9, 'bad')",
+            "DELETE FROM data.blue WHERE k > 7",
+        ] {
+            site.sql(&[statement]).await;
+            site.committed(&mut host, "").await;
+        }
+        let check = "ALTER TABLE orders DROP CONSTRAINT good";
+        postgres.batch_execute(check).await.unwrap();
+        site.sql(&["INSERT INTO data.blue VALUES (9, 'bad')"]).await;
+        if takes_snapshot {
+            site.command("resnapshot --yes", 0).await;
+        }
+        site.committed(&mut host, "").await;
+        terminate(host).await;
+        site.replayed("").await;
+        let rows =
+            "SELECT string_agg(k || 'x' || mz_count, ' ' ORDER BY k) FROM orders WHERE k > 5";
+        let rows: String = postgres.query_one(rows, &[]).await.unwrap().get(0);
+        assert_eq!(rows, "7x2 9x1", "with a snapshot: {takes_snapshot}");
+        host = site.start("run");
+    }
+}

@@ -1,0 +1,84 @@
+//! A view whose frontier lies in the future is replaced by one that is behind it.
+
+use e2e::Host;
+
+use super::{Site, logged, until};
+
+const CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (2, 'b')";
+const OTHER_CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (3, 'c')";
+const DAILY: &str =
+    "WITH (REFRESH AT CREATION, REFRESH EVERY '1 day') AS SELECT k, v FROM data.green";
+const PLAIN: &str = "AS SELECT k, v FROM data.blue";
+
+/// Each one follows the one before it.
+const VERSIONS: [&str; 5] = [OTHER_CONSTANT, DAILY, PLAIN, CONSTANT, PLAIN];
+
+impl Site {
+    /// Waits until the committed frontier is past the snapshot of the present view.
+    async fn settled(&self, host: &mut Host) {
+        let frontier = self.control.frontier(super::ORDERS).unwrap();
+        let sql = "SELECT id FROM mz_materialized_views WHERE name = 'orders'";
+        let ids = self.world.sql(&[sql]).await.unwrap();
+        until(host, async |_| {
+            let text = self.command("checkpoint export", 0).await;
+            let found: serde_json::Value =
+                serde_json::from_str(text.lines().last().unwrap()).unwrap();
+            let committed = found["frontier"].as_str().map(|it| it.parse().unwrap());
+            let view = &found["views"][0];
+            ids.contains(&vec![view["id"].as_str().map(Into::into)])
+                && view["needs_snapshot"].is_null()
+                && committed >= Some(frontier.unwrap_or(u64::MAX))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_event_sink_sends_only_the_differences() {
+    let mut site = Site::with_stock_flags(false).await;
+    site.recreate(CONSTANT).await;
+    site.init(&site.webhook(), "").await;
+    let mut host = site.start("run");
+    logged(&mut host, "can never change", 1).await;
+    assert_eq!(site.new_events(), [(1, false), (2, false)]);
+    let differences: [&[i64]; 5] = [
+        &[2, 3],
+        &[2, 3, 4, 5, 6],
+        &[2, 3, 6],
+        &[3, 4, 5],
+        &[3, 4, 5],
+    ];
+    for (version, keys) in VERSIONS.into_iter().zip(differences) {
+        site.recreate(version).await;
+        site.mirrored(&mut host).await;
+        site.settled(&mut host).await;
+        let expected: Vec<_> = keys.iter().map(|key| (*key, true)).collect();
+        assert_eq!(site.new_events(), expected, "{version}");
+    }
+    site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
+    site.stop(host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
+    let site = Site::with_stock_flags(false).await;
+    site.recreate(CONSTANT).await;
+    site.init(&site.turbopuffer(), "").await;
+    let mut host = site.start("run");
+    site.settled(&mut host).await;
+    for version in VERSIONS {
+        // This gives the rows of a scheduled view timestamps in the future.
+        site.command("resnapshot --yes", 0).await;
+        site.settled(&mut host).await;
+        host.kill_9().unwrap();
+        site.recreate(version).await;
+        let mut claimant = site.start("run");
+        logged(&mut claimant, "claimed the sink", 1).await;
+        claimant.kill_9().unwrap();
+        host = site.start("run");
+        site.settled(&mut host).await;
+        site.command("verify", 0).await;
+    }
+    site.sql(&["UPDATE data.blue SET v = 'new'"]).await;
+    site.verified(host).await;
+}
