@@ -79,8 +79,8 @@ impl Session {
     /// Makes a view from a query.
     fn view(&self, query: ViewQuery) -> Result<Parts, SqlError> {
         let (columns, content, derivation) = match query {
-            ViewQuery::Values(rows) => {
-                let (columns, content) = constant(&rows)?;
+            ViewQuery::Values(rows, names) => {
+                let (columns, content) = constant(&rows, &names)?;
                 (columns, Some(content), None)
             }
             ViewQuery::Object {
@@ -332,7 +332,7 @@ impl Session {
 }
 
 /// Returns the columns and the content of VALUES.
-fn constant(rows: &[Vec<Literal>]) -> Result<(Vec<Column>, Content), SqlError> {
+fn constant(rows: &[Vec<Literal>], names: &[String]) -> Result<(Vec<Column>, Content), SqlError> {
     let width = rows.first().map_or(0, Vec::len);
     if rows.iter().any(|row| row.len() != width) {
         return Err(SqlError::syntax("VALUES lists must all be the same length"));
@@ -349,8 +349,12 @@ fn constant(rows: &[Vec<Literal>]) -> Result<(Vec<Column>, Content), SqlError> {
                 Some(Literal::Bool(_)) => "bool",
                 _ => "text",
             };
-            Column::new(format!("column{}", at + 1), sql_type)
-                .map_err(|error| SqlError::new("XX000", error.to_string()))
+            let name = names.get(at).cloned();
+            Column::new(
+                name.unwrap_or_else(|| format!("column{}", at + 1)),
+                sql_type,
+            )
+            .map_err(|error| SqlError::new("XX000", error.to_string()))
         })
         .collect::<Result<_, _>>()?;
     let rows = rows

@@ -251,8 +251,8 @@ pub(crate) enum ViewQuery {
         filter: Option<Filter>,
         grouping: Option<Grouping>,
     },
-    /// VALUES: a constant collection.
-    Values(Vec<Vec<Literal>>),
+    /// VALUES: a constant collection, with the names of its first columns.
+    Values(Vec<Vec<Literal>>, Vec<String>),
 }
 
 /// A clause that leaves one row for each value of some columns.

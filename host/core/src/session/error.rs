@@ -83,7 +83,7 @@ pub enum SessionError {
     },
     /// Another worker of the same deployment has taken over.
     #[error(
-        "fenced: another worker with this sink_id has taken over with epoch {found} (ours was {epoch}). Run one worker for each sink_id, or give this one its own"
+        "fenced: another worker with this sink_id has taken over with epoch {found} (ours was {epoch}). Run one worker for each sink_id, or give this one its own. If there is no other worker, the target was restored from a backup: start this one again"
     )]
     Fenced {
         /// In the target.

@@ -28,9 +28,19 @@ impl Parser<'_> {
         name: Vec<String>,
         replaces: Option<Vec<String>>,
     ) -> Parsed<Statement> {
+        let mut names = Vec::new();
+        if self.symbol("(") {
+            names = self.list(Self::identifier)?;
+        }
         let options = self.view_options()?;
         self.need("as")?;
-        let query = self.query()?;
+        let query = if names.is_empty() {
+            self.query()?
+        } else {
+            // A list of column names is simulated for VALUES only.
+            self.need("values")?;
+            ViewQuery::Values(self.rows()?, names)
+        };
         Ok(Statement::CreateView {
             kind,
             name,
@@ -92,7 +102,7 @@ impl Parser<'_> {
     /// Parses the query of a view.
     pub(super) fn query(&mut self) -> Parsed<ViewQuery> {
         if self.word("values") {
-            Ok(ViewQuery::Values(self.rows()?))
+            Ok(ViewQuery::Values(self.rows()?, Vec::new()))
         } else {
             self.view_query()
         }

@@ -82,7 +82,12 @@ pub async fn run(options: &Options) -> Result<()> {
     for tenant in TENANTS {
         resources.push(kubernetes::namespace(tenant));
         resources.push(kubernetes::secret(tenant, &state.url()));
-        resources.push(kubernetes::tenant(tenant, world.url(), &target.url()));
+        let mut tenant = kubernetes::tenant(tenant, world.url(), &target.url());
+        // A frozen pod keeps the locks of its open transactions for this long.
+        for connection in ["main", "state"] {
+            tenant["spec"]["postgres"][connection]["idle_timeout"] = "20s".into();
+        }
+        resources.push(tenant);
     }
     let mut sinks = Vec::new();
     for at in 0..usize::from(options.sinks) {

@@ -1,6 +1,7 @@
 //! `mz-wasm-sink pause`, `resume` and `restart`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mz_sink_runtime::{Failure, random_seed};
 use reqwest::Method;
@@ -10,6 +11,9 @@ use super::client::part;
 use super::{ProcessArguments, here, name, resolve_name};
 use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
+
+/// A little more than the default `limits.stop_within`.
+const PAUSE_WAIT: Duration = Duration::from_secs(25);
 
 /// Arguments of these commands.
 #[derive(clap::Args)]
@@ -42,8 +46,27 @@ pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
         stem.map(|stem| stem.to_string_lossy().into_owned())
             .ok_or(failure)
     })?;
-    let done = block_on(ask(place, &sink, action, &json!({})))?;
+    let done = block_on(async {
+        let done = ask(place, &sink, action, &json!({})).await?;
+        if action == "pause" {
+            await_pause(place, &sink).await;
+        }
+        Ok(done)
+    })?;
     output::print(&done)
+}
+
+/// Waits for the worker to stop, because the next command may need its dead-letter file.
+async fn await_pause(place: &ProcessArguments, sink: &str) {
+    let stopped = async {
+        while let Ok(found) = place.find(sink).await
+            && found.iter().any(|(_, it)| it.state != "paused")
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    // The pause was accepted, so it takes effect even after this.
+    let _ = tokio::time::timeout(PAUSE_WAIT, stopped).await;
 }
 
 /// The same with details, for a sink of this user on this machine. Returns what has happened.

@@ -9,6 +9,8 @@ use event_receiver::Received;
 
 use super::{FAST, Site, logged, until};
 
+const REJECTS: &str = "[sink]\nstatuses = { 422 = 'reject' }";
+
 /// The idempotency key and the body of a request.
 type Event = (String, String);
 
@@ -38,11 +40,10 @@ impl Site {
     }
 
     /// Replays everything into a healthy receiver, and returns what it gets.
-    async fn replayed(&self, sink: &str) -> Vec<Event> {
+    async fn replayed(&self) -> Vec<Event> {
         self.receiver.refuse(|_| None);
         let before = self.receiver.received().len();
-        self.command(&format!("dlq replay {sink}--all --yes"), 0)
-            .await;
+        self.command("dlq replay --all --yes", 0).await;
         self.receiver.received()[before..]
             .iter()
             .map(event)
@@ -50,12 +51,10 @@ impl Site {
     }
 
     /// Waits for a commit after the present.
-    async fn committed(&self, host: &mut Host, sink: &str) {
+    async fn committed(&self, host: &mut Host) {
         let present = self.control.frontier(super::ORDERS).unwrap().unwrap();
         until(host, async |_| {
-            let output = self.command(&format!("status {sink}--json"), 0).await;
-            let status: serde_json::Value =
-                serde_json::from_str(&output[output.find('{').unwrap()..]).unwrap();
+            let status = self.status().await;
             status["frontier"].as_str().map(|it| it.parse().unwrap()) > Some(present)
         })
         .await;
@@ -63,13 +62,15 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rejected_events_are_kept_without_a_file_and_replayed_as_they_were() {
+async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     let site = Site::new().await;
-    let (sink, refused) = (site.webhook() + " ", site.refuse_bad(422));
-    let run = format!("run {}", site.webhook());
+    site.init(&site.webhook(), "").await;
+    site.edit("dead_letter.path", "# dead_letter.path");
+    site.edit("[sink]", REJECTS);
+    let refused = site.refuse_bad(422);
     site.sql(&["UPDATE data.blue SET v = 'bad in a snapshot' WHERE k = 1"])
         .await;
-    let mut host = site.start(&run);
+    let mut host = site.start("run");
     logged(&mut host, "does not reach the target", 1).await;
     site.sql(&[
         "UPDATE data.blue SET v = 'good' WHERE k = 1",
@@ -82,11 +83,11 @@ async fn rejected_events_are_kept_without_a_file_and_replayed_as_they_were() {
     site.sql(&["UPDATE data.blue SET v = 'bad in a resync' WHERE k = 3"])
         .await;
     site.world.lose_history(super::ORDERS).await.unwrap();
-    let mut host = site.start(&run);
+    let mut host = site.start("run");
     logged(&mut host, "resynced", 1).await;
     terminate(host).await;
 
-    let replayed = site.replayed(&sink).await;
+    let replayed = site.replayed().await;
     assert_eq!(replayed.len(), 3);
     assert_eq!(BTreeSet::from_iter(replayed), *refused.lock().unwrap());
     let view = site.world.contents(super::ORDERS).await.unwrap();
@@ -106,10 +107,10 @@ async fn only_the_undelivered_events_of_a_skipped_batch_are_dead_letters() {
     site.sql(&[&format!("INSERT INTO data.blue VALUES {}", rows.join(","))])
         .await;
     logged(&mut host, "a batch was skipped", 1).await;
-    site.committed(&mut host, "").await;
+    site.committed(&mut host).await;
     terminate(host).await;
 
-    let replayed = site.replayed("").await;
+    let replayed = site.replayed().await;
     assert!(
         refused
             .lock()
@@ -130,18 +131,19 @@ async fn a_receiver_of_states_gets_the_current_row_and_a_requested_snapshot_is_n
         .await;
     site.init(&site.webhook(), "").await;
     site.edit("[sink]", "[sink]\nrequest_per = 'key'\nsnapshot = 'ignore'");
+    site.edit("[sink]", REJECTS);
     site.refuse_bad(422);
     let mut host = site.start("run");
-    site.committed(&mut host, "").await;
+    site.committed(&mut host).await;
     assert_eq!(site.new_events(), []);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
         .await;
     logged(&mut host, "does not reach the target", 1).await;
     site.sql(&["UPDATE data.blue SET v = 'good' WHERE k = 1"])
         .await;
-    site.committed(&mut host, "").await;
+    site.committed(&mut host).await;
     terminate(host).await;
-    let replayed = site.replayed("").await;
+    let replayed = site.replayed().await;
     assert!(matches!(&replayed[..], [(_, body)] if body.contains("good")));
 
     site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
@@ -163,17 +165,18 @@ async fn a_table_without_a_key_gets_the_counts_that_the_view_has_now() {
     fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
     let postgres = database.connect().await.unwrap();
     let mut host = site.start("run");
-    site.committed(&mut host, "").await;
+    site.committed(&mut host).await;
     for takes_snapshot in [true, false] {
-        let check = "ALTER TABLE orders ADD CONSTRAINT good CHECK (v <> 'bad') NOT VALID";
+        site.sql(&["DELETE FROM data.blue WHERE v = 'bad'"]).await;
+        site.committed(&mut host).await;
+        let check = "ALTER TABLE orders ADD CONSTRAINT good CHECK (v <> 'bad')";
         postgres.batch_execute(check).await.unwrap();
         for statement in [
-            "DELETE FROM data.blue WHERE v = 'bad'",
             "INSERT INTO data.blue VALUES (7, 'bad'), (7, 'bad'), (8, 'bad'), (9, 'bad')",
             "DELETE FROM data.blue WHERE k > 7",
         ] {
             site.sql(&[statement]).await;
-            site.committed(&mut host, "").await;
+            site.committed(&mut host).await;
         }
         let check = "ALTER TABLE orders DROP CONSTRAINT good";
         postgres.batch_execute(check).await.unwrap();
@@ -181,9 +184,9 @@ async fn a_table_without_a_key_gets_the_counts_that_the_view_has_now() {
         if takes_snapshot {
             site.command("resnapshot --yes", 0).await;
         }
-        site.committed(&mut host, "").await;
+        site.committed(&mut host).await;
         terminate(host).await;
-        site.replayed("").await;
+        site.replayed().await;
         let rows =
             "SELECT string_agg(k || 'x' || mz_count, ' ' ORDER BY k) FROM orders WHERE k > 5";
         let rows: String = postgres.query_one(rows, &[]).await.unwrap().get(0);

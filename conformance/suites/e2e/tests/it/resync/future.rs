@@ -65,7 +65,7 @@ async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
     site.recreate(CONSTANT).await;
     site.init(&site.turbopuffer(), "").await;
     let mut host = site.start("run");
-    site.settled(&mut host).await;
+    logged(&mut host, "can never change", 1).await;
     for version in VERSIONS {
         // This gives the rows of a scheduled view timestamps in the future.
         site.command("resnapshot --yes", 0).await;

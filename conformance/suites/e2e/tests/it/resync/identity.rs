@@ -28,7 +28,9 @@ async fn another_environment_changes_nothing_until_it_is_accepted() {
         "retire --yes",
         "check",
     ] {
-        let output = staging.command(command, 1).await;
+        // `verify` keeps exit code 1 for differences.
+        let code = if command.starts_with("verify") { 3 } else { 1 };
+        let output = staging.command(command, code).await;
         assert!(output.contains("--accept-environment"), "{output}");
     }
     assert_eq!(production.status().await["epoch"], 1);
