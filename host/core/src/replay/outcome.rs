@@ -30,11 +30,11 @@ pub struct Replayed {
 /// A row that the sink refused again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    view: u32,
+    pub(super) view: u32,
     /// Its key (upsert), or its possible ids (diff).
-    names: Vec<String>,
-    has_null_key: bool,
-    is_delete: bool,
+    pub(super) names: Vec<String>,
+    pub(super) has_null_key: bool,
+    pub(super) is_delete: bool,
 }
 
 impl Refusal {

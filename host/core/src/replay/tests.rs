@@ -306,3 +306,52 @@ fn a_replay_takes_an_epoch_and_leaves_the_frontier() {
     let error = Writes::new(&stored, &before, "new", 1).unwrap_err();
     assert_eq!(error, ReplayError::NothingCommitted);
 }
+
+#[test]
+fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
+    use crate::decode::tests::difference;
+    let view = view(TYPES);
+    let mut found = Checkpoint {
+        format: FORMAT,
+        sink_id: "s".into(),
+        epoch: 1,
+        nonce: "n".into(),
+        generation: 2,
+        frontier: Some(100),
+        component: "c".into(),
+        views: Vec::new(),
+    };
+    Annotations::update(&mut found, |it| {
+        it.snapshots.insert(view.name.clone(), 20);
+    });
+    // Key 1 was in the snapshot, 2 is missing once, 3 was deleted since, and 4 was not deleted.
+    let kept = [(10, 1, 1), (30, 1, 2), (31, 1, 3), (32, -1, 4)];
+    let kept = kept.map(|(time, diff, key)| difference(time, diff, key, "v"));
+    let [key, value] = [0, 1].map(|column| &view.columns[column].name);
+    let page = serde_json::json!([1, 2, 4].map(|k| serde_json::json!({ key: k, value: "v" })));
+    for page in [None, Some(page.to_string())] {
+        let entries = letters(Envelope::Diff, &kept);
+        let mut replay = CountedReplay::new(&found, 0, &view, page.as_deref(), entries).unwrap();
+        assert_eq!(replay.reads_target(), page.is_some());
+        replay.accept_page(page.as_deref().unwrap_or("[]")).unwrap();
+        let decoder = decoder_for(TYPES, Envelope::Diff);
+        for row in [
+            progress(99),
+            difference(99, 1, 1, "v"),
+            difference(99, 2, 2, "v"),
+        ] {
+            replay.accept(&decoder, &row).unwrap();
+        }
+        let mut replayed = replay.finish().unwrap();
+        let v = || Some("v".to_owned());
+        let expected = [(30, Op::Put, 2, v()), (32, Op::Delete, 4, v())];
+        assert_eq!(written(&replayed), expected);
+        let refusal = Refusal::new("s", &view, Envelope::Diff, &replayed.rows[0], 0);
+        replayed.refuse(&refusal);
+        let stays = replayed.entries.iter().map(|entry| replayed.stays(entry));
+        assert_eq!(
+            Vec::from_iter(stays),
+            [None, Some(Stays::Refused), None, None]
+        );
+    }
+}

@@ -12,6 +12,9 @@ use super::{ProcessArguments, here, name, resolve_name};
 use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
 
+/// The states in which a sink has a worker.
+const WORKING: [&str; 4] = ["starting", "snapshot", "running", "standing-by"];
+
 /// A little more than the default `limits.stop_within`.
 const PAUSE_WAIT: Duration = Duration::from_secs(25);
 
@@ -60,7 +63,9 @@ pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
 async fn await_pause(place: &ProcessArguments, sink: &str) {
     let stopped = async {
         while let Ok(found) = place.find(sink).await
-            && found.iter().any(|(_, it)| it.state != "paused")
+            && found
+                .iter()
+                .any(|(_, it)| WORKING.contains(&it.state.as_str()))
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
