@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{
-    Batch, Context, Description, Envelope, Error, Guarantee, Op, Result, Retire, Sink, View,
+    Batch, Context, Description, Envelope, Error, Guarantee, Log, Op, Result, Retire, Sink, View,
     json_rows,
 };
-use redis_fence::{Action, KEY_PREFIX, Operation, Store, Write, acl_pattern};
+use redis_fence::{Action, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -73,9 +73,10 @@ impl Settings {
 pub struct StreamsSink<H> {
     store: Store<H>,
     context: Context<Settings>,
+    streams: Vec<Pattern>,
 }
 
-impl<H: Redis> Sink for StreamsSink<H> {
+impl<H: Redis + Log> Sink for StreamsSink<H> {
     type Host = H;
     type Config = Settings;
 
@@ -110,13 +111,20 @@ impl<H: Redis> Sink for StreamsSink<H> {
                 view.name
             ));
         }
-        let keys = views
-            .iter()
-            .map(|view| format!("~{}", acl_pattern(settings.stream(view))));
+        let stream = |view: &View| Pattern::stream(&view.name, settings.stream(view));
+        let streams = Vec::from_iter(views.iter().map(stream));
+        let keys = streams.iter().map(Pattern::acl_rule);
         let rules = keys.chain(["+type".into(), "+xadd".into()]).collect();
         let mut store = Store::open(host, settings.connection.clone(), &context.sink_id, rules)?;
         let checkpoint = store.checkpoint()?;
-        Ok((Self { store, context }, checkpoint))
+        Ok((
+            Self {
+                store,
+                context,
+                streams,
+            },
+            checkpoint,
+        ))
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
@@ -129,13 +137,24 @@ impl<H: Redis> Sink for StreamsSink<H> {
             config: settings,
             views,
         } = &self.context;
-        let snapshots = batch.info().snapshot_of;
+        let info = batch.info();
+        let snapshots = info.snapshot_of;
         let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
         let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
         let trim = settings
             .max_length
             .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
         let mut write = Write::begin(&mut self.store, expected, next)?;
+        // An operator's command must succeed even if another sink owns a stream, or this one could not be retired.
+        let is_command = info.rows == 0 && info.lower == info.upper && snapshots.is_empty();
+        if !is_command && !write.store.holds(&self.streams)? {
+            let claim = Claim {
+                patterns: &self.streams,
+                snapshots: &[],
+                takes_over: false,
+            };
+            write.claim(&claim, |_, _, _| Ok(()))?;
+        }
         while let Some(chunk) = batch.next_json(PULL_BYTES)? {
             for row in json_rows(&chunk)? {
                 let (view, is_snapshot) =
@@ -195,7 +214,7 @@ impl<H: Redis> Sink for StreamsSink<H> {
 }
 
 /// Streams stay, because their consumers may not have read them yet.
-impl<H: Redis> Retire for StreamsSink<H> {
+impl<H: Redis + Log> Retire for StreamsSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }

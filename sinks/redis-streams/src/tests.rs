@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use mz_sink_guest::redis::{Command, RedisError, Reply};
 use mz_sink_guest::testing::JsonBatch;
-use mz_sink_guest::{Column, ColumnType};
+use mz_sink_guest::{Column, ColumnType, Level};
 
 use super::*;
 
@@ -16,8 +16,9 @@ impl Redis for &Recorder {
     fn pipeline(&self, _: &str, commands: Vec<Command>) -> Result<Vec<Reply>, RedisError> {
         let reply = |Command(words): Command| {
             let text = |word| String::from_utf8(word).expect("UTF-8");
+            let status = if words[0] == b"SCAN" { "0" } else { "ok" };
             self.0.replace(words.into_iter().map(text).collect());
-            Reply::Array(vec![Reply::Bytes("ok".into())])
+            Reply::Array(vec![Reply::Bytes(status.into())])
         };
         Ok(commands.into_iter().map(reply).collect())
     }
@@ -31,6 +32,10 @@ impl Redis for &Recorder {
     }
 
     fn declare_acl(&self, _: &str, _: &[String]) {}
+}
+
+impl Log for &Recorder {
+    fn log(&self, _: Level, _: &str, _: &[(&str, &str)]) {}
 }
 
 /// Writes a put in one view and a delete in another, and returns the fields of the entries.

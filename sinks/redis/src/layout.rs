@@ -2,11 +2,9 @@
 
 use mz_sink_guest::{Chunk, ColumnType, Error, Result, ValueRef, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use redis_fence::Action;
+use redis_fence::{Action, Pattern, Shape, split_template};
 
-use crate::pattern::{self, Pattern};
 use crate::settings::{RowFormat, Settings, ViewSettings};
-use crate::shape::Shape;
 use crate::value::Codec;
 
 /// In a default prefix, so that those of the views `a` and `a:b` do not overlap.
@@ -81,7 +79,7 @@ impl Layout {
         let column = |wanted: &str| view.columns.iter().position(|column| column.name == wanted);
         let (literals, key_columns) = if let Some(template) = &settings.key {
             let (literals, names) =
-                pattern::split(template).map_err(|message| wrong("key", message))?;
+                split_template(template).map_err(|message| wrong("key", message))?;
             let columns: Vec<_> = names.iter().filter_map(|name| column(name)).collect();
             if names.len() != view.key.len() || !view.key.iter().all(|key| columns.contains(key)) {
                 let key: Vec<_> = view

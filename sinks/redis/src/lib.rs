@@ -5,13 +5,11 @@
 //!   snapshot: claim the patterns ─> write the rows in place ─> sweep the keys that were not written
 //! ```
 //!
-//! The sink owns the keys that match its patterns, and touches no others.
+//! The sink owns the keys that match its patterns, and touches no others. No two sinks own the same key.
 
 mod layout;
-mod pattern;
 mod read_back;
 mod settings;
-mod shape;
 mod sink;
 mod sweep;
 mod value;

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use mz_sink_guest::json::push_text;
 use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result};
+use redis_fence::{Cursor, SCAN_COUNT};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::layout::{Format, Layout};
 use crate::settings::RowFormat;
 use crate::sink::RedisSink;
-use crate::sweep::{self, Cursor, SCAN_COUNT};
+use crate::sweep;
 
 /// Stands for every value of a key that has another type or no JSON object, so that the row differs.
 const UNREADABLE: &[u8] = b"(unreadable)";

@@ -61,7 +61,7 @@ pub(crate) enum ExistingKeys {
     /// Stop.
     #[default]
     Refuse,
-    /// Overwrite or delete them.
+    /// Overwrite or delete them, and stop a sink that owns them.
     Replace,
 }
 

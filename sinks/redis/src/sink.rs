@@ -5,10 +5,9 @@ use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Level, Log, Op, Result, Retire, Sink, StoredView,
 };
-use redis_fence::{Action, Operation, Store, Write};
+use redis_fence::{Action, Claim, Operation, Pattern, Store, Write};
 
 use crate::layout::{self, Format, Layout, TOO_LARGE};
-use crate::pattern::Pattern;
 use crate::settings::{ExistingKeys, RowFormat, Settings};
 use crate::sweep::{WrittenKeys, any_key, sweep};
 
@@ -32,7 +31,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
     fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
         let settings = context.config;
         let layouts = layout::layouts(&settings, context.views)?;
-        let mut rules = vec!["+scan".to_owned()];
+        let mut rules = Vec::new();
         for layout in &layouts {
             let is_hash = layout.format == Format::Row(RowFormat::Hash);
             rules.extend(
@@ -70,7 +69,14 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
             .into_iter()
             .map(|(_, layout)| &layout.pattern)
             .collect();
-        let mut owned = owned(&self.store)?;
+        // An operator's command must succeed even if another sink has taken over, or this one could not be retired.
+        if info.rows == 0 && info.lower == info.upper && snapshots.is_empty() {
+            let mut write = Write::begin(&mut self.store, expected, next)?;
+            write.detect_loss()?;
+            return write.commit(next, None);
+        }
+        let patterns = Vec::from_iter(self.layouts.iter().map(|layout| layout.pattern.clone()));
+        let mut owned = self.store.owner()?.owned;
         // The keys of a removed view go one write after its entry in the checkpoint. Until then, a worker that
         // still writes it may win.
         let is_removed = |pattern: &Pattern| {
@@ -88,15 +94,23 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
         let reshapes = !snapshots.is_empty() || owned.iter().any(is_removed);
 
         let mut write = Write::begin(&mut self.store, expected, next)?;
+        if reshapes || !write.store.holds(&patterns)? {
+            let claim = Claim {
+                patterns: &patterns,
+                snapshots: &snapshots,
+                takes_over: self.settings.existing_keys == ExistingKeys::Replace,
+            };
+            write.claim(&claim, |store, pattern, owned| {
+                if claim.takes_over || !snapshots.contains(&pattern) {
+                    return Ok(());
+                }
+                refuse_existing_keys(store, pattern, owned)
+            })?;
+            owned = write.store.owner()?.owned;
+        }
         let mut stale = Vec::new();
         if reshapes {
             write.fence_all_slots()?;
-            claim(
-                &mut write,
-                &mut owned,
-                &snapshots,
-                self.settings.existing_keys,
-            )?;
             for pattern in owned.iter().filter(|pattern| is_replaced(pattern)) {
                 if any_key(write.store, pattern, |_| true)? {
                     stale.push(pattern.clone());
@@ -132,13 +146,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
         }
         owned.retain(|pattern| !is_replaced(pattern) || snapshots.contains(&pattern));
         write.detect_loss()?;
-        write.commit(
-            next,
-            reshapes
-                .then(|| serde_json::to_string(&owned))
-                .transpose()?
-                .as_deref(),
-        )?;
+        write.commit(next, reshapes.then_some(&owned))?;
         for pattern in stale.iter().filter(|pattern| {
             self.layouts
                 .iter()
@@ -155,54 +163,21 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
     }
 }
 
-/// The patterns under which the sink may have written keys.
-fn owned<H>(store: &Store<H>) -> Result<Vec<Pattern>> {
-    Ok(serde_json::from_str(
-        store.owned.as_deref().unwrap_or("[]"),
-    )?)
-}
-
-/// Records the patterns before their first key is written.
-fn claim(
-    write: &mut Write<impl Redis>,
-    owned: &mut Vec<Pattern>,
-    wanted: &[&Pattern],
-    existing: ExistingKeys,
-) -> Result {
-    if write.store.owned.is_none() {
-        for copy in write.store.copies_of_owned()? {
-            for pattern in serde_json::from_str::<Vec<Pattern>>(&copy)? {
-                if !owned.contains(&pattern) {
-                    owned.push(pattern);
-                }
-            }
-        }
+/// Fails if a new pattern matches keys that the sink has not written.
+fn refuse_existing_keys(store: &Store<impl Redis>, pattern: &Pattern, owned: &[Pattern]) -> Result {
+    if !any_key(store, pattern, |key| {
+        !owned.iter().any(|own| own.matches(key))
+    })? {
+        return Ok(());
     }
-    let new: Vec<_> = wanted
-        .iter()
-        .copied()
-        .filter(|pattern| !owned.contains(pattern))
-        .collect();
-    for pattern in &new {
-        if existing == ExistingKeys::Refuse
-            && any_key(write.store, pattern, |key| {
-                !owned.iter().any(|own| own.matches(key))
-            })?
-        {
-            // They may be those of a successor.
-            write.check_fence()?;
-            let (view, glob) = (&pattern.view, pattern.glob());
-            return Err(Error::permanent(
-                "keys-exist",
-                format!(
-                    "Redis has keys like `{glob}` that this sink has not written; choose another sink.views.{view}.key, or set \
-                     sink.existing_keys = \"replace\" to overwrite and delete them"
-                ),
-            ));
-        }
-    }
-    owned.extend(new.into_iter().cloned());
-    write.claim_keys(&serde_json::to_string(owned)?)
+    let (view, glob) = (&pattern.view, pattern.glob());
+    Err(Error::permanent(
+        "keys-exist",
+        format!(
+            "Redis has keys like `{glob}` that this sink has not written; choose another sink.views.{view}.key, or set \
+             sink.existing_keys = \"replace\" to overwrite and delete them"
+        ),
+    ))
 }
 
 fn write_rows(
@@ -263,18 +238,27 @@ fn collect_keys(batch: &mut impl Batch, layouts: &[Layout], written: &mut Writte
 
 impl<H: Redis + Log> Retire for RedisSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>> {
-        Ok(owned(&self.store)?
-            .iter()
-            .map(|pattern| format!("keys {}", pattern.glob()))
-            .collect())
+        let (owned, foreign) = self.store.removable(false)?;
+        let describe = |pattern: &Pattern| {
+            let is_shared = foreign.iter().any(|other| !other.is_disjoint(pattern));
+            let exception = if is_shared {
+                ", except those of another sink"
+            } else {
+                ""
+            };
+            format!("keys {}{exception}", pattern.glob())
+        };
+        Ok(owned.iter().map(describe).collect())
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
         if !keep_data {
-            let owned = owned(&self.store)?;
+            let (owned, foreign) = self.store.removable(true)?;
             let mut write = Write::begin(&mut self.store, Some(expected), expected)?;
-            sweep(&mut write, &owned, |_| false)?;
-            write.flush()?;
+            sweep(&mut write, &owned, |key| {
+                foreign.iter().any(|other| other.matches(key))
+            })?;
+            write.confirm()?;
         }
         self.store.retire(expected)
     }

@@ -3,19 +3,11 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use mz_sink_guest::Result;
-use mz_sink_guest::redis::{Command, Redis, Reply};
-use redis_fence::{Action, Operation, Store, Write};
-
-use crate::pattern::Pattern;
-
-/// How many keys the server examines in one SCAN.
-pub(crate) const SCAN_COUNT: usize = 1000;
+use mz_sink_guest::redis::Redis;
+use redis_fence::{Action, Cursor, Operation, Pattern, SCAN_COUNT, Store, Write};
 
 /// The digests of this many keys take 64 MiB. A larger snapshot is swept in several passes.
 const KEYS_PER_PASS: u64 = 8 << 20;
-
-/// The position of a SCAN; `None` at its end.
-pub(crate) type Cursor = Option<String>;
 
 pub(crate) fn start() -> Cursor {
     Some("0".into())
@@ -28,25 +20,11 @@ pub(crate) fn scan(
     cursor: &mut Cursor,
     count: usize,
 ) -> Result<Option<Vec<Vec<u8>>>> {
-    let Some(at) = cursor.take() else {
-        return Ok(None);
-    };
-    let command = Command::new("SCAN").args([
-        at,
-        "MATCH".into(),
-        pattern.glob(),
-        "COUNT".into(),
-        count.to_string(),
-    ]);
-    let mut page = store.read(command)?.into_array().into_iter();
-    *cursor = page
-        .next()
-        .and_then(Reply::into_text)
-        .filter(|next| next != "0");
-    let keys = page
-        .flat_map(Reply::into_array)
-        .filter_map(Reply::into_bytes);
-    Ok(Some(keys.filter(|key| pattern.matches(key)).collect()))
+    let mut keys = store.scan(&pattern.glob(), cursor, count)?;
+    if let Some(keys) = &mut keys {
+        keys.retain(|key| pattern.matches(key));
+    }
+    Ok(keys)
 }
 
 /// Whether a key of the pattern satisfies `is_wanted`.

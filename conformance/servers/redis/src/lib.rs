@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs a server until standard input ends.
 const GUARD: &str = r#"("$@"; echo exited) & read -r _; kill -9 "$(cat pid)"; wait"#;
 
+const CLUSTER_NODE: [&str; 2] = ["cluster-enabled yes", "cluster-port {port}"];
+
 /// A running server.
 pub struct Server {
     /// Its port for plain connections.
@@ -75,17 +77,12 @@ impl Server {
             ("2", ["5461", "10922"]),
             ("3", ["10923", "16383"]),
         ] {
-            let node = Self::start(&["cluster-enabled yes", "cluster-port {port}"]).await?;
+            let node = Self::start(&CLUSTER_NODE).await?;
             node.query::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", epoch])
                 .await?;
             node.query::<()>(&["CLUSTER", "ADDSLOTSRANGE", first, last])
                 .await?;
-            let bus = node.setting("cluster-port").await?;
-            for other in &nodes {
-                other
-                    .query::<()>(&["CLUSTER", "MEET", "127.0.0.1", &node.port.to_string(), &bus])
-                    .await?;
-            }
+            node.join(&nodes).await?;
             nodes.push(node);
         }
         for node in &nodes {
@@ -93,6 +90,36 @@ impl Server {
                 .await?;
         }
         Ok(nodes)
+    }
+
+    /// Adds a replica of `primary` to a cluster.
+    ///
+    /// # Errors
+    /// Returns an error if it does not synchronize.
+    pub async fn cluster_replica(nodes: &[Self], primary: &Self) -> Result<Self> {
+        let replica = Self::start(&CLUSTER_NODE).await?;
+        replica.join(nodes).await?;
+        replica
+            .wait_for(&["CLUSTER", "INFO"], "cluster_state:ok")
+            .await?;
+        let id: String = primary.query(&["CLUSTER", "MYID"]).await?;
+        replica
+            .wait_for(&["CLUSTER", "REPLICATE", &id], "OK")
+            .await?;
+        replica
+            .wait_for(&["INFO", "replication"], "master_link_status:up")
+            .await?;
+        Ok(replica)
+    }
+
+    async fn join(&self, nodes: &[Self]) -> Result<()> {
+        let (port, bus) = (self.port.to_string(), self.setting("cluster-port").await?);
+        for other in nodes {
+            other
+                .query::<()>(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus])
+                .await?;
+        }
+        Ok(())
     }
 
     /// Kills the server if it runs, and starts it again on the same port, without its data.

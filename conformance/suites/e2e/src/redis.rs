@@ -110,10 +110,14 @@ url = '{}'
     /// # Errors
     /// Returns an error if the checkpoint is damaged.
     pub async fn frontier(&self) -> Result<u64> {
+        self.frontier_in(STATE_KEY).await
+    }
+
+    async fn frontier_in(&self, state: &str) -> Result<u64> {
         for node in &self.nodes {
             // Other nodes of a cluster redirect.
             if let Ok(Some(text)) = node
-                .query::<Option<String>>(&["HGET", STATE_KEY, "checkpoint"])
+                .query::<Option<String>>(&["HGET", state, "checkpoint"])
                 .await
             {
                 return Ok(serde_json::from_str::<Value>(&text)?["frontier"]
@@ -130,8 +134,24 @@ url = '{}'
     /// # Errors
     /// Returns an error if that takes too long, or the program ends.
     pub async fn committed(&self, table: &Table, host: &mut Host) -> Result<()> {
-        let (time, started) = (self.world.now(table).await?, Instant::now());
-        while self.frontier().await? <= time {
+        self.committed_in(STATE_KEY, table, host).await
+    }
+
+    /// [`Self::committed`] for the sink whose state has this key.
+    ///
+    /// # Errors
+    /// Returns an error if that takes too long, or the program ends.
+    pub async fn committed_in(&self, state: &str, table: &Table, host: &mut Host) -> Result<()> {
+        self.passed(state, self.world.now(table).await?, host).await
+    }
+
+    /// Waits until the frontier in the key `state` is beyond `time`.
+    ///
+    /// # Errors
+    /// Returns an error if that takes too long, or the program ends.
+    pub async fn passed(&self, state: &str, time: u64, host: &mut Host) -> Result<()> {
+        let started = Instant::now();
+        while self.frontier_in(state).await? <= time {
             ensure!(
                 host.runs()? && started.elapsed() < PATIENCE,
                 "{time} is not committed:\n{}",

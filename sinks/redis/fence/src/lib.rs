@@ -1,4 +1,4 @@
-//! A checkpoint in Redis, and writes that it fences. Both Redis sinks use it.
+//! A checkpoint in Redis, the keys that its sink owns, and fenced writes. Both Redis sinks use it.
 //!
 //! A write is cut into pieces, so that no script blocks the server for long.
 //!
@@ -7,20 +7,29 @@
 //!                each is one script, which runs only if the checkpoint is the expected one and the
 //!                previous piece was this attempt's
 //!
-//!  cluster       ticket ─> pieces, as one script for each slot ─> probes ─> checkpoint
+//!  cluster       ticket ─> pieces, as one script for each slot ─> probes ─> confirmation ─> checkpoint
 //!                the checkpoint's node issues increasing tickets, and a slot refuses any below the
-//!                highest that it has seen
+//!                highest that it has seen; the confirmation finds pieces that a failover has lost
 //! ```
 //!
 //! Redis does not roll back a script that fails. So each one checks everything before its first write, and
 //! stores the checkpoint last. Its first write allocates, because Redis enforces `maxmemory` only there.
 //! Scripts are sent whole, so a flushed script cache does not matter.
 
+mod claim;
 mod operation;
+mod overlap;
+mod ownership;
+mod pattern;
+mod shape;
 mod slots;
 mod store;
 mod write;
 
+pub use claim::Claim;
 pub use operation::{Action, Operation};
-pub use store::{KEY_PREFIX, Store, acl_pattern};
+pub use ownership::Owner;
+pub use pattern::{Pattern, split_template};
+pub use shape::Shape;
+pub use store::{Cursor, KEY_PREFIX, SCAN_COUNT, Store};
 pub use write::Write;

@@ -1,11 +1,11 @@
 //! The sink's state in Redis: one hash with its checkpoint and what it owns.
 
-use std::collections::BTreeSet;
-
 use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::{Error, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use crate::claim::displaced;
+use crate::ownership::Record;
 use crate::slots::{self, SLOTS, Tags};
 
 /// The keys of the sinks' own begin with this.
@@ -20,11 +20,66 @@ const RETIRE: &str = concat!(
 );
 
 /// The commands that every Redis sink needs.
-const COMMANDS: [&str; 5] = ["+eval", "+hmget", "+hset", "+unlink", "+expire"];
+const COMMANDS: [&str; 6] = ["+eval", "+hmget", "+hset", "+scan", "+unlink", "+expire"];
 const CLUSTER_COMMANDS: [&str; 4] = ["+get", "+set", "+time", "+hdel"];
+
+/// The ACL rule for reading what other sinks own.
+pub(crate) const READ_PEERS: &str = "%R~mz-wasm-sink:*";
+
+/// How many keys the server examines in one SCAN.
+pub const SCAN_COUNT: usize = 1000;
+
+/// The position of a SCAN; `None` at its end.
+pub type Cursor = Option<String>;
 
 /// Commands in one call, for work on every slot.
 pub(crate) const SLOTS_PER_CALL: usize = 1024;
+
+/// The key of a sink's state. `id` is escaped.
+pub(crate) fn state_key(id: &str) -> String {
+    format!("{KEY_PREFIX}{id}")
+}
+
+/// Fields of a sink's state.
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    pub checkpoint: Option<String>,
+    /// The patterns of its rows, as JSON.
+    pub owned: Option<String>,
+    /// A [`Record`], as JSON.
+    pub ownership: Option<String>,
+    /// Changes whenever another sink writes to this state.
+    pub takeovers: Option<String>,
+}
+
+impl State {
+    pub(crate) fn query(id: &str) -> Command {
+        Command::new("HMGET").arg(state_key(id)).args([
+            "checkpoint",
+            "owned",
+            "ownership",
+            "takeovers",
+        ])
+    }
+
+    pub(crate) fn of(reply: Reply) -> Self {
+        let mut fields = reply.into_array().into_iter().map(Reply::into_text);
+        Self {
+            checkpoint: fields.next().flatten(),
+            owned: fields.next().flatten(),
+            ownership: fields.next().flatten(),
+            takeovers: fields.next().flatten(),
+        }
+    }
+
+    /// Takes over what `lua/piece.lua` or `lua/refresh.lua` has returned.
+    pub(crate) fn update(&mut self, reply: Reply) -> Result {
+        let mut fields = outcome(reply)?.into_iter();
+        self.owned = fields.next().flatten();
+        self.ownership = fields.next().flatten();
+        Ok(())
+    }
+}
 
 /// The place of one sink in Redis.
 pub struct Store<H> {
@@ -32,9 +87,13 @@ pub struct Store<H> {
     pub host: H,
     /// The name of the connection.
     pub connection: String,
-    /// What the sink has recorded about the keys that it owns, as of the last call.
-    pub owned: Option<String>,
+    /// The escaped sink id.
+    pub(crate) id: String,
     pub(crate) key: String,
+    /// As of the last call.
+    pub(crate) state: State,
+    /// Whether a claim has succeeded, perhaps without access to the other sinks.
+    pub(crate) has_claimed: bool,
     /// Only in a cluster.
     pub(crate) tags: Option<Tags>,
 }
@@ -47,8 +106,9 @@ impl<H: Redis> Store<H> {
         sink_id: &str,
         mut rules: Vec<String>,
     ) -> Result<Self> {
-        let key = format!("{KEY_PREFIX}{}", utf8_percent_encode(sink_id, ESCAPED));
-        rules.push(format!("~{key}"));
+        let id = utf8_percent_encode(sink_id, ESCAPED).to_string();
+        let key = state_key(&id);
+        rules.extend([format!("~{key}"), READ_PEERS.into()]);
         rules.extend(COMMANDS.map(String::from));
         let is_cluster = host.is_cluster(&connection);
         if is_cluster == Ok(true) {
@@ -62,23 +122,48 @@ impl<H: Redis> Store<H> {
         Ok(Self {
             host,
             connection,
-            owned: None,
+            id,
             key,
+            state: State::default(),
+            has_claimed: false,
             tags,
         })
     }
 
-    /// Reads the checkpoint, and [`Self::owned`].
+    /// Reads the checkpoint, and what [`Self::owner`] returns.
     pub fn checkpoint(&mut self) -> Result<Option<String>> {
-        let reply = self.read(
-            Command::new("HMGET")
-                .arg(&*self.key)
-                .args(["checkpoint", "owned"]),
-        )?;
-        let mut fields = reply.into_array().into_iter().map(Reply::into_text);
-        let checkpoint = fields.next().flatten();
-        self.owned = fields.next().flatten();
-        Ok(checkpoint)
+        self.state = State::of(self.read(State::query(&self.id))?);
+        Ok(self.state.checkpoint.clone())
+    }
+
+    /// The next keys that match `glob`, perhaps none; `None` at the end.
+    pub fn scan(
+        &self,
+        glob: &str,
+        cursor: &mut Cursor,
+        count: usize,
+    ) -> Result<Option<Vec<Vec<u8>>>> {
+        let Some(at) = cursor.take() else {
+            return Ok(None);
+        };
+        let command = Command::new("SCAN").args([&*at, "MATCH", glob, "COUNT", &count.to_string()]);
+        let mut page = self.read(command)?.into_array().into_iter();
+        *cursor = page
+            .next()
+            .and_then(Reply::into_text)
+            .filter(|next| next != "0");
+        let keys = page.flat_map(Reply::into_array);
+        Ok(Some(keys.filter_map(Reply::into_bytes).collect()))
+    }
+
+    /// A script that begins with `lua/guard.lua`, and so runs only if the checkpoint is `expected` and no other
+    /// sink has taken over since the state was read.
+    pub(crate) fn guarded(&self, script: &str, expected: &str) -> Command {
+        Command::eval(script, vec![self.key.clone().into()]).args([expected, self.takeovers()])
+    }
+
+    pub(crate) fn takeovers(&self) -> &str {
+        self.state.takeovers.as_deref().unwrap_or_default()
     }
 
     /// Runs a command that does not commit.
@@ -88,26 +173,19 @@ impl<H: Redis> Store<H> {
 
     /// Runs commands that do not commit, so an unknown outcome is only a reason to retry.
     pub(crate) fn send(&self, commands: Vec<Command>) -> Result<Vec<Reply>> {
-        let replies =
-            self.host
-                .pipeline(&self.connection, commands)
-                .map_err(|error| match error.into() {
-                    Error::Unknown(failure) => Error::Retryable(failure),
-                    other => other,
-                })?;
-        Reply::all_checked(replies)
+        Reply::all_checked(self.send_unchecked(commands)?)
     }
 
-    /// The copies of [`Self::owned`] in a cluster, whose other primaries keep their keys if the one with the
-    /// state loses its own.
-    pub fn copies_of_owned(&self) -> Result<BTreeSet<String>> {
-        let keys = self.copy_keys().into_iter();
-        let replies = self.send(keys.map(|key| Command::new("GET").arg(key)).collect())?;
-        Ok(replies.into_iter().filter_map(Reply::into_text).collect())
+    pub(crate) fn send_unchecked(&self, commands: Vec<Command>) -> Result<Vec<Reply>> {
+        let replies = self.host.pipeline(&self.connection, commands);
+        replies.map_err(|error| match error.into() {
+            Error::Unknown(failure) => Error::Retryable(failure),
+            other => other,
+        })
     }
 
-    pub(crate) fn store_copies(&self, owned: &str) -> Result {
-        let keys = self.copy_keys().into_iter();
+    pub(crate) fn store_copies(&self, id: &str, owned: &str) -> Result {
+        let keys = self.copy_keys(id).into_iter();
         self.send(
             keys.map(|key| Command::new("SET").arg(key).arg(owned))
                 .collect(),
@@ -115,10 +193,11 @@ impl<H: Redis> Store<H> {
         .map(drop)
     }
 
-    fn copy_keys(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn copy_keys(&self, id: &str) -> Vec<Vec<u8>> {
+        let state = state_key(id);
         let keys = |tags: &Tags| {
             slots::probed()
-                .map(|slot| tags.key(&self.key, "owner", slot))
+                .map(|slot| tags.key(&state, "owner", slot))
                 .collect()
         };
         self.tags.as_ref().map(keys).unwrap_or_default()
@@ -139,7 +218,7 @@ impl<H: Redis> Store<H> {
                 self.send(commands.into())?;
             }
         }
-        let command = Command::eval(RETIRE, vec![self.key.clone().into()]).arg(expected);
+        let command = self.guarded(RETIRE, expected);
         outcome(self.host.command(&self.connection, command)?.checked()?).map(drop)
     }
 }
@@ -154,10 +233,15 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
             "retired",
             "this sink was retired while it was running; start it again for a new snapshot",
         ),
-        Some("superseded") => Error::retryable(
-            "superseded",
-            "another attempt has written in between, or Redis has lost part of this one",
-        ),
+        Some("displaced") => {
+            let record = values.next().flatten().unwrap_or_default();
+            let record: Record = serde_json::from_str(&record).unwrap_or_default();
+            record
+                .displaced_by
+                .as_deref()
+                .map_or_else(superseded, displaced)
+        }
+        Some("superseded") => superseded(),
         Some("wrong-type") => Error::permanent(
             "not-a-stream",
             "the key of a stream holds another type; delete it, or choose another name in sink.streams",
@@ -166,17 +250,9 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
     })
 }
 
-/// A literal as part of an ACL key pattern, which cannot have spaces.
-pub fn acl_pattern(literal: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"*?[]\\'\"".contains(&byte);
-    literal
-        .bytes()
-        .map(|byte| {
-            if is_plain(byte) {
-                char::from(byte)
-            } else {
-                '?'
-            }
-        })
-        .collect()
+pub(crate) fn superseded() -> Error {
+    Error::retryable(
+        "superseded",
+        "another attempt has written in between, or Redis has lost part of this one",
+    )
 }

@@ -7,8 +7,10 @@ use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::{Error, Result};
 
 use crate::operation::{self, Operation};
+use crate::ownership::Record;
+use crate::pattern::Pattern;
 use crate::slots::{self, SLOTS};
-use crate::store::{SLOTS_PER_CALL, Store, outcome};
+use crate::store::{SLOTS_PER_CALL, Store, outcome, state_key, superseded};
 
 /// The limits of a piece, which keep its script at a few milliseconds. The first allows 1,000 strings.
 const PIECE_WORDS: usize = 2000;
@@ -22,6 +24,10 @@ const PIECE: &str = concat!(
 const TICKET: &str = concat!(
     include_str!("lua/guard.lua"),
     include_str!("lua/ticket.lua")
+);
+const REFRESH: &str = concat!(
+    include_str!("lua/guard.lua"),
+    include_str!("lua/refresh.lua")
 );
 const SLOT: &str = concat!(include_str!("lua/apply.lua"), include_str!("lua/slot.lua"));
 const PROBE: &str = include_str!("lua/probe.lua");
@@ -42,6 +48,8 @@ pub struct Write<'a, H> {
     /// What the last piece has stored as its token; empty before the first.
     previous: String,
     pieces: u64,
+    /// In a cluster, the last piece that had operations in each slot.
+    written: BTreeMap<u16, u64>,
     /// Whether it has had an operation, or a snapshot.
     has_changes: bool,
     pending: Vec<Operation>,
@@ -59,15 +67,20 @@ impl<'a, H: Redis> Write<'a, H> {
             committed: String::new(),
             previous: String::new(),
             pieces: 0,
+            written: BTreeMap::new(),
             has_changes: false,
             pending: Vec::new(),
             words: 0,
             bytes: 0,
         };
         if write.store.tags.is_some() {
-            let mut values = outcome(write.store.read(write.guarded(TICKET))?)?
-                .into_iter()
-                .map(Option::unwrap_or_default);
+            let mut values = outcome(
+                write
+                    .store
+                    .read(write.store.guarded(TICKET, write.expected))?,
+            )?
+            .into_iter()
+            .map(Option::unwrap_or_default);
             write.attempt = values.next().unwrap_or_default();
             write.committed = values.next().unwrap_or_default();
             write.previous.clone_from(&write.attempt);
@@ -95,7 +108,7 @@ impl<'a, H: Redis> Write<'a, H> {
         }
         let operations = self.take();
         if self.store.tags.is_none() {
-            let piece = self.piece("", "", operations);
+            let piece = self.piece(["", "", ""], operations);
             return outcome(self.store.read(piece)?).map(drop);
         }
         let mut by_slot = BTreeMap::<u16, Vec<Operation>>::new();
@@ -124,22 +137,87 @@ impl<'a, H: Redis> Write<'a, H> {
         Ok(())
     }
 
-    /// Fails with a conflict if the checkpoint is no longer the expected one.
-    pub fn check_fence(&mut self) -> Result {
-        let found = self.store.checkpoint()?;
-        if found.as_deref().unwrap_or_default() == self.expected {
-            Ok(())
+    /// Fences the attempts of another sink below `ticket` out of every slot of a cluster.
+    pub(crate) fn fence_out(&self, id: &str, ticket: &str) -> Result {
+        let (Some(tags), state) = (&self.store.tags, state_key(id)) else {
+            return Ok(());
+        };
+        let script = |slot| {
+            operation::eval(
+                SLOT,
+                tags.key(&state, "fence", slot),
+                &[ticket, ""],
+                Vec::new(),
+            )
+        };
+        for first in (0..SLOTS).step_by(SLOTS_PER_CALL) {
+            // A slot that refuses has a higher fence already.
+            self.store
+                .send((first..SLOTS).take(SLOTS_PER_CALL).map(script).collect())?;
+        }
+        Ok(())
+    }
+
+    /// Its ticket in a cluster, and otherwise empty.
+    pub(crate) fn ticket(&self) -> &str {
+        if self.store.tags.is_some() {
+            &self.attempt
         } else {
-            Err(Error::Conflict(found))
+            ""
         }
     }
 
-    /// Stores [`Store::owned`] now, so that a successor knows about keys that were never committed.
-    pub fn claim_keys(&mut self, owned: &str) -> Result {
-        let piece = self.piece("", owned, Vec::new());
-        outcome(self.store.read(piece)?)?;
-        self.store.owned = Some(owned.into());
-        self.store.store_copies(owned)
+    /// Reads the sink's ownership again.
+    pub(crate) fn refresh(&mut self) -> Result {
+        let reply = self
+            .store
+            .read(self.store.guarded(REFRESH, self.expected))?;
+        self.store.state.checkpoint = Some(self.expected.into());
+        self.store.state.update(reply)
+    }
+
+    /// Stores the sink's ownership now, so that a successor knows about keys that were never committed.
+    pub(crate) fn store_ownership(&mut self, owned: Option<&[Pattern]>, record: &Record) -> Result {
+        self.has_changes = true;
+        let owned = owned.map(serde_json::to_string).transpose()?;
+        let ownership = serde_json::to_string(record)?;
+        let piece = self.piece(
+            ["", owned.as_deref().unwrap_or_default(), &ownership],
+            Vec::new(),
+        );
+        let reply = self.store.read(piece)?;
+        self.store.state.update(reply)?;
+        self.store_copies(owned.as_deref())
+    }
+
+    fn store_copies(&self, owned: Option<&str>) -> Result {
+        owned.map_or(Ok(()), |owned| {
+            self.store.store_copies(&self.store.id, owned)
+        })
+    }
+
+    /// Sends the operations so far. In a cluster, fails with a retryable error if a slot no longer has the last
+    /// piece that was written to it: a failover can lose one without any error on the connections.
+    pub fn confirm(&mut self) -> Result {
+        self.flush()?;
+        let Some(tags) = &self.store.tags else {
+            return Ok(());
+        };
+        for written in Vec::from_iter(&self.written).chunks(SLOTS_PER_CALL) {
+            let keys = written
+                .iter()
+                .map(|(slot, _)| tags.key(&self.store.key, "fence", **slot));
+            let fences = self
+                .store
+                .send(keys.map(|key| Command::new("GET").arg(key)).collect())?;
+            let expected = written
+                .iter()
+                .map(|(_, piece)| Reply::Bytes(self.fence(**piece).into()));
+            if !fences.into_iter().eq(expected) {
+                return Err(superseded());
+            }
+        }
+        Ok(())
     }
 
     /// In a cluster, deletes the checkpoint if another primary has lost a commit, so that the host takes a new
@@ -162,30 +240,29 @@ impl<'a, H: Redis> Write<'a, H> {
             .send(slots::probed().map(probe).collect())?
             .contains(&lost)
         {
-            outcome(self.store.read(self.guarded(FORGET))?)?;
+            outcome(self.store.read(self.store.guarded(FORGET, self.expected))?)?;
             return Err(Error::Conflict(None));
         }
         Ok(())
     }
 
-    /// Stores the checkpoint and, if given, [`Store::owned`]. On one primary, this is atomic with the
+    /// Stores the checkpoint and, if given, the patterns that the sink owns. On one primary, this is atomic with the
     /// operations that were not sent yet.
-    pub fn commit(mut self, next: &str, owned: Option<&str>) -> Result {
+    pub fn commit(mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
         if self.store.tags.is_some() {
-            self.flush()?;
+            // After the probes, so that the next batch detects a later loss.
+            self.confirm()?;
         }
         if !self.has_changes {
             // A claim races with the tickets of a running worker, and needs only the expected checkpoint.
             self.previous.clear();
         }
-        if let Some(owned) = owned {
-            self.store.store_copies(owned)?;
-        }
+        let owned = owned.map(serde_json::to_string).transpose()?;
+        self.store_copies(owned.as_deref())?;
         let operations = self.take();
-        let piece = self.piece(next, owned.unwrap_or_default(), operations);
+        let piece = self.piece([next, owned.as_deref().unwrap_or_default(), ""], operations);
         let reply = self.store.host.command(&self.store.connection, piece)?;
-        self.store.owned = outcome(reply.checked()?)?.pop().flatten();
-        Ok(())
+        self.store.state.update(reply.checked()?)
     }
 
     fn take(&mut self) -> Vec<Operation> {
@@ -193,12 +270,13 @@ impl<'a, H: Redis> Write<'a, H> {
         std::mem::take(&mut self.pending)
     }
 
-    fn guarded(&self, script: &str) -> Command {
-        Command::eval(script, vec![self.store.key.clone().into()]).arg(self.expected)
-    }
-
     /// The tokens chain the pieces: one that arrives late, or a failover that loses one, fails the next.
-    fn piece(&mut self, next: &str, owned: &str, operations: Vec<Operation>) -> Command {
+    /// Empty fields stay as they are.
+    fn piece(
+        &mut self,
+        [next, owned, ownership]: [&str; 3],
+        operations: Vec<Operation>,
+    ) -> Command {
         self.pieces += 1;
         let token = if self.store.tags.is_some() {
             self.attempt.clone()
@@ -206,23 +284,40 @@ impl<'a, H: Redis> Write<'a, H> {
             format!("{}-{}", self.attempt, self.pieces)
         };
         let previous = std::mem::replace(&mut self.previous, token);
-        let header = [self.expected, &previous, &self.previous, next, owned];
+        let header = [
+            self.expected,
+            self.store.takeovers(),
+            &previous,
+            &self.previous,
+            next,
+            owned,
+            ownership,
+        ];
         operation::eval(PIECE, self.store.key.clone().into(), &header, operations)
     }
 
-    fn write_slots(&self, by_slot: impl IntoIterator<Item = (u16, Vec<Operation>)>) -> Result {
+    /// What a piece stores in a slot. The fraction is too small to change the ticket's value as a Lua number.
+    fn fence(&self, piece: u64) -> String {
+        format!("{}.{piece:012}", self.attempt)
+    }
+
+    /// The fences chain the pieces of each slot, so that a later one cannot hide the loss of an earlier one.
+    fn write_slots(&mut self, by_slot: impl IntoIterator<Item = (u16, Vec<Operation>)>) -> Result {
         let Some(tags) = &self.store.tags else {
             return Ok(());
         };
-        let script = |(slot, operations)| {
-            operation::eval(
-                SLOT,
-                tags.key(&self.store.key, "fence", slot),
-                &[&self.attempt],
-                operations,
-            )
-        };
-        let replies = self.store.send(by_slot.into_iter().map(script).collect())?;
+        self.pieces += 1;
+        let (fence, mut scripts) = (self.fence(self.pieces), Vec::new());
+        for (slot, operations) in by_slot {
+            let has_operations = !operations.is_empty();
+            let previous = has_operations
+                .then(|| self.written.insert(slot, self.pieces))
+                .flatten();
+            let previous = previous.map(|piece| self.fence(piece)).unwrap_or_default();
+            let key = tags.key(&self.store.key, "fence", slot);
+            scripts.push(operation::eval(SLOT, key, &[&fence, &previous], operations));
+        }
+        let replies = self.store.send(scripts)?;
         replies
             .into_iter()
             .try_for_each(|reply| outcome(reply).map(drop))

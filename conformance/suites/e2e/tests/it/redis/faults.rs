@@ -5,6 +5,8 @@ use redis_server::Server;
 
 use super::{contains, filled, logged, sql};
 
+const STATE: &str = "mz-wasm-sink:e2e";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for() {
     let mut redis = Redis::start().await.unwrap();
@@ -241,4 +243,66 @@ async fn a_cluster_is_fenced_resharded_refilled_and_retired() {
     drop(host);
     redis.ends("retire --yes", &config, 0).await.unwrap();
     assert_eq!(redis.keys("*").await.unwrap(), ["mz-wasm-sink:e2e"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_failover_in_the_middle_of_a_batch_leaves_no_stale_key() {
+    let mut redis = Redis::with(Server::cluster().await.unwrap()).await.unwrap();
+    let table = filled(&redis, 2500).await;
+    // The checkpoint is on the primary that replies without a redirect.
+    let mut others = Vec::new();
+    for (index, node) in redis.nodes.iter().enumerate() {
+        if node.cli(&["EXISTS", STATE]).await.unwrap() != "0" {
+            others.push(index);
+        }
+    }
+    let (failing, paused) = (&redis.nodes[others[0]], &redis.nodes[others[1]]);
+    let replica = Server::cluster_replica(&redis.nodes, failing)
+        .await
+        .unwrap();
+    // The probes of an idle commit would detect the loss by themselves.
+    let config = redis.config(&[&table]);
+    let mut host = redis
+        .spawn("run", &edited(&config, "'100ms'", "'1h'"))
+        .unwrap();
+    redis.passed(STATE, 0, &mut host).await.unwrap();
+    let keys: Vec<String> = failing
+        .query(&["KEYS", &format!("{}:*", table.name)])
+        .await
+        .unwrap();
+    let marker = format!("{{{}}}", keys[0]);
+    failing.cli(&["SET", &marker, ""]).await.unwrap();
+    replica.wait_for(&["KEYS", &marker], &marker).await.unwrap();
+    replica
+        .cli(&["CONFIG", "SET", "masterauth", "wrong"])
+        .await
+        .unwrap();
+    replica
+        .cli(&["CLIENT", "KILL", "TYPE", "master"])
+        .await
+        .unwrap();
+
+    // The first piece reaches the failing primary, and the second waits for the paused one.
+    paused
+        .cli(&["CLIENT", "PAUSE", "600000", "WRITE"])
+        .await
+        .unwrap();
+    failing.cli(&["CONFIG", "RESETSTAT"]).await.unwrap();
+    let before = redis.frontier().await.unwrap();
+    sql(&redis, &table, "UPDATE $t SET v = 'new'").await;
+    failing
+        .wait_for(&["INFO", "commandstats"], "cmdstat_mset")
+        .await
+        .unwrap();
+    replica
+        .cli(&["CLUSTER", "FAILOVER", "TAKEOVER"])
+        .await
+        .unwrap();
+    failing.wait_for(&["ROLE"], "slave").await.unwrap();
+    paused.cli(&["CLIENT", "UNPAUSE"]).await.unwrap();
+    let _demoted = std::mem::replace(&mut redis.nodes[others[0]], replica);
+    redis.passed(STATE, before, &mut host).await.unwrap();
+    drop(host);
+    let mut host = redis.spawn("run", &config).unwrap();
+    redis.caught_up(&table, &mut host).await.unwrap();
 }

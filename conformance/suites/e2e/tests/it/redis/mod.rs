@@ -4,6 +4,7 @@
 mod connections;
 mod faults;
 mod layouts;
+mod ownership;
 mod streams;
 
 use std::time::{Duration, Instant};

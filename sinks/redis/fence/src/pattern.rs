@@ -4,17 +4,19 @@
 //! last value is written as it is.
 
 use percent_encoding::{percent_decode, percent_encode_byte};
-use redis_fence::{KEY_PREFIX, acl_pattern};
 use serde::{Deserialize, Serialize};
 
+use crate::overlap::{Step, intersect};
 use crate::shape::Shape;
+use crate::store::KEY_PREFIX;
 
 /// The keys of one view. It is stored in Redis, so that they can be removed after the settings have changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pattern {
+pub struct Pattern {
+    /// The name of the view.
     pub view: String,
     prefix: String,
-    /// Never empty.
+    /// Empty for a stream, whose key is the prefix.
     fields: Vec<Field>,
 }
 
@@ -26,7 +28,7 @@ struct Field {
 }
 
 /// Splits a template into its literals, and the names between them.
-pub(crate) fn split(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
+pub fn split_template(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
     const BRACES: &str = "has an unmatched brace; write {{ and }} for literal ones";
     let (mut literals, mut literal, mut names, mut rest) =
         (Vec::new(), String::new(), Vec::new(), template);
@@ -83,6 +85,19 @@ impl Pattern {
             prefix,
             fields: fields.collect(),
         })
+    }
+
+    /// The one key of a stream.
+    pub fn stream(view: &str, key: &str) -> Self {
+        Self {
+            view: view.into(),
+            prefix: key.into(),
+            fields: Vec::new(),
+        }
+    }
+
+    pub(crate) fn is_stream(&self) -> bool {
+        self.fields.is_empty()
     }
 
     /// The byte that ends a value, unless it is the last.
@@ -142,18 +157,27 @@ impl Pattern {
         (again? == key).then_some(values)
     }
 
+    /// Whether [`Self::render`] can make this key.
     pub fn matches(&self, key: &[u8]) -> bool {
         self.parse(key).is_some()
     }
 
     /// Whether it is certain that no key matches both.
     pub fn is_disjoint(&self, other: &Self) -> bool {
-        let start = |pattern: &Self| (pattern.prefix.clone().into_bytes(), pattern.fields[0].shape);
-        let end = |pattern: &Self| {
-            let last = &pattern.fields[pattern.fields.len() - 1];
-            (last.suffix.bytes().rev().collect(), last.shape)
-        };
-        diverge(start(self), start(other)) || diverge(end(self), end(other))
+        match (self.is_stream(), other.is_stream()) {
+            (true, _) => !other.matches(self.prefix.as_bytes()),
+            (_, true) => !self.matches(other.prefix.as_bytes()),
+            _ => !intersect(&self.steps(), &other.steps()),
+        }
+    }
+
+    fn steps(&self) -> Vec<Step> {
+        let mut steps = Vec::from_iter(Step::literal(&self.prefix));
+        for (index, field) in self.fields.iter().enumerate() {
+            steps.extend(field.shape.steps(self.separator(index)));
+            steps.extend(Step::literal(&field.suffix));
+        }
+        steps
     }
 
     /// For SCAN. It matches more than [`Self::matches`].
@@ -162,6 +186,7 @@ impl Pattern {
         self.join(|literal| literal.chars().flat_map(escape).collect())
     }
 
+    /// The ACL rule that allows its keys.
     pub fn acl_rule(&self) -> String {
         format!("~{}", self.join(acl_pattern))
     }
@@ -177,18 +202,11 @@ impl Pattern {
     }
 }
 
-/// Whether two keys must differ if they begin with these literals, each followed by a value.
-fn diverge(a: (Vec<u8>, Shape), b: (Vec<u8>, Shape)) -> bool {
-    let ((short, shape), (long, _)) = if a.0.len() <= b.0.len() {
-        (a, b)
-    } else {
-        (b, a)
-    };
-    match long.strip_prefix(&*short) {
-        None => true,
-        Some([next, ..]) => !shape.may_border(*next),
-        Some([]) => false,
-    }
+/// A literal as part of an ACL key pattern, which cannot have spaces.
+fn acl_pattern(literal: &str) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b"*?[]\\'\"".contains(byte);
+    let escape = |byte| char::from(Some(byte).filter(is_plain).unwrap_or(b'?'));
+    literal.bytes().map(escape).collect()
 }
 
 #[cfg(test)]
@@ -198,17 +216,19 @@ mod tests {
 
     use super::*;
 
-    /// Columns named `n` are integers.
+    /// Columns named `n` are integers, `u` UUIDs and `d` dates. A template without columns is a stream.
     fn pattern(template: &str) -> Result<Pattern, &'static str> {
-        let (literals, names) = split(template)?;
+        let (literals, names) = split_template(template)?;
+        if names.is_empty() {
+            return Ok(Pattern::stream("v", template));
+        }
         let shapes: Vec<_> = names
             .iter()
-            .map(|name| {
-                if *name == "n" {
-                    Shape::Integer
-                } else {
-                    Shape::Any
-                }
+            .map(|name| match *name {
+                "n" => Shape::Integer,
+                "u" => Shape::Uuid,
+                "d" => Shape::Temporal,
+                _ => Shape::Any,
             })
             .collect();
         Pattern::new("v", literals, &shapes)
@@ -256,6 +276,16 @@ mod tests {
             ("user:{n}", "user:{n}:profile", true),
             ("user:{n}", "user:email:{a}", true),
             ("user:{a}:x", "user:{a}:y", true),
+            ("user:{n}", "user:{u}", true),
+            ("user:{n}", "user:{n}:{a}", true),
+            ("user:{a}:x:{b}", "user:{a}:y:{b}", true),
+            ("day:{d}", "day:top:{a}", true),
+            ("user:{n}", "user:events", true),
+            ("events", "events:2", true),
+            ("events", "events", false),
+            ("user:{a}", "user:events", false),
+            ("user:{a}", "user:{n}:{u}", false),
+            ("user:{n}-{a}", "user:%2D1-{a}", false),
             ("user:{a}", "user:{a}:profile", false),
             ("user:{a}", "user:email:{a}", false),
             ("user:{n}", "user:1{n}", false),
@@ -272,6 +302,26 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn patterns_that_share_a_key_are_not_disjoint(
+            templates in proptest::collection::vec(r"k[-:1]?(\{[nuda]\}[-:]1?){0,2}\{[nuda]\}[-:1]?", 12),
+        ) {
+            let patterns: Vec<_> = templates.iter().map(|text| pattern(text).expect("valid")).collect();
+            for a in &patterns {
+                let key = a.render(|index, out| {
+                    out.extend(match a.fields[index].shape {
+                        Shape::Uuid => "11111111-1111-1111-1111-111111111111",
+                        Shape::Integer => "-1",
+                        _ => "1-1:1",
+                    }.bytes());
+                    true
+                }).expect("a key");
+                for b in patterns.iter().filter(|b| b.matches(&key)) {
+                    prop_assert!(!a.is_disjoint(b), "{a:?} {b:?}");
+                }
+            }
+        }
 
         #[test]
         fn any_values_are_parsed_back(values in proptest::array::uniform3("[-:%3A{}*x]{0,5}"), separator in "[-:][-:x]?") {

@@ -4,19 +4,35 @@ use mz_sink_guest::ColumnType;
 use mz_sink_guest::json::PlainText;
 use serde::{Deserialize, Serialize};
 
+use crate::overlap::Step;
+
+const INTEGER: &[u8] = b"0123456789-";
+/// With the letters of exponents, `Infinity` and `NaN`.
+const NUMBER: &[u8] = b"0123456789-+.aefintyAEFINTY";
+const TEMPORAL: &[u8] = b"0123456789-:+. BC";
+const HEX: &[u8] = b"0123456789abcdefABCDEF";
+const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
+
 /// A superset of the texts of a type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Shape {
+pub enum Shape {
+    /// An integer of any width.
     Integer,
+    /// A float or a `numeric`.
     Number,
+    /// A UUID.
     Uuid,
+    /// `true` or `false`.
     Boolean,
+    /// A date, a time or a timestamp.
     Temporal,
+    /// Any bytes.
     Any,
 }
 
 impl Shape {
+    /// The shape of a column.
     pub fn of(ty: &ColumnType) -> Self {
         match (PlainText::of(ty), ty) {
             (Some(PlainText::Integer), _) => Self::Integer,
@@ -38,7 +54,7 @@ impl Shape {
         }
     }
 
-    pub fn matches(self, bytes: &[u8]) -> bool {
+    pub(crate) fn matches(self, bytes: &[u8]) -> bool {
         let text = std::str::from_utf8(bytes).unwrap_or_default();
         match self {
             Self::Integer => text
@@ -46,25 +62,35 @@ impl Shape {
                 .is_ok_and(|number| itoa::Buffer::new().format(number) == text),
             Self::Number => text.parse::<f64>().is_ok(),
             Self::Uuid => {
-                text.len() == 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+                text.split('-').map(str::len).eq(UUID_GROUPS)
+                    && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
             }
             Self::Boolean => matches!(text, "true" | "false"),
-            Self::Temporal => {
-                !text.is_empty()
-                    && text
-                        .chars()
-                        .all(|c| c.is_ascii_digit() || "-:+. BC".contains(c))
-            }
+            Self::Temporal => !bytes.is_empty() && bytes.iter().all(|byte| TEMPORAL.contains(byte)),
             Self::Any => true,
         }
     }
 
-    /// Whether a value, perhaps percent-encoded, may be empty or have this byte at either end.
-    pub fn may_border(self, byte: u8) -> bool {
-        match self {
-            Self::Integer => byte.is_ascii_digit() || b"-%".contains(&byte),
-            Self::Uuid => byte.is_ascii_hexdigit() || b"-%".contains(&byte),
-            _ => true,
+    /// A superset of its texts in a key, where `separator` is percent-encoded.
+    pub(crate) fn steps(self, separator: Option<u8>) -> Vec<Step> {
+        let alphabet = match self {
+            Self::Integer => INTEGER,
+            Self::Number => NUMBER,
+            Self::Temporal => TEMPORAL,
+            Self::Boolean => b"truefals",
+            Self::Any => return vec![Step::Until(separator)],
+            Self::Uuid => {
+                let dash = if separator == Some(b'-') { "%2D" } else { "-" };
+                let groups = UUID_GROUPS.map(|digits| vec![Step::OneOf(HEX); digits]);
+                return groups.join(Vec::from_iter(Step::literal(dash)).as_slice());
+            }
+        };
+        match separator {
+            Some(b'-') if self == Self::Integer => {
+                vec![Step::OneOf(b"0123456789%"), Step::Many(b"0123456789D")]
+            }
+            Some(byte) if alphabet.contains(&byte) => vec![Step::Until(separator)],
+            _ => vec![Step::OneOf(alphabet), Step::Many(alphabet)],
         }
     }
 }

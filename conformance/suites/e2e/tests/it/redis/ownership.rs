@@ -1,0 +1,313 @@
+//! Several sinks in one database.
+
+use std::time::{Duration, Instant};
+
+use e2e::{Host, PATIENCE, Redis, Table, edited};
+use redis_server::Server;
+
+use super::{contains, filled, logged, sql};
+
+const REPLACE: &str = "existing_keys = 'replace'";
+
+/// A sink of one table.
+struct Sink<'a> {
+    redis: &'a Redis,
+    table: &'a Table,
+    state: String,
+    config: String,
+}
+
+impl<'a> Sink<'a> {
+    fn cache(redis: &'a Redis, id: &str, table: &'a Table, key: &str) -> Self {
+        let config = edited(&redis.config(&[table]), "'e2e'", &format!("'{id}'"));
+        Self {
+            redis,
+            table,
+            state: format!("mz-wasm-sink:{id}"),
+            config: format!("{config}views.{}.key = '{key}'\n", table.name),
+        }
+    }
+
+    fn stream(redis: &'a Redis, id: &str, table: &'a Table, key: &str) -> Self {
+        let name = &table.name;
+        Self::cache(redis, id, table, key)
+            .edited("builtin:redis", "builtin:redis-streams")
+            .edited(&format!("views.{name}.key"), &format!("streams.{name}"))
+    }
+
+    fn edited(mut self, from: &str, to: &str) -> Self {
+        self.config = edited(&self.config, from, to);
+        self
+    }
+
+    fn replacing(mut self) -> Self {
+        self.config += REPLACE;
+        self
+    }
+
+    fn spawn(&self) -> Host {
+        self.redis.spawn("run", &self.config).unwrap()
+    }
+
+    async fn start(&self) -> Host {
+        let mut host = self.spawn();
+        self.committed(&mut host).await;
+        host
+    }
+
+    async fn committed(&self, host: &mut Host) {
+        let committed = self.redis.committed_in(&self.state, self.table, host);
+        committed.await.unwrap();
+    }
+
+    async fn succeeds(&self, command: &str) -> String {
+        self.redis.ends(command, &self.config, 0).await.unwrap()
+    }
+
+    async fn fails(&self, command: &str, text: &str) {
+        let output = self.redis.ends(command, &self.config, 1).await.unwrap();
+        contains(&output, text);
+    }
+
+    /// Leaves only the fields that release fee698d stores.
+    async fn downgrade(&self) {
+        let command = ["HDEL", &self.state, "ownership", "takeovers"];
+        assert_eq!(cli(self.redis, &command).await, "1");
+    }
+}
+
+async fn cli(redis: &Redis, command: &[&str]) -> String {
+    let command = [&["-c"], command].concat();
+    redis.nodes[0].cli(&command).await.unwrap()
+}
+
+async fn stops(host: Host, text: &str) {
+    let ended = host.end(PATIENCE).await.unwrap();
+    assert_eq!(ended.code, Some(1), "{}", ended.output);
+    contains(&ended.output, text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
+    let redis = Redis::start().await.unwrap();
+    let (table, node) = (filled(&redis, 1).await, &redis.nodes[0]);
+    sql(&redis, &table, "DELETE FROM $t").await;
+    let sinks = ["eu", "us"].map(|id| Sink::cache(&redis, id, &table, "user:{k}"));
+    node.cli(&["CLIENT", "PAUSE", "600000", "WRITE"])
+        .await
+        .unwrap();
+    let mut hosts = Vec::new();
+    for sink in &sinks {
+        hosts.push(sink.spawn());
+        let blocked = format!("blocked_clients:{}", hosts.len());
+        node.wait_for(&["INFO", "clients"], &blocked).await.unwrap();
+    }
+    node.cli(&["CLIENT", "UNPAUSE"]).await.unwrap();
+    let started = Instant::now();
+    let loser = loop {
+        if let Some(loser) = hosts.iter_mut().position(|host| !host.runs().unwrap()) {
+            break loser;
+        }
+        assert!(started.elapsed() < PATIENCE, "both sinks run");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    contains(&hosts[loser].output(), "keys-owned");
+    sinks[1 - loser].committed(&mut hosts[1 - loser]).await;
+
+    // The advice works, with a template that begins like the other but cannot collide.
+    let other = Sink::cache(&redis, ["eu", "us"][loser], &table, "user:{k}:{{x}}");
+    let mut host = other.start().await;
+    sql(&redis, &table, "INSERT INTO $t VALUES (1, 'v')").await;
+    other.committed(&mut host).await;
+    sinks[1 - loser].committed(&mut hosts[1 - loser]).await;
+    assert_eq!(
+        redis.keys("user:*").await.unwrap(),
+        ["user:1", "user:1:{x}"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_in_progress_excludes_another() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let claim =
+        r#"{"claiming":[{"view":"v","prefix":"user:","fields":[{"shape":"any","suffix":""}]}]}"#;
+    cli(&redis, &["HSET", "mz-wasm-sink:m", "ownership", claim]).await;
+    let higher = Sink::cache(&redis, "z", &table, "user:{k}");
+    higher.fails("run", "`m` is also claiming").await;
+    let lower = Sink::cache(&redis, "a", &table, "user:{k}");
+    let mut host = lower.spawn();
+    logged(&mut host, "`m` is also claiming").await;
+    cli(&redis, &["DEL", "mz-wasm-sink:m"]).await;
+    lower.committed(&mut host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenants_and_streams_are_never_taken_over() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 2).await;
+    let cache = |id, key| Sink::cache(&redis, id, &table, key).replacing();
+    let stream = |id, key| Sink::stream(&redis, id, &table, key);
+    drop(cache("acme.users", "user:{k}").start().await);
+    drop(stream("log", "event:7").start().await);
+    for (sink, text) in [
+        (
+            cache("evil.users", "user:1{k}"),
+            "a sink outside this tenant owns keys like `user:1*`",
+        ),
+        (
+            cache("events", "event:{k}"),
+            "the sink `log` owns keys like `event:*`",
+        ),
+        (
+            stream("log2", "event:7"),
+            "the sink `log` owns the stream `event:7`",
+        ),
+        (
+            stream("log3", "user:7"),
+            "the sink `acme.users` owns the stream `user:7`",
+        ),
+    ] {
+        sink.fails("run", text).await;
+    }
+    cache("evil.users", "user:{k}")
+        .succeeds("retire --yes")
+        .await;
+    stream("log", "event:7").succeeds("retire --yes").await;
+    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0", "user:1"]);
+    assert_eq!(cli(&redis, &["XLEN", "event:7"]).await, "2");
+    drop(stream("log2", "event:7").start().await);
+    assert_eq!(cli(&redis, &["XLEN", "event:7"]).await, "4");
+}
+
+async fn takeover(redis: &Redis) {
+    let (small, large) = (filled(redis, 2).await, filled(redis, 3).await);
+    let old = Sink::cache(redis, "acme.old", &small, "user:{k}").replacing();
+    let new = Sink::cache(redis, "acme.new", &large, "user:{k}");
+    let running = old.start().await;
+    new.fails("run", "set sink.existing_keys = \"replace\"")
+        .await;
+    let new = new.replacing();
+    let mut host = new.start().await;
+    let displaced = "the sink `acme.new` has taken over";
+    stops(running, displaced).await;
+    if redis.nodes.len() > 1 {
+        // A write that it had begun is refused in every slot.
+        let ticket = cli(redis, &["HGET", &old.state, "committed"]).await;
+        let fence = cli(redis, &["GET", &format!("{}:fence:{{0}}", old.state)]).await;
+        assert!(fence.parse::<u64>().unwrap() > ticket.parse().unwrap());
+        // It stays displaced if the primary with its state loses data.
+        assert_eq!(cli(redis, &["DEL", &old.state]).await, "1");
+    } else {
+        for command in ["resnapshot --yes", "retire --yes"] {
+            old.fails("run", displaced).await;
+            old.succeeds(command).await;
+        }
+    }
+    old.fails("run", displaced).await;
+    new.committed(&mut host).await;
+    assert_eq!(redis.keys("user:*").await.unwrap().len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_displaced_sink_stops_and_can_neither_take_back_nor_remove_the_keys() {
+    takeover(&Redis::start().await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_is_displaced_in_every_slot_of_a_cluster() {
+    takeover(&Redis::with(Server::cluster().await.unwrap()).await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_hands_keys_back() {
+    let redis = Redis::start().await.unwrap();
+    let (small, large) = (filled(&redis, 2).await, filled(&redis, 3).await);
+    let old = Sink::cache(&redis, "acme.users", &small, "user:{k}").replacing();
+    let new = Sink::cache(&redis, "operator", &large, "user:{k}").replacing();
+    drop(old.start().await);
+    drop(new.start().await);
+    new.succeeds("retire --yes --keep-data").await;
+    old.fails("run", "run `resnapshot`").await;
+    old.succeeds("resnapshot --yes").await;
+    drop(old.start().await);
+    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0", "user:1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_released_sinks_on_one_template_the_later_resumes_without_a_snapshot() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 2).await;
+    let sinks =
+        ["oldest", "old", "new"].map(|id| Sink::cache(&redis, id, &table, "user:{k}").replacing());
+    // Each is hidden from its successors, as it was from a release.
+    for sink in &sinks {
+        drop(sink.start().await);
+        sink.downgrade().await;
+        cli(
+            &redis,
+            &["RENAME", &sink.state, &format!("hidden:{}", sink.state)],
+        )
+        .await;
+    }
+    for sink in &sinks {
+        cli(
+            &redis,
+            &["RENAME", &format!("hidden:{}", sink.state), &sink.state],
+        )
+        .await;
+    }
+    cli(&redis, &["SET", "user:0", "not rewritten"]).await;
+    let [oldest, old, new] = sinks;
+    contains(
+        &oldest.succeeds("retire --yes").await,
+        "except those of another sink",
+    );
+    old.fails("run", "the sink `new` has taken over").await;
+    sql(&redis, &table, "DELETE FROM $t WHERE k = 1").await;
+    drop(new.start().await);
+    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0"]);
+    assert_eq!(cli(&redis, &["GET", "user:0"]).await, "not rewritten");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_acl_resumes_and_a_new_claim_names_the_missing_rule() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 2).await;
+    let grant = async |rules: &str| {
+        let command = format!("ACL SETUSER {rules}");
+        assert_eq!(cli(&redis, &Vec::from_iter(command.split(' '))).await, "OK");
+    };
+    let common = "on >secret +eval +expire +hmget +hset +unlink";
+    grant(&format!(
+        "cache {common} ~mz-wasm-sink:cache ~user:* +get +mset +scan"
+    ))
+    .await;
+    grant(&format!(
+        "log {common} ~mz-wasm-sink:log ~events +type +xadd"
+    ))
+    .await;
+    let cache = Sink::cache(&redis, "cache", &table, "user:{k}")
+        .edited("redis://", "redis://cache:secret@");
+    let log =
+        Sink::stream(&redis, "log", &table, "events").edited("redis://", "redis://log:secret@");
+    drop(cache.start().await);
+    log.fails("run", "add `+scan %R~mz-wasm-sink:*` to its ACL")
+        .await;
+    grant("log +scan %R~mz-wasm-sink:*").await;
+    drop(log.start().await);
+
+    grant("log -scan resetkeys ~mz-wasm-sink:log ~events").await;
+    sql(&redis, &table, "DELETE FROM $t WHERE k = 1").await;
+    for sink in [&cache, &log] {
+        sink.downgrade().await;
+        logged(
+            &mut sink.start().await,
+            "cannot check which keys other sinks own",
+        )
+        .await;
+    }
+    assert_eq!(cli(&redis, &["XLEN", "events"]).await, "3");
+    cache.fails("retire --yes", "--keep-data").await;
+    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0"]);
+}

@@ -1,0 +1,274 @@
+//! Gives each key at most one owner.
+//!
+//! ```text
+//!  publish the claim ─> read all other sinks ─┬─ no overlap ─────────────────────────┬─> confirm
+//!                                             ├─ takeover: displace the other sink ──┘
+//!                                             └─ overlap ─> withdraw, and stop
+//! ```
+//!
+//! Each sink publishes before it reads, so of two simultaneous claims at least one sees the other. There is no
+//! shared registry, because any sink that could write to it could also forge the entries of others.
+//!
+//! A takeover increments `takeovers` in the other sink's state. Every script of that sink compares it, so none
+//! of its writes, sweeps or removals can follow.
+
+use mz_sink_guest::redis::{Command, Redis};
+use mz_sink_guest::{Error, Level, Log, Result};
+
+use crate::ownership::{Owner, Peers, peers_denied, unless_denied};
+use crate::pattern::Pattern;
+use crate::store::{READ_PEERS, Store, outcome, state_key};
+use crate::write::Write;
+
+const DISPLACE: &str = include_str!("lua/displace.lua");
+
+/// The keys that a write needs.
+pub struct Claim<'a> {
+    /// The patterns or streams of all views.
+    pub patterns: &'a [Pattern],
+    /// Those that are written from scratch.
+    pub snapshots: &'a [&'a Pattern],
+    /// Whether a snapshot may take its keys from another sink.
+    pub takes_over: bool,
+}
+
+impl<H: Redis> Store<H> {
+    /// Whether the sink may write to these patterns without [`Write::claim`].
+    pub fn holds(&self, patterns: &[Pattern]) -> Result<bool> {
+        let own = self.owner()?;
+        let record = &own.record;
+        let is_held = |pattern| own.patterns().any(|own| own == pattern);
+        Ok((record.is_verified || self.has_claimed)
+            && record.displaced_by.is_none()
+            && record.claiming.is_empty()
+            && record.streams.iter().all(|own| patterns.contains(own))
+            && patterns.iter().all(is_held))
+    }
+}
+
+impl<H: Redis + Log> Write<'_, H> {
+    /// Records the patterns before their first key is written, unless another sink owns some of their keys.
+    /// `check` can refuse a pattern that the sink does not own yet, and is also given those that it owns.
+    pub fn claim(
+        &mut self,
+        claim: &Claim<'_>,
+        check: impl Fn(&Store<H>, &Pattern, &[Pattern]) -> Result,
+    ) -> Result {
+        self.refresh()?;
+        let mut own = self.store.with_copies(self.store.owner()?)?;
+        // Rows that it wrote before may have been overwritten since.
+        let continues = |pattern| !claim.snapshots.contains(&pattern) && !pattern.is_stream();
+        if let Some(successor) = &own.record.displaced_by
+            && claim.patterns.iter().any(continues)
+        {
+            return Err(displaced(successor));
+        }
+        let mut new = claim.patterns.to_vec();
+        new.retain(|pattern| own.patterns().all(|own| own != pattern));
+        own.record
+            .streams
+            .retain(|own| claim.patterns.contains(own));
+        own.record.claiming.clone_from(&new);
+        if !new.is_empty() {
+            self.store_ownership(None, &own.record)?;
+        }
+        let result = self.contend(claim, &mut own, &new, check);
+        own.record.claiming.clear();
+        match result {
+            Ok(()) => {
+                let (streams, rows): (Vec<_>, _) = new.into_iter().partition(Pattern::is_stream);
+                own.record.streams.extend(streams);
+                own.owned.extend(rows);
+                own.record.displaced_by = None;
+                self.store_ownership(Some(&own.owned), &own.record)?;
+                self.store.has_claimed = true;
+                Ok(())
+            }
+            // A claim that stays published would block other sinks.
+            Err(Error::Permanent(failure)) => {
+                self.store_ownership(Some(&own.owned), &own.record)?;
+                Err(Error::Permanent(failure))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Succeeds once no other sink has a right to the keys of `own` and `new`.
+    fn contend(
+        &mut self,
+        claim: &Claim<'_>,
+        own: &mut Owner,
+        new: &[Pattern],
+        check: impl Fn(&Store<H>, &Pattern, &[Pattern]) -> Result,
+    ) -> Result {
+        let Peers {
+            known: peers,
+            is_incomplete,
+        } = self.store.peers()?;
+        if is_incomplete {
+            // A sink that has appended to its streams before need not have recorded them.
+            let resumes = own.frontier().is_some() && new.iter().all(Pattern::is_stream);
+            if !new.is_empty() && !resumes {
+                return Err(peers_denied(""));
+            }
+            let message = "the Redis user cannot check which keys other sinks own; add these rules to its ACL";
+            let rules = format!("+scan {READ_PEERS}");
+            self.store
+                .host
+                .log(Level::Warn, message, &[("rules", &rules)]);
+        }
+        for peer in &peers {
+            // A release without this protocol, or a loss of data, can leave two owners.
+            if own.patterns().any(|own| peer.overlaps(own)) && !outranks(own, peer) {
+                own.release(&Vec::from_iter(peer.patterns().cloned()));
+                own.record.displaced_by = Some(peer.id.clone());
+                return Err(displaced(&peer.id));
+            }
+            for pattern in new {
+                let is_replacing = claim.takes_over && claim.snapshots.contains(&pattern);
+                if let Some(error) = refusal(own, peer, pattern, is_replacing) {
+                    return Err(error);
+                }
+            }
+        }
+        for pattern in new {
+            check(self.store, pattern, &own.owned)?;
+        }
+        let wanted = Vec::from_iter(own.patterns().chain(new).cloned());
+        for peer in &peers {
+            if !wanted.iter().any(|own| peer.overlaps(own)) || !own.has_authority_over(peer) {
+                continue;
+            }
+            // If the keys were this sink's already, the other one also stops by itself when it starts.
+            let is_takeover = new.iter().any(|new| peer.overlaps(new));
+            if unless_denied(self.displace(peer, &wanted))?.is_none() && is_takeover {
+                let (id, key) = (&peer.id, state_key(&peer.id));
+                return Err(Error::permanent(
+                    "redis-denied",
+                    format!(
+                        "the Redis user cannot stop the sink `{id}` to take over its keys; retire that sink with \
+                         --keep-data, or add `~{key} ~{key}:*` to the user's ACL"
+                    ),
+                ));
+            }
+            own.record.predecessors.insert(peer.id.clone());
+            own.record
+                .predecessors
+                .extend(peer.record.predecessors.clone());
+            let message = "took over the keys of another sink; retire that one";
+            self.store
+                .host
+                .log(Level::Warn, message, &[("other_sink", &peer.id)]);
+        }
+        own.record.is_verified |= !is_incomplete;
+        Ok(())
+    }
+
+    /// Stops a sink, and removes the patterns that overlap `taken` from its state. They go last, so that an
+    /// interrupted takeover is repeated.
+    fn displace(&mut self, peer: &Owner, taken: &[Pattern]) -> Result {
+        let mut peer = peer.clone();
+        peer.record.displaced_by = Some(self.store.id.clone());
+        peer.record.claiming.clear();
+        let ticket = self.rewrite(&mut peer)?;
+        self.fence_out(&peer.id, &ticket)?;
+        peer.release(taken);
+        self.store
+            .store_copies(&peer.id, &serde_json::to_string(&peer.owned)?)?;
+        self.rewrite(&mut peer).map(drop)
+    }
+
+    /// Stores another sink's ownership unless it has changed since it was read. Returns a ticket above all that
+    /// the sink has been issued.
+    fn rewrite(&self, peer: &mut Owner) -> Result<String> {
+        let owned = serde_json::to_string(&peer.owned)?;
+        let ownership = serde_json::to_string(&peer.record)?;
+        let command = Command::eval(DISPLACE, vec![state_key(&peer.id).into()])
+            .arg(peer.state.owned.replace(owned.clone()).unwrap_or_default())
+            .arg(
+                peer.state
+                    .ownership
+                    .replace(ownership.clone())
+                    .unwrap_or_default(),
+            )
+            .args([&*owned, &ownership, self.ticket()]);
+        let ticket = outcome(self.store.read(command)?)?.pop().flatten();
+        Ok(ticket.unwrap_or_default())
+    }
+}
+
+/// Which of two sinks keeps the keys that both have recorded. The one that has committed last is the likely
+/// successor.
+fn outranks(own: &Owner, peer: &Owner) -> bool {
+    let rank = |sink: &Owner, other: &Owner| {
+        (
+            sink.record.displaced_by.is_none(),
+            !other.record.predecessors.contains(&sink.id),
+            !sink.record.streams.is_empty(),
+            sink.record.is_verified,
+            sink.frontier(),
+            sink.id.clone(),
+        )
+    };
+    rank(own, peer) > rank(peer, own)
+}
+
+/// Why `own` cannot have the keys of `pattern`, as far as `peer` is concerned.
+fn refusal(own: &Owner, peer: &Owner, pattern: &Pattern, is_replacing: bool) -> Option<Error> {
+    let overlaps = |others: &[Pattern]| others.iter().any(|other| !other.is_disjoint(pattern));
+    let is_owned = peer.overlaps(pattern);
+    if !is_owned && !overlaps(&peer.record.claiming) {
+        return None;
+    }
+    let (view, glob) = (&pattern.view, pattern.glob());
+    let (keys, setting) = if pattern.is_stream() {
+        (
+            format!("the stream `{glob}`"),
+            format!("sink.streams.{view}"),
+        )
+    } else {
+        (
+            format!("keys like `{glob}`"),
+            format!("sink.views.{view}.key"),
+        )
+    };
+    let other = if own.has_authority_over(peer) {
+        format!("the sink `{}`", peer.id)
+    } else {
+        "a sink outside this tenant".into()
+    };
+    if !is_owned {
+        let message = format!(
+            "{other} is also claiming {keys}; choose another {setting}, or retire that sink"
+        );
+        // The lower id keeps its claim and waits, so exactly one of them continues.
+        return Some(if own.id < peer.id {
+            Error::retryable("keys-owned", message)
+        } else {
+            Error::permanent("keys-owned", message)
+        });
+    }
+    let advice = if !own.has_authority_over(peer) {
+        ""
+    } else if pattern.is_stream() || overlaps(&peer.record.streams) {
+        ", or retire that sink"
+    } else if own.record.displaced_by.is_some() || peer.record.predecessors.contains(&own.id) {
+        return Some(displaced(&peer.id));
+    } else if is_replacing {
+        return None;
+    } else {
+        ", retire that sink, or set sink.existing_keys = \"replace\" to stop it and take over"
+    };
+    let message = format!("{other} owns {keys}; choose another {setting}{advice}");
+    Some(Error::permanent("keys-owned", message))
+}
+
+pub(crate) fn displaced(successor: &str) -> Error {
+    Error::permanent(
+        "displaced",
+        format!(
+            "the sink `{successor}` has taken over keys of this sink; retire this sink, or hand the keys back: stop \
+             and retire `{successor}`, and then run `resnapshot` for this sink"
+        ),
+    )
+}

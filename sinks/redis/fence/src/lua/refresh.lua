@@ -1,0 +1,1 @@
+return {'ok', state[4], state[7]}
