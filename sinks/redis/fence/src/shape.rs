@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::overlap::Step;
 
-const INTEGER: &[u8] = b"0123456789-";
 /// With the letters of exponents, `Infinity` and `NaN`.
 const NUMBER: &[u8] = b"0123456789-+.aefintyAEFINTY";
 const TEMPORAL: &[u8] = b"0123456789-:+. BC";
@@ -74,7 +73,10 @@ impl Shape {
     /// A superset of its texts in a key, where `separator` is percent-encoded.
     pub(crate) fn steps(self, separator: Option<u8>) -> Vec<Step> {
         let alphabet = match self {
-            Self::Integer => INTEGER,
+            Self::Integer if separator == Some(b'-') => {
+                return vec![Step::OneOf(b"%0123456789"), Step::Many(b"0123456789D")];
+            }
+            Self::Integer => return vec![Step::OneOf(b"-0123456789"), Step::Many(b"0123456789")],
             Self::Number => NUMBER,
             Self::Temporal => TEMPORAL,
             Self::Boolean => b"truefals",
@@ -85,12 +87,10 @@ impl Shape {
                 return groups.join(Vec::from_iter(Step::literal(dash)).as_slice());
             }
         };
-        match separator {
-            Some(b'-') if self == Self::Integer => {
-                vec![Step::OneOf(b"0123456789%"), Step::Many(b"0123456789D")]
-            }
-            Some(byte) if alphabet.contains(&byte) => vec![Step::Until(separator)],
-            _ => vec![Step::OneOf(alphabet), Step::Many(alphabet)],
+        if separator.is_some_and(|byte| alphabet.contains(&byte)) {
+            vec![Step::Until(separator)]
+        } else {
+            vec![Step::OneOf(alphabet), Step::Many(alphabet)]
         }
     }
 }
