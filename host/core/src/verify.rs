@@ -13,12 +13,15 @@
 mod form;
 mod normalize;
 mod page;
+mod rejections;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, HashSet};
 
 pub use form::{Form, PageError, Row, count};
+#[doc(hidden)]
+pub use rejections::Rejections;
 
 /// What a row of the view's stream says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,14 @@ struct Known {
     found: u64,
     /// The values of one that the view never had.
     wrong: Option<Box<[u8]>>,
+}
+
+impl Known {
+    /// Whether the view had these values at some time during the pass.
+    fn had(&self, rest: &[u8]) -> bool {
+        let mut versions = self.latest.iter().chain(&self.earlier);
+        versions.any(|version| **version == *rest)
+    }
 }
 
 /// How many rows are right, and how many are not.
@@ -143,18 +154,27 @@ impl Comparison {
     pub fn found(&mut self, row: Row) {
         let known = self.keys.entry(row.key).or_default();
         known.found += 1;
-        if !known
-            .latest
-            .iter()
-            .chain(&known.earlier)
-            .any(|version| **version == *row.rest)
-        {
+        if !known.had(&row.rest) {
             known.wrong = Some(row.rest.into());
         }
     }
 
-    /// The result, with the first `most` differences. A key in `rejected` has a dead letter.
+    /// The result, with the first `most` differences. No difference of a key in `rejected` counts.
     pub fn finish(self, rejected: &HashSet<Vec<u8>>, most: usize) -> (Counts, Vec<Difference>) {
+        self.tally(|key, _| rejected.contains(key), most)
+    }
+
+    /// The same, except that a difference counts unless a dead letter explains it.
+    #[doc(hidden)]
+    pub fn finish_with(self, rejections: &Rejections, most: usize) -> (Counts, Vec<Difference>) {
+        self.tally(|key, known| rejections.explain(key, known), most)
+    }
+
+    fn tally(
+        self,
+        is_rejected: impl Fn(&[u8], &Known) -> bool,
+        most: usize,
+    ) -> (Counts, Vec<Difference>) {
         let (mut counts, mut differences) = (Counts::default(), Vec::new());
         for (key, known) in self.keys {
             let missing = known.least.saturating_sub(known.found);
@@ -164,7 +184,7 @@ impl Comparison {
                 counts.equal += known.found;
                 continue;
             }
-            if known.is_unclear || rejected.contains(&key) {
+            if known.is_unclear || is_rejected(&key, &known) {
                 counts.rejected += 1;
                 continue;
             }

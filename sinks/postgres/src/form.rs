@@ -98,7 +98,10 @@ impl Form {
     pub fn write<'a>(&self, value: ValueRef<'a>, space: &'a mut Vec<u8>) -> &'a [u8] {
         space.clear();
         match (value, self) {
-            (ValueRef::Text(value), Form::List | Form::Map | Form::Array(ColumnType::Text)) => {
+            (
+                ValueRef::Text(value),
+                Form::List | Form::Map | Form::Array(ColumnType::Text | ColumnType::Json),
+            ) => {
                 match self.convert(value) {
                     Some(converted) => space.extend_from_slice(converted.as_bytes()),
                     // The server refuses what is malformed.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
-use super::normalize::Normalization;
+use super::normalize::{Normalization, float_array};
 use super::page::PageRow;
 use crate::chunk::{Chunk, ColumnData, Value};
 use crate::text;
@@ -145,11 +145,18 @@ impl Form {
 
     /// The key of a row of which the texts are known by column; `None` if some are not.
     pub fn key_of(&self, texts: &BTreeMap<String, Option<String>>) -> Option<Vec<u8>> {
-        let key = &self.columns[..self.key];
-        if !key
-            .iter()
-            .all(|(_, column)| texts.contains_key(&column.name))
-        {
+        self.of_texts(texts, self.key).map(|row| row.key)
+    }
+
+    /// The whole row of which the texts are known by column; `None` if some are not.
+    pub(super) fn row_of(&self, texts: &BTreeMap<String, Option<String>>) -> Option<Row> {
+        self.of_texts(texts, self.columns.len())
+    }
+
+    /// `None` unless the first `required` columns have a text.
+    fn of_texts(&self, texts: &BTreeMap<String, Option<String>>, required: usize) -> Option<Row> {
+        let mut required = self.columns.iter().take(required);
+        if !required.all(|(_, column)| texts.contains_key(&column.name)) {
             return None;
         }
         let mut row = Row::default();
@@ -162,7 +169,7 @@ impl Form {
                 _ => false,
             }
         });
-        Some(row.key)
+        Some(row)
     }
 
     /// The names and the texts of the values in a key.
@@ -196,6 +203,11 @@ impl Form {
 
     /// Normalizes the value at the end of `out`.
     fn normalize(&self, column: &Column, out: &mut Vec<u8>, from: usize) {
+        let value = out.get(from..).unwrap_or_default();
+        if let Some(normal) = float_array(value, &column.ty) {
+            out.truncate(from);
+            out.extend_from_slice(normal.as_bytes());
+        }
         for normalization in self.normalizations.get(&column.name).into_iter().flatten() {
             let text = std::str::from_utf8(&out[from..]).ok();
             if let Some(normal) = text.and_then(|text| normalization.apply(text, &column.ty)) {
@@ -257,6 +269,10 @@ fn write_json(json: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec
         b"false" => "f".into(),
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => json[1..json.len() - 1].into(),
         digits if digits.iter().all(u8::is_ascii_digit) => json.into(),
+        // Parsed once, at the width of the column.
+        [b'-' | b'0'..=b'9', ..] if matches!(ty, ColumnType::Float32 | ColumnType::Float64) => {
+            json.into()
+        }
         _ => match serde_json::from_str(json) {
             Ok(Json::String(text)) => text.into(),
             Ok(other) => other.to_string().into(),

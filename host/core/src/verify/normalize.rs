@@ -59,6 +59,30 @@ impl Normalization {
     }
 }
 
+/// Spells the elements of an array of floats as Materialize does, whatever library has printed them: `1e21`
+/// is `1e+21`. `None` for other types.
+pub(super) fn float_array(text: &[u8], ty: &ColumnType) -> Option<String> {
+    let is_real = match ty {
+        ColumnType::Other(name) if name == "real[]" => true,
+        ColumnType::Other(name) if name == "double precision[]" => false,
+        _ => return None,
+    };
+    Some(numbers(std::str::from_utf8(text).ok()?, |number| {
+        let mut out = Vec::new();
+        if is_real {
+            mz_sink_text::write_float32(number.parse::<f32>().ok()?.into(), &mut out);
+        } else {
+            mz_sink_text::write_float64(number.parse().ok()?, &mut out);
+        }
+        let out = String::from_utf8(out).ok()?;
+        Some(
+            out.trim_end_matches(".0")
+                .replace('e', "e+")
+                .replace("+-", "-"),
+        )
+    }))
+}
+
 /// Rewrites a number, or each number of an array or vector.
 fn numbers(text: &str, normal: impl Fn(&str) -> Option<String>) -> String {
     const DELIMITERS: [char; 5] = ['{', '}', '[', ']', ','];

@@ -107,6 +107,11 @@ fn a_value_has_the_same_form_on_both_sides() {
         (T::Float64, "0.1", json!(0.1)),
         (T::Float64, "1e+21", json!(1e21)),
         (T::Float64, "5", json!(5.0)),
+        (
+            T::Other("double precision[]".into()),
+            "{1e+21,1000000000000000,NULL}",
+            json!("{1e21,1000000000000000.0,NULL}"),
+        ),
         (T::Float64, "NaN", json!("NaN")),
         (T::Float32, "0.1", json!(0.1)),
         (T::Numeric(None), "1.50", json!("1.5")),
@@ -291,4 +296,53 @@ fn what_has_a_dead_letter_is_no_difference() {
         ..Counts::default()
     };
     assert_eq!((counts, differences.len()), (expected, 0));
+}
+
+#[test]
+fn a_dead_letter_explains_only_the_change_that_it_holds() {
+    use Envelope::{Diff, Upsert};
+    let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
+    // The envelope, the letter, the values in the view and in the target, and the verdict.
+    for (envelope, (category, op, value), in_view, in_target, is_explained) in [
+        (Upsert, ("refused", "put", "a"), "a", "", true),
+        (Upsert, ("refused", "put", "b"), "b", "a", true),
+        (Upsert, ("refused", "put", "a"), "b", "x", false),
+        (Upsert, ("refused", "put", "a"), "b", "", false),
+        (Upsert, ("refused", "put", "a"), "", "x", false),
+        (Upsert, ("refused", "put", "a"), "a", "xx", false),
+        (Upsert, ("refused", "delete", ""), "", "a", true),
+        (Upsert, ("refused", "delete", ""), "b", "x", false),
+        (Upsert, ("refused", "delete", ""), "b", "", false),
+        (Upsert, ("key-violation", "delete", ""), "b", "", false),
+        (Upsert, ("key-violation", "delete", ""), "", "x", false),
+        (Diff, ("refused", "put", "a"), "aa", "a", true),
+        (Diff, ("refused", "put", "a"), "aa", "", false),
+        (Diff, ("refused", "put", "a"), "a", "aa", false),
+        (Diff, ("refused", "delete", "a"), "a", "aa", true),
+        (Diff, ("refused", "delete", "a"), "a", "", false),
+    ] {
+        let form = Form::new(&view, envelope, "[]").unwrap();
+        let rows = |values: &str| {
+            let rows: Vec<_> = values.chars().map(|v| json!({ "k": 1, "v": v })).collect();
+            form.of_page(&json!(rows).to_string()).unwrap()
+        };
+        let letter = serde_json::from_value(json!({
+            "id": "", "sink_id": "", "view": "v", "key": "", "category": category, "message": "",
+            "change": { "ts": 1, "ord": 0, "op": op, "n": 1, "row": {} },
+            "text": { "k": "1", "v": value },
+        }));
+        let mut comparison = Comparison::default();
+        for row in rows(in_view) {
+            comparison.change(row, Change::Before(1));
+        }
+        for row in rows(in_target) {
+            comparison.found(row);
+        }
+        let (counts, _) = comparison.finish_with(&Rejections::new(&form, [&letter.unwrap()]), 0);
+        assert_eq!(
+            (counts.is_right(), counts.rejected),
+            (is_explained, is_explained.into()),
+            "{envelope:?}, {op} {value:?}: {in_view:?} against {in_target:?}"
+        );
+    }
 }

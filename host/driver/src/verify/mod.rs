@@ -11,7 +11,6 @@ mod retry;
 mod target;
 mod view;
 
-use std::collections::HashSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -23,7 +22,7 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::{StreamError, resume_as_of};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, View};
-use mz_sink_core::verify::{Counts, Difference, Form, PageError};
+use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
 use crate::open::{Opened, open, see};
@@ -317,9 +316,8 @@ async fn one<S: Source>(
     }
     let end = until.borrow().unwrap_or(CLOSED);
     let rejected = crate::disk::blocking(|| (options.rejected)());
-    let rejected = rejected.iter().filter(|entry| entry.view == view.name);
-    let rejected = rejected.filter_map(|entry| form.key_of(entry.text.as_ref()?));
-    let rejected: HashSet<_> = rejected.collect();
+    let is_own = |entry: &&Entry| entry.sink_id == config.sink_id && entry.view == view.name;
+    let rejected = Rejections::new(&form, rejected.iter().filter(is_own));
     let (counts, differences) = crate::disk::blocking(|| {
         parts::compare(of_view, of_target, end, &rejected, options.differences)
     })?;

@@ -1,12 +1,11 @@
 //! Rows of one side, split into parts by their keys, so that one part of both sides fits into memory.
 
-use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use mz_sink_core::types::{Frontier, Timestamp};
-use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Row};
+use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
 use tempfile::SpooledTempFile;
 
 /// Parts of each side. Each has a buffer of [`BUFFER`] bytes.
@@ -168,7 +167,7 @@ pub(super) fn compare(
     mut of_view: Parts,
     mut of_target: Parts,
     end: Frontier,
-    rejected: &HashSet<Vec<u8>>,
+    rejected: &Rejections,
     most: usize,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let halves = (of_view.split_off(), of_target.split_off());
@@ -190,7 +189,7 @@ fn compare_serially(
     of_view: Parts,
     of_target: Parts,
     end: Frontier,
-    rejected: &HashSet<Vec<u8>>,
+    rejected: &Rejections,
     most: usize,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let Parts {
@@ -228,7 +227,7 @@ fn compare_serially(
             };
             read(view, &mut take)?;
             read(target, &mut take)?;
-            comparison.finish(rejected, left)
+            comparison.finish_with(rejected, left)
         };
         counts.add(these);
         differences.extend(found);

@@ -14,7 +14,7 @@ use crate::types::recorded;
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
 /// Runs `verify` for the configuration that was written last.
-async fn verify(world: &World, component: &Path, more: &[&str]) -> Ended {
+pub async fn verify(world: &World, component: &Path, more: &[&str]) -> Ended {
     let file = world.file("mz-wasm-sink.toml");
     let mut arguments = vec!["verify".as_ref(), component.as_os_str()];
     arguments.extend(["--config".as_ref(), file.as_os_str()]);

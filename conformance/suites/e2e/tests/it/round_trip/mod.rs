@@ -1,0 +1,128 @@
+//! `verify` finds random values of every type equal, in every built-in sink that reads back.
+//!
+//! `E2E_SEED` selects other values.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+mod values;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use e2e::{Host, PATIENCE, Postgres, Random, Redis, Search, Table, World, edited, guest};
+use materialize_sim::Column;
+use serde_json::{Value, json};
+
+use crate::types::recorded;
+use crate::verify::verify;
+
+const ROWS: u64 = 200;
+
+/// Arrays that the recorded table lacks, with their OIDs.
+const ARRAYS: [(&str, u32); 11] = [
+    ("boolean", 1000),
+    ("bytea", 1001),
+    ("bigint", 1016),
+    ("real", 1021),
+    ("double precision", 1022),
+    ("date", 1182),
+    ("timestamp with time zone", 1185),
+    ("interval", 1187),
+    ("numeric", 1231),
+    ("uuid", 2951),
+    ("jsonb", 3807),
+];
+
+/// A table of random rows whose key is a double that needs all its digits. `None` with a real server.
+fn table(world: &World) -> Option<Table> {
+    let Some(control) = world.control() else {
+        println!("skipped with MZ_TEST_URL: the values are loaded into the simulator");
+        return None;
+    };
+    let seed = std::env::var_os("E2E_SEED");
+    let mut random = seed.map_or(Random::seeded(1), |_| Random::new());
+    let mut columns = recorded().0;
+    columns[0] = Column::new("n0", "double precision").unwrap();
+    let array = |(ty, oid)| Column::exact(format!("a{oid}"), &format!("{ty}[]"), oid, -1);
+    columns.extend(ARRAYS.map(array));
+    let row = |number: u64| {
+        let key = Some(((700 + number) as f64 / 3.0).to_string());
+        let value = |column| (random.below(10) > 0).then(|| values::value(column, &mut random));
+        let row = [key].into_iter().chain(columns[1..].iter().map(value));
+        (row.collect(), 1)
+    };
+    let rows = (0..ROWS).map(row).collect();
+    let table = Table {
+        name: "types".into(),
+        columns: columns.iter().map(|column| column.name.clone()).collect(),
+    };
+    control
+        .create_table(&table.name, columns, Some(3_600_000))
+        .unwrap();
+    control.apply(&table.name, rows).unwrap();
+    Some(table)
+}
+
+/// Waits for the snapshot, which has all rows, and compares the target.
+async fn assert_equal(world: &World, component: &Path, mut host: Host) {
+    let started = Instant::now();
+    let ended = loop {
+        let ended = verify(world, component, &["--json"]).await;
+        if !ended.output.contains("nothing-committed") {
+            break ended;
+        }
+        let is_waiting = host.runs().unwrap() && started.elapsed() < 3 * PATIENCE;
+        assert!(is_waiting, "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
+    let line = ended.output.lines().find(|line| line.starts_with('{'));
+    let report: Value = serde_json::from_str(line.expect(&ended.output)).unwrap();
+    let view = &report["views"][0];
+    if ended.code != Some(0) {
+        let shown = verify(world, component, &["--values", "--show", "2"]).await;
+        println!("{}", shown.output);
+    }
+    let found = ["equal", "rejected", "not_compared"].map(|name| view[name].clone());
+    let expected = [json!(ROWS), json!(0), json!([])];
+    assert_eq!(found, expected, "{view}\n{}", host.output());
+    assert_eq!(ended.code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_reads_back_what_it_has_written() {
+    let postgres = Postgres::start().await.unwrap();
+    if let Some(table) = table(&postgres.world) {
+        let host = postgres.host(&[&table]).unwrap();
+        assert_equal(&postgres.world, &guest("postgres").unwrap(), host).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn turbopuffer_reads_back_what_it_has_written() {
+    let world = World::start().await.unwrap();
+    if let Some(table) = table(&world) {
+        let host = world.host(&table).unwrap();
+        assert_equal(&world, &guest("turbopuffer").unwrap(), host).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opensearch_reads_back_what_it_has_written() {
+    let search = Search::emulated().await.unwrap();
+    if let Some(table) = table(&search.world) {
+        let host = search.host(&table).unwrap();
+        assert_equal(&search.world, search.component(), host).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redis_reads_back_what_it_has_written() {
+    for format in ["json", "hash"] {
+        let redis = Redis::start().await.unwrap();
+        if let Some(table) = table(&redis.world) {
+            let format = format!("[sink]\nviews.types.format = '{format}'\n");
+            let config = edited(&redis.config(&[&table]), "[sink]\n", &format);
+            let host = redis.spawn("run", &config).unwrap();
+            assert_equal(&redis.world, Path::new("builtin:redis"), host).await;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Decides which differences the dead letters of a view explain.
+//!
+//! A dead letter stays after its key has been written again, so its key alone explains nothing.
+//!
+//! | dead letter | explains |
+//! | --- | --- |
+//! | a put of a row that the view still has | that row is missing, or an older one is in its place |
+//! | a delete | an extra row, while the view has none for the key |
+//!
+//! Without a key, each explains as many copies of its row as it counts.
+
+use std::collections::HashMap;
+
+use super::{Form, Known};
+use crate::dead_letter::Entry;
+
+/// The rejected changes of one view.
+#[derive(Debug)]
+pub struct Rejections {
+    has_key: bool,
+    keys: HashMap<Vec<u8>, Rejected>,
+}
+
+#[derive(Debug, Default)]
+struct Rejected {
+    /// The values beside the key, and how many copies were to be added.
+    puts: Vec<(Vec<u8>, u64)>,
+    deletes: u64,
+}
+
+impl Rejections {
+    /// Collects the dead letters of the view that `form` describes.
+    pub fn new<'a>(form: &Form, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+        let mut keys: HashMap<_, Rejected> = HashMap::new();
+        for entry in entries {
+            let (Some(texts), count) = (&entry.text, entry.change.count) else {
+                continue;
+            };
+            if entry.change.op == "put" {
+                if let Some(row) = form.row_of(texts) {
+                    let puts = &mut keys.entry(row.key).or_default().puts;
+                    puts.push((row.rest, count));
+                }
+            // The host's letter for a duplicate key is a delete too, but that one is delivered.
+            } else if entry.category != "key-violation"
+                && let Some(key) = form.key_of(texts)
+            {
+                let deletes = &mut keys.entry(key).or_default().deletes;
+                *deletes = deletes.saturating_add(count);
+            }
+        }
+        let has_key = form.has_key();
+        Self { has_key, keys }
+    }
+
+    /// Whether the target differs for this key only as its dead letters say.
+    pub(super) fn explain(&self, key: &[u8], known: &Known) -> bool {
+        let Some(rejected) = self.keys.get(key) else {
+            return false;
+        };
+        let puts = rejected.puts.iter().filter(|(rest, _)| known.had(rest));
+        let puts = puts.fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
+        if self.has_key {
+            return known.found <= 1 && (puts > 0 || rejected.deletes > 0 && known.least == 0);
+        }
+        known.least.saturating_sub(known.found) <= puts
+            && known.found.saturating_sub(known.most) <= rejected.deletes
+    }
+}
