@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
 
-use crate::chunk::Chunk;
+use crate::chunk::{Chunk, ValueRef};
 use crate::json::{PlainText, push_plain, push_text};
 use crate::view::View;
 
@@ -49,14 +49,14 @@ impl TextKey {
         scratch.clear();
         let value = |column: usize| chunk.columns().get(column)?.get(row);
         if let &[(column, plain)] = self.parts.as_slice() {
-            if !push_plain(value(column), plain, scratch) {
+            if !push_part(value(column), plain, scratch) {
                 return false;
             }
         } else {
             for &(column, plain) in &self.parts {
                 // The length is known only when the text is complete.
                 let start = scratch.len();
-                if !push_plain(value(column), plain, scratch) {
+                if !push_part(value(column), plain, scratch) {
                     return false;
                 }
                 let mut length = itoa::Buffer::new();
@@ -79,6 +79,14 @@ impl TextKey {
             true => text.to_owned(),
             false => String::from_utf8_lossy(&hashed(text.as_bytes())).into_owned(),
         }
+    }
+}
+
+/// Unlike [`push_plain`], keeps the sign of a zero: `0` and `-0` are two keys in Materialize.
+fn push_part(value: Option<ValueRef<'_>>, plain: Option<PlainText>, out: &mut Vec<u8>) -> bool {
+    match (value, plain) {
+        (Some(value @ ValueRef::Float(_)), Some(plain)) => plain.push(value, out),
+        _ => push_plain(value, plain, out),
     }
 }
 

@@ -324,7 +324,7 @@ fn ids_follow_from_the_keys_types() {
             ColumnType::Float64,
             Values::Floats(vec![-0.0]),
             "string",
-            json!("0"),
+            json!("-0"),
         ),
         (
             ColumnType::Numeric(None),
