@@ -351,6 +351,15 @@ impl Document {
         if existing.contains_key(&self.alias) {
             return Err(self.taken("an index has this name, and the sink needs an alias"));
         }
+        let is_control = |index: &String| {
+            let attempt = index.strip_prefix(&format!("{}-", self.alias));
+            attempt.is_some_and(|digits| {
+                digits.len() == NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+            })
+        };
+        if !existing.keys().all(is_control) {
+            return Err(self.taken("this alias belongs to an index that no sink created"));
+        }
         if !existing.is_empty() {
             return Ok(());
         }

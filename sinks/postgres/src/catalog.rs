@@ -7,10 +7,12 @@ use serde::Deserialize;
 use crate::table::Table;
 
 /// Changes whenever one of the relations `w.oids` is altered, or the name `w.name` goes to another
-/// one. Every transaction runs this, so it only uses indexes: foreign keys show as their triggers.
+/// one, or the comment with its owner changes. Every transaction runs this, so it only uses indexes: foreign keys show as their triggers.
 const FINGERPRINT: &str = "(
   SELECT concat(to_regclass(w.name)::oid, ':', count(*), ':', sum(hashtextextended(xmin::text, 0)))
   FROM (SELECT xmin FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass(w.name) AND attnum > 0
+    UNION ALL SELECT xmin FROM pg_catalog.pg_description
+      WHERE objoid = to_regclass(w.name) AND classoid = 'pg_class'::regclass AND objsubid = 0
     UNION ALL SELECT xmin FROM pg_catalog.pg_index WHERE indrelid = ANY (w.oids::oid[])
     UNION ALL SELECT xmin FROM pg_catalog.pg_constraint WHERE conrelid = ANY (w.oids::oid[])
     UNION ALL SELECT xmin FROM pg_catalog.pg_class WHERE oid = ANY (w.oids::oid[])
@@ -51,6 +53,7 @@ SELECT json_build_object(
       SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum = ANY (conkey)))
     FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
   'kind', c.relkind,
+  'comment', obj_description(c.oid, 'pg_class'),
   'is_inherited', c.relkind = 'r' AND EXISTS (
     SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_class h ON h.oid = inhrelid
     WHERE inhparent = c.oid AND h.relnamespace::regnamespace::text <> '_timescaledb_internal'),
@@ -104,6 +107,9 @@ SELECT json_build_object(
       'sql', x.indexrelid::regclass::text,
       'is_on_partition', x.indrelid <> c.oid,
       'has_one_null', coalesce((to_jsonb(x) ->> 'indnullsnotdistinct')::boolean, false),
+      'is_exact', NOT EXISTS (
+        SELECT FROM pg_catalog.pg_collation l
+        WHERE l.oid = ANY (x.indcollation::oid[]) AND NOT l.collisdeterministic),
       'is_plain', x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL)
     FROM pg_catalog.pg_index x
     WHERE x.indrelid IN (TABLE tree) AND (x.indisunique OR x.indisexclusion)),
@@ -148,6 +154,7 @@ pub(crate) struct Relation {
     pub primary_key: Option<(String, Vec<String>)>,
     /// As in `pg_class.relkind`.
     pub kind: char,
+    pub comment: Option<String>,
     /// Whether other tables inherit from it. Partitions and TimescaleDB's chunks do not count,
     /// because they hold its own rows.
     pub is_inherited: bool,
@@ -268,6 +275,8 @@ pub(crate) struct Index {
     pub is_on_partition: bool,
     /// Whether NULL counts as a value like any other (`NULLS NOT DISTINCT`, since PostgreSQL 15).
     pub has_one_null: bool,
+    /// Whether only the same texts are equal in it.
+    pub is_exact: bool,
     /// Whether it is unique over all rows, by columns and not by expressions.
     pub is_plain: bool,
 }

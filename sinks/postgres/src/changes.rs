@@ -48,6 +48,8 @@ pub(crate) struct Refused {
 pub(crate) enum Why {
     NullInKey,
     Nul,
+    /// Materialize keeps the keys `0` and `-0` apart, and a primary key does not.
+    NegativeZero,
     /// The server would cut off the spaces behind this many characters, without an error.
     Spaces(usize),
     /// The type of the column cannot hold the value, or would change it.
@@ -211,6 +213,11 @@ impl Suspects {
             if is_key && data.is_some_and(ColumnData::has_nulls) {
                 columns.push(suspect(Why::NullInKey));
             }
+            let zero = suspect(Why::NegativeZero);
+            if is_key && column.merges_zeros() && (0..chunk.len()).any(|row| zero.is_in(chunk, row))
+            {
+                columns.push(zero);
+            }
             let nul = suspect(Why::Nul);
             let may_have_nul = !column.form.is_plain() && (is_key || !table.replaces_nul);
             if may_have_nul && (0..chunk.len()).any(|row| nul.is_in(chunk, row)) {
@@ -256,7 +263,14 @@ impl Suspect {
                 let rest = text.char_indices().nth(most).map(|(at, _)| &text[at..]);
                 rest.is_some_and(|rest| rest.bytes().all(|byte| byte == b' '))
             }
-            (Why::Nul | Why::Spaces(_) | Why::DoesNotFit, _) => false,
+            (Why::NegativeZero, Some(ValueRef::Float(value))) => {
+                value == 0.0 && value.is_sign_negative()
+            }
+            // An array or a vector, or a text for a float column.
+            (Why::NegativeZero, Some(ValueRef::Text(text))) => text
+                .split(['{', '}', '[', ']', ','])
+                .any(|part| part == "-0"),
+            (Why::Nul | Why::NegativeZero | Why::Spaces(_) | Why::DoesNotFit, _) => false,
         }
     }
 }

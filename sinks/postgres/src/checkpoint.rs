@@ -1,7 +1,84 @@
 //! The checkpoint: one row for each sink id, in a table that several sinks can share.
 
-use mz_sink_guest::Info;
-use mz_sink_guest::postgres::{Statement, Value};
+use mz_sink_guest::postgres::{Outcome, Statement, Value};
+use mz_sink_guest::{Info, StoredView};
+
+use crate::former;
+use crate::names::{literal, qualified};
+
+/// The checkpoint tables in the schema `$1`, and whether the role may use each.
+pub(crate) const TABLES: &str = "
+SELECT relname::text, has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'UPDATE')
+FROM pg_catalog.pg_class c
+WHERE relnamespace = to_regnamespace($1) AND relkind = 'r' AND relhasindex
+  AND ARRAY(SELECT attname::text FROM pg_catalog.pg_attribute WHERE attrelid = c.oid)
+    @> '{sink_id,checkpoint,frontier,committed_at}'";
+
+/// Identifies a sink within a schema, in a form that cannot end or begin a [mark](crate::mark).
+pub(crate) fn identity(sink_id: &str, table: &str) -> String {
+    let table = table.replace('%', "%25");
+    format!(
+        "{sink_id}@{}",
+        table.replace('(', "%28").replace(')', "%29")
+    )
+}
+
+/// The sink id in an [`identity`].
+pub(crate) fn sink_id(identity: &str) -> &str {
+    identity.split_once('@').map_or(identity, |(id, _)| id)
+}
+
+/// Whether a command such as `retire` writes this checkpoint, to keep workers away.
+pub(crate) fn is_held(checkpoint: &str) -> bool {
+    let checkpoint: serde_json::Value = serde_json::from_str(checkpoint).unwrap_or_default();
+    let nonce = checkpoint.get("nonce").and_then(|nonce| nonce.as_str());
+    nonce.is_some_and(|nonce| nonce.starts_with("held-"))
+}
+
+/// The checkpoint of another sink.
+pub(crate) struct OtherSink {
+    pub identity: String,
+    pub sink_id: String,
+    /// The name of its checkpoint table.
+    pub table: String,
+    pub frontier: Option<u64>,
+    pub views: Vec<StoredView>,
+}
+
+impl OtherSink {
+    /// Parses the outcome of [`Checkpoint::read_others`].
+    pub fn all(outcome: &Outcome) -> Vec<Self> {
+        use Value::Text;
+        let parse = |row: &Vec<Value>| {
+            let [Text(table), Text(sink_id), Text(text), Text(frontier)] = &row[..] else {
+                return None;
+            };
+            Some(OtherSink {
+                identity: identity(sink_id, table),
+                sink_id: sink_id.clone(),
+                table: table.clone(),
+                frontier: frontier.parse().ok(),
+                views: StoredView::all(Some(text)),
+            })
+        };
+        outcome.rows.iter().filter_map(parse).collect()
+    }
+
+    /// The object that it writes to a table. A checkpoint without digests is taken to have no `name`.
+    pub fn object(&self, table: &str) -> Option<&String> {
+        let mut views = self.views.iter();
+        let view = views.find(|view| former::had_table(view, table).unwrap_or(view.name == table));
+        Some(&view?.object)
+    }
+
+    /// Waits for its open transaction, and makes the next one wait. Unlike a lock, an update also fails a
+    /// transaction with an older snapshot, which would not see the new owner.
+    pub fn fence(&self, schema: &str) -> Statement {
+        let table = qualified(schema, &self.table);
+        let sql = format!("UPDATE {table} SET committed_at = committed_at WHERE sink_id = $1");
+        Statement::new(sql).param(self.sink_id.as_str())
+    }
+}
 
 /// Where the checkpoint is.
 #[derive(Debug)]
@@ -9,6 +86,8 @@ pub(crate) struct Checkpoint {
     /// The full name of the table in SQL.
     pub table: String,
     pub sink_id: String,
+    /// See [`identity`].
+    pub identity: String,
 }
 
 impl Checkpoint {
@@ -27,13 +106,22 @@ impl Checkpoint {
         Statement::new(sql).param(self.sink_id.as_str())
     }
 
-    /// Reads the ids and texts of all other rows.
-    pub fn read_others(&self) -> Statement {
-        let sql = format!(
-            "SELECT sink_id, checkpoint FROM {} WHERE sink_id <> $1",
-            self.table
-        );
-        Statement::new(sql).param(self.sink_id.as_str())
+    /// Reads all other rows of these checkpoint tables.
+    pub fn read_others(&self, schema: &str, tables: &[String]) -> Statement {
+        let select = |name: &String| {
+            let table = qualified(schema, name);
+            let filter = if table == self.table {
+                "WHERE sink_id <> $1"
+            } else {
+                ""
+            };
+            format!(
+                "SELECT {}::text, sink_id::text, checkpoint::text, concat(frontier) FROM {table} {filter}",
+                literal(name)
+            )
+        };
+        let selects: Vec<_> = tables.iter().map(select).collect();
+        Statement::new(selects.join(" UNION ALL ")).param(self.sink_id.as_str())
     }
 
     /// Removes `expected`, and returns a row if it was there.

@@ -27,7 +27,7 @@ pub struct Settings {
     /// own name.
     #[serde(default)]
     pub tables: BTreeMap<String, TableSettings>,
-    /// What to do at the first start with a table that has rows.
+    /// What to do at the first start with a table that has rows or belongs to another sink.
     #[serde(default)]
     pub on_existing: OnExisting,
     /// What to do with a row that the database refuses because of a constraint, a trigger or a value
@@ -66,14 +66,14 @@ pub struct TableSettings {
     pub types: BTreeMap<String, String>,
 }
 
-/// What to do at the first start with a table that has rows.
+/// What to do at the first start with a table that has rows or belongs to another sink.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OnExisting {
     /// Stop.
     #[default]
     Refuse,
-    /// Replace the rows by those of the view.
+    /// Replace the rows by those of the view. Another sink that writes the table stops.
     Replace,
 }
 

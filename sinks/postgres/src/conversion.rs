@@ -90,6 +90,8 @@ impl Conversion {
         match self.target.name.as_str() {
             "citext" | "interval" | "jsonb" => true,
             "numeric" => self.source.is_none() && self.target.modified == self.target.unmodified,
+            "numrange" | "nummultirange" => self.source.is_none(),
+            "bpchar" => self.target.is_array && self.target.modified == self.target.unmodified,
             _ => false,
         }
     }

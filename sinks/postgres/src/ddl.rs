@@ -106,11 +106,7 @@ impl Planner<'_> {
                 self.mark_kept_columns();
             }
         } else {
-            self.statements.push(format!(
-                "CREATE TABLE {} {}",
-                self.table.sql,
-                self.table.definition()
-            ));
+            self.statements.push(self.table.create());
             self.relation.columns = self.model.columns;
             self.relation.indexes = self.model.indexes;
         }

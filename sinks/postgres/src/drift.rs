@@ -38,6 +38,9 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             relations.push(new);
         }
+        if dropped.is_none() {
+            self.displaced(&relations, expected).map_or(Ok(()), Err)?;
+        }
         self.mark_recreated(expected)?;
         if let Some(table) = dropped {
             let name = &table.sql;

@@ -171,7 +171,8 @@ fn keeps_digits(form: &Form, ty: &catalog::Type) -> bool {
 }
 
 fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
-    let is_interval = |at: &&usize| table.columns[**at].sql_type == "interval";
+    let is_interval =
+        |at: &&usize| table.columns[**at].sql_type.trim_end_matches("[]") == "interval";
     if let Some(at) = table.key.iter().find(is_interval) {
         return Err(misfit(format!(
             "the column {:?} cannot be in the key: two intervals such as 1 month and 30 days are \
@@ -191,6 +192,15 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
             "the key column {:?} of the table {} has a collation for which different texts are equal: \
              give it another one, such as COLLATE \"C\"",
             column.name, table.sql
+        )));
+    }
+    // ON CONFLICT uses every index on the key columns, whatever its collation.
+    let mut indexes = found.indexes.iter();
+    if let Some(index) = indexes.find(|index| is_key(table, index) && !index.is_exact) {
+        return Err(misfit(format!(
+            "the index {} on the key of the table {} has a collation for which different texts are \
+             equal: create it with another one, such as COLLATE \"C\"",
+            index.sql, table.sql
         )));
     }
     if found

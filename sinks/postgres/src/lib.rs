@@ -21,6 +21,7 @@ mod catalog;
 mod cell;
 mod changes;
 mod checkpoint;
+mod claim;
 mod compat;
 mod config;
 mod conversion;

@@ -60,7 +60,13 @@ impl<H: Postgres + Log> TableSink<H> {
                 statements: Vec::new(),
             };
             tables[at].ddl = planner.plan()?;
-            if let Some(ddl) = &tables[at].ddl {
+            let table = &mut tables[at];
+            if let Some(ddl) = &mut table.ddl {
+                if !self.relations[at].exists() {
+                    let identity = &self.checkpoint.identity;
+                    ddl.statements
+                        .push(mark::set_creator(&table.sql, identity, true));
+                }
                 let message = "changing a table together with its snapshot";
                 self.host
                     .log(Level::Info, message, &[("ddl", &ddl.statements.join("; "))]);

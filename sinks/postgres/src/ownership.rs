@@ -7,32 +7,23 @@ use mz_sink_guest::postgres::{Postgres, Statement, Value};
 use mz_sink_guest::{Error, Info, Level, Log, Result, Sink, StoredView};
 
 use crate::catalog::Relation;
-use crate::config::OnExisting;
-use crate::names::{literal, quoted};
+use crate::claim::Claim;
+use crate::names::quoted;
 use crate::sink::TableSink;
-use crate::table::Table;
-use crate::{former, mark};
-
-/// A view of another sink id that is written to a table of this sink.
-pub(crate) struct OtherWriter {
-    sink_id: String,
-    pub view: StoredView,
-}
+use crate::table::{COUNT, ROW_ID, Table};
+use crate::{checkpoint, former, mark};
 
 impl<H: Postgres + Log> TableSink<H> {
-    /// Refuses a write that would claim what is not the sink's.
+    /// Refuses a write to what is not the sink's. Returns the tables that the write claims.
     pub(crate) fn check_ownership(
         &mut self,
         info: &Info,
         expected: Option<&str>,
         next: &str,
-    ) -> Result {
-        let is_ordinary = info.upper > info.lower && info.snapshot_of.is_empty();
-        if is_ordinary && self.postponed.is_none() {
-            return Ok(());
-        }
-        let Err(error) = self.check_claims(info, expected, next) else {
-            return Ok(());
+    ) -> Result<Vec<Claim>> {
+        let error = match self.check_claims(info, expected, next) {
+            Ok(claims) => return Ok(claims),
+            Err(error) => error,
         };
         // A worker that was overtaken judges the tables by an outdated checkpoint.
         let found = self.checkpoint()?;
@@ -43,20 +34,42 @@ impl<H: Postgres + Log> TableSink<H> {
         })
     }
 
-    fn check_claims(&self, info: &Info, expected: Option<&str>, next: &str) -> Result {
+    fn check_claims(&self, info: &Info, expected: Option<&str>, next: &str) -> Result<Vec<Claim>> {
+        // A displaced sink may still replace its checkpoint, so that it can be retired.
+        if has_data(info) {
+            self.displaced(&self.relations, expected)
+                .map_or(Ok(()), Err)?;
+        }
+        let is_ordinary = info.upper > info.lower && info.snapshot_of.is_empty();
+        if is_ordinary && self.postponed.is_none() {
+            return Ok(Vec::new());
+        }
         let (before, after) = (StoredView::all(expected), StoredView::all(Some(next)));
+        // `retire` must not take a table in order to drop it.
+        let may_claim = !checkpoint::is_held(next);
+        let (mut claims, mut neighbors) = (Vec::new(), None);
         for (table, found) in self.tables.iter().zip(&self.relations) {
             let is_view = |view: &&StoredView| view.name == table.view;
             let Some(now) = after.iter().find(is_view) else {
                 continue;
             };
             let then = before.iter().find(is_view);
-            let has_moved = then.is_some_and(|then| {
-                then.setting_digests != now.setting_digests
-                    && former::had_table(then, &table.name) == Some(false)
-            });
-            if then.is_none() || has_moved || info.committed.is_none() {
-                self.check_other_writers(table, now)?;
+            let is_elsewhere =
+                then.is_some_and(|then| former::had_table(then, &table.name) == Some(false));
+            let has_moved = is_elsewhere
+                && then.is_some_and(|then| then.setting_digests != now.setting_digests);
+            let is_unrecorded = !is_elsewhere && mark::owner(found).is_none();
+            let is_new = then.is_none() || has_moved || is_unrecorded && info.committed.is_none();
+            if may_claim && found.exists() && (is_new || is_unrecorded && found.is_owned) {
+                let neighbors = match &mut neighbors {
+                    Some(neighbors) => neighbors,
+                    unread => unread.insert(self.neighbors()?),
+                };
+                if is_new {
+                    claims.push(self.claim(neighbors, (table, found), now)?);
+                } else {
+                    claims.extend(self.claim_unrecorded(neighbors, (table, found), info));
+                }
             }
             if has_moved && found.exists() {
                 self.check_existing(table, expected)?;
@@ -64,7 +77,28 @@ impl<H: Postgres + Log> TableSink<H> {
                 self.check_columns(table, found, then, now)?;
             }
         }
-        self.postponed.clone().map_or(Ok(()), Err)
+        self.postponed.clone().map_or(Ok(claims), Err)
+    }
+
+    /// The columns of a table that hold neither values of the stored `view` nor values derived from them.
+    pub(crate) fn user_columns<'a>(
+        &'a self,
+        view: Option<&'a StoredView>,
+        found: &'a Relation,
+    ) -> impl Iterator<Item = &'a String> {
+        let is_written = move |name: &String| {
+            view.is_some_and(|view| {
+                let rename = self.config.tables.get(&view.name).map(|own| &own.rename);
+                let mut sources = view.columns.iter().map(|(source, _)| source);
+                sources.any(|source| rename.and_then(|to| to.get(source)).unwrap_or(source) == name)
+                    || view.key.is_empty() && [ROW_ID, COUNT].contains(&name.as_str())
+            })
+        };
+        let columns = found.columns.iter();
+        columns
+            .filter(|column| !column.is_generated && mark::written_type(column).is_none())
+            .map(|column| &column.name)
+            .filter(move |name| !is_written(name))
     }
 
     /// Refuses to overwrite or drop a column with values that the sink has not written.
@@ -130,86 +164,46 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(())
     }
 
-    fn check_other_writers(&self, table: &Table, view: &StoredView) -> Result {
-        let others = self.other_writers(table)?;
-        let Some(other) = others.iter().find(|other| other.view.object != view.object) else {
-            return Ok(());
-        };
-        // `replace` allows replacing the other sink's rows, but not altering its table.
-        if self.config.on_existing == OnExisting::Refuse || self.missing.is_some() {
-            return Err(Error::permanent("table-taken", self.taken(table, other)));
-        }
-        let message = "replacing the rows of another sink, which must not run any more";
-        let fields = [("table", &*table.sql), ("other_sink_id", &other.sink_id)];
-        self.host.log(Level::Warn, message, &fields);
-        Ok(())
-    }
-
     /// Keeps the advice of an `error` of `open` from being applied to another sink's table. Only a write
     /// tells which objects this sink reads, so a new sink postpones the error until then.
     pub(crate) fn screen(&mut self, error: Error, stored: Option<&str>) -> Result {
         let Error::Permanent(failure) = &error else {
             return Err(error);
         };
-        for table in &self.tables {
+        for (table, found) in self.tables.iter().zip(&self.relations) {
             if StoredView::find(stored, &table.view).is_some()
                 || !failure.message.contains(&table.sql)
             {
                 continue;
             }
-            let Some(other) = self.other_writers(table)?.pop() else {
+            let neighbors = self.neighbors()?;
+            let rivals = neighbors.rivals(&self.checkpoint.identity, &table.name, found);
+            let ids = rivals.iter().map(|rival| &*rival.identity);
+            for id in ids.chain(mark::owner(found)) {
+                self.check_tenant(table, id)?;
+            }
+            let Some(rival) = rivals.first() else {
                 continue;
             };
-            let taken = self.taken(table, &other);
             if stored.is_some() {
                 let message = format!(
-                    "{taken}. Only if both sinks read the same object: {}",
+                    "{}. Only if both sinks read the same object: {}",
+                    self.taken_by(table, rival, false),
                     failure.message
                 );
                 return Err(Error::permanent("table-taken", message));
             }
             let message = "the sink cannot start: another sink id writes its table";
-            let fields = [("table", &*table.sql), ("other_sink_id", &other.sink_id)];
+            let fields = [("table", &*table.sql), ("other_sink_id", &rival.sink_id)];
             self.host.log(Level::Warn, message, &fields);
             self.postponed = Some(error);
             return Ok(());
         }
         Err(error)
     }
+}
 
-    /// Finds the other checkpoints that cover a table. One without digests is taken to have no `name`.
-    pub(crate) fn other_writers(&self, table: &Table) -> Result<Vec<OtherWriter>> {
-        let mut others = Vec::new();
-        for row in self.run(self.checkpoint.read_others())?.rows {
-            let [Value::Text(sink_id), Value::Text(checkpoint)] = &row[..] else {
-                continue;
-            };
-            for view in StoredView::all(Some(checkpoint)) {
-                if former::had_table(&view, &table.name).unwrap_or(view.name == table.name) {
-                    let sink_id = sink_id.clone();
-                    others.push(OtherWriter { sink_id, view });
-                }
-            }
-        }
-        Ok(others)
-    }
-
-    fn taken(&self, table: &Table, other: &OtherWriter) -> String {
-        let guess = if other.view.setting_digests.is_none() {
-            " If that sink has a `name` for its table, start it once with this release."
-        } else {
-            ""
-        };
-        format!(
-            "the sink {:?} writes {} to the table {}: set another `name` in [sink.tables.{:?}], or \
-             another `schema` in [sink].{guess} If that sink is no longer used, run DELETE FROM {} \
-             WHERE sink_id = {}",
-            other.sink_id,
-            other.view.object,
-            table.sql,
-            table.view,
-            self.checkpoint.table,
-            literal(&other.sink_id)
-        )
-    }
+/// Whether a write changes more than the checkpoint.
+pub(crate) fn has_data(info: &Info) -> bool {
+    info.rows > 0 || info.upper > info.lower || !info.snapshot_of.is_empty()
 }

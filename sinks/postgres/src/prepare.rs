@@ -9,7 +9,7 @@ use crate::conversion::{self, Conversion};
 use crate::fit::{self, Fit};
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
-use crate::{foreign_keys, names, refusal, staging};
+use crate::{foreign_keys, mark, names, refusal, staging};
 
 /// Two workers that start at the same time may both create a table. Then the server refuses one of
 /// them with one of these codes.
@@ -20,7 +20,7 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn prepare(&mut self, tables: Vec<Table>) -> Result<Option<String>> {
         self.check_server()?;
         match self.look(&self.config.checkpoint_table)? {
-            None => self.create(self.checkpoint.create())?,
+            None => self.create(&[self.checkpoint.create()])?,
             Some(found) => {
                 let remedy = "set another `checkpoint_table` in [sink]";
                 fit::check_relation(&self.checkpoint.table, &found, remedy)?;
@@ -47,7 +47,11 @@ impl<H: Postgres + Log> TableSink<H> {
             (self.tables, self.relations) = (new_tables(&self.config, &self.views)?, relations);
             // Every write checks these tables again.
             self.missing = Some(error.clone());
-            self.screen(error, stored.as_deref())?;
+            // A successor may have altered the table, and its predecessor must still be able to retire.
+            match self.displaced(&self.relations, stored.as_deref()) {
+                Some(displaced) => self.missing = Some(displaced),
+                None => self.screen(error, stored.as_deref())?,
+            }
         }
         self.find_recreated()?;
         Ok(stored)
@@ -223,7 +227,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         if found.is_none() {
             self.check_configured_types(table)?;
-            self.create(table.create())?;
+            let mark = mark::set_creator(&table.sql, &self.checkpoint.identity, false);
+            self.create(&[table.create(), mark])?;
             found = self.look(&table.name)?;
         }
         let Some(found) = found else {
@@ -281,8 +286,14 @@ impl<H: Postgres + Log> TableSink<H> {
         ))
     }
 
-    fn create(&self, sql: String) -> Result {
-        match self.host.run(&self.config.connection, Statement::new(sql)) {
+    /// Runs the statements that create a table, in one transaction.
+    fn create(&self, statements: &[String]) -> Result {
+        let create = || {
+            let transaction = self.host.begin(&self.config.connection)?;
+            transaction.run_all(statements.iter().map(Statement::new).collect())?;
+            transaction.commit()
+        };
+        match create() {
             Err(PostgresError::Refused(refusal))
                 if CREATED_MEANWHILE.contains(&refusal.code.as_str()) =>
             {
@@ -296,7 +307,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 );
                 Err(Error::permanent("missing-privilege", message))
             }
-            outcome => outcome.map(drop).map_err(of_repeatable),
+            outcome => outcome.map_err(of_repeatable),
         }
     }
 }

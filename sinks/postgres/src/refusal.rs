@@ -114,8 +114,8 @@ pub(crate) fn error(refusal: Refusal) -> Error {
         ),
         "21000" => permanent(
             "equal-keys",
-            "two rows of a view have keys that are equal in PostgreSQL, though not in Materialize, \
-             such as 0 and -0: cast the key to text in Materialize"
+            "two rows of a view have keys that are equal in PostgreSQL, though not in Materialize: \
+             cast the key to text in Materialize"
                 .into(),
         ),
         _ => PostgresError::Refused(refusal).into(),

@@ -41,6 +41,14 @@ pub(crate) fn reject<B: Batch>(
                     "the column {column:?} has the character U+0000, which PostgreSQL cannot store"
                 ),
             ),
+            Why::NegativeZero => (
+                "equal-keys",
+                format!(
+                    "the key column {column:?} has a negative zero, which is the same key as zero in \
+                     PostgreSQL but not in Materialize. Add 0 to the value before the view groups by \
+                     it, or make the column text"
+                ),
+            ),
             Why::DoesNotFit => (
                 "does-not-fit",
                 format!(
@@ -56,7 +64,7 @@ pub(crate) fn reject<B: Batch>(
                 ),
             ),
         };
-        if *why != Why::Nul && on_violation == OnViolation::Stop {
+        if !matches!(why, Why::Nul | Why::NegativeZero) && on_violation == OnViolation::Stop {
             let message = format!(
                 "a row of the view {:?} cannot be stored: {message}. Or set `on_violation = \
                  \"reject\"` in [sink]",

@@ -7,6 +7,7 @@ use mz_sink_guest::{Info, Level, Log, Result, StoredView};
 use crate::catalog::Relation;
 use crate::config::TABLE_NAME;
 use crate::ddl::Ddl;
+use crate::mark;
 use crate::names::{qualified, quoted};
 use crate::sink::TableSink;
 
@@ -86,6 +87,16 @@ impl<H: Postgres + Log> TableSink<H> {
                 continue;
             };
             let from = qualified(&self.config.schema, name);
+            if self.is_foreign(name, &removed)? {
+                let message =
+                    "a view was removed: its table stays, because it belongs to another sink";
+                self.host.log(Level::Warn, message, &[("table", &from)]);
+                continue;
+            }
+            // `retire` will no longer know which columns were those of the view.
+            if removed.is_owned && self.user_columns(Some(&view), &removed).next().is_some() {
+                statements.extend(mark::remove_creator(&from, &removed));
+            }
             let stem = &name[..name.floor_char_boundary(MAX_STEM)];
             let to = quoted(&format!(
                 "{stem}{}{}_{}",

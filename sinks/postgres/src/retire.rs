@@ -1,20 +1,39 @@
-//! Removes the tables of the sink, when it ends for good.
+//! Removes the tables that the sink has created and still owns, when it ends for good.
 
 use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Log, Retire, StoredView};
+use mz_sink_guest::{Error, Level, Log, Retire, StoredView};
 
+use crate::catalog::Relation;
+use crate::mark;
 use crate::names::qualified;
 use crate::sink::TableSink;
 
+/// An existing table of a current or removed view.
+struct Candidate {
+    sql: String,
+    comment: Option<String>,
+    /// Why it is not dropped.
+    kept: Option<&'static str>,
+}
+
 impl<H: Postgres + Log> Retire for TableSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>, Error> {
-        let tables = self.own_tables()?.into_iter();
-        Ok(tables.map(|table| format!("table {table}")).collect())
+        let mut belongings = Vec::new();
+        for Candidate { sql, kept, .. } in self.candidates()? {
+            if let Some(reason) = kept {
+                let message = format!("the table {sql} is kept: {reason}");
+                self.host.log(Level::Warn, &message, &[]);
+            } else {
+                belongings.push(format!("table {sql}"));
+            }
+        }
+        Ok(belongings)
     }
 
     /// Removes everything in one transaction.
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error> {
-        let tables = self.own_tables()?;
+        let mut tables = self.candidates()?;
+        tables.retain(|table| !keep_data && table.kept.is_none());
         let transaction = self.host.begin(&self.config.connection)?;
         let removed = transaction.run(self.checkpoint.remove(expected))?;
         if removed.rows.is_empty() {
@@ -24,36 +43,73 @@ impl<H: Postgres + Log> Retire for TableSink<H> {
         for view in &self.recreated {
             transaction.run(self.checkpoint.unmark(&self.tables[*view].name))?;
         }
-        if !keep_data && !tables.is_empty() {
+        for table in &tables {
+            transaction.run(Statement::new(format!("LOCK TABLE {}", table.sql)))?;
+            let comment = Statement::new("SELECT obj_description(to_regclass($1), 'pg_class')");
+            if transaction.run(comment.param(table.sql.as_str()))?.text()
+                != table.comment.as_deref()
+            {
+                transaction.rollback()?;
+                let message = format!("the owner of the table {} may have changed", table.sql);
+                return Err(Error::retryable("changing", message));
+            }
+        }
+        if !tables.is_empty() {
             // All at once, because they can refer to each other.
-            let drop = format!("DROP TABLE IF EXISTS {}", tables.join(", "));
-            transaction.run(Statement::new(drop))?;
+            let names: Vec<_> = tables.iter().map(|table| table.sql.as_str()).collect();
+            transaction.run(Statement::new(format!("DROP TABLE {}", names.join(", "))))?;
         }
         Ok(transaction.commit()?)
     }
 }
 
 impl<H: Postgres + Log> TableSink<H> {
-    /// The tables of current and removed views, in SQL, except those that another sink fills from another object.
-    fn own_tables(&self) -> Result<Vec<String>, Error> {
+    fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         let schema = self.config.schema.as_str();
         let sql = "SELECT json_agg(tablename)::text FROM pg_catalog.pg_tables \
                    WHERE schemaname = $1::text AND tablename ~ ($2::text || '[0-9]+_[0-9]+$')";
         let outcome = self.run(Statement::new(sql).param(schema).param(self.removed_tag()))?;
         let removed: Vec<String> = serde_json::from_str(outcome.text().unwrap_or("[]"))?;
         let stored = self.run(self.checkpoint.read())?;
-        let mut names = Vec::new();
-        for table in &self.tables {
-            let object = StoredView::find(stored.text(), &table.view).map(|view| view.object);
-            let others = self.other_writers(table)?;
-            if others
-                .iter()
-                .all(|other| Some(&other.view.object) == object.as_ref())
-            {
-                names.push(&table.name);
-            }
+        let current = self.tables.iter().map(|table| (&table.name, Some(table)));
+        let mut candidates = Vec::new();
+        for (name, table) in current.chain(removed.iter().map(|name| (name, None))) {
+            let Some(found) = self.look(name)? else {
+                continue;
+            };
+            // The columns of a removed table were checked when it was renamed.
+            let has_user_columns = table.is_some_and(|table| {
+                let view = StoredView::find(stored.text(), &table.view);
+                self.user_columns(view.as_ref(), &found)
+                    .any(|column| !table.writes(column))
+            });
+            candidates.push(Candidate {
+                sql: qualified(schema, name),
+                kept: self.reason_to_keep(name, &found, has_user_columns)?,
+                comment: found.comment,
+            });
         }
-        let names = names.into_iter().chain(&removed);
-        Ok(names.map(|name| qualified(schema, name)).collect())
+        Ok(candidates)
+    }
+
+    fn reason_to_keep(
+        &self,
+        name: &str,
+        found: &Relation,
+        has_user_columns: bool,
+    ) -> Result<Option<&'static str>, Error> {
+        Ok(match mark::creator(found) {
+            _ if self.is_foreign(name, found)? => Some("it belongs to another sink"),
+            None => Some(
+                "nothing records that this sink created it, so it is yours or from an older release. \
+                 Drop it yourself if you no longer need it",
+            ),
+            Some(creator) if creator != self.checkpoint.identity => {
+                Some("another sink created it. Drop it yourself if you no longer need it")
+            }
+            Some(_) if has_user_columns => Some("it has columns that are not the sink's"),
+            Some(_) if !found.is_owned => Some("the role of the connection does not own it"),
+            Some(_) => None,
+        })
     }
 }

@@ -8,14 +8,15 @@ use mz_sink_guest::{
 };
 
 use crate::catalog::{Fingerprint, Relation};
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{self, Checkpoint};
+use crate::claim::Claim;
 use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
 use crate::ddl::Ddl;
 use crate::names::{self, qualified};
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{careful, ddl, fast, prepare, refusal};
+use crate::{careful, ddl, fast, ownership, prepare, refusal};
 
 /// How often one write starts again because a table was altered.
 const MAX_RELOADS: usize = 3;
@@ -33,13 +34,13 @@ pub struct TableSink<H> {
     pub(crate) checkpoint: Checkpoint,
     /// Why no rows can be written, unless a snapshot changes the tables or the host leaves columns out.
     pub(crate) missing: Option<Error>,
-    /// A table is gone, and no snapshot is due. `checkpoint` reports this instead of `open`, so that
-    /// `resnapshot` still works.
-    gone: Option<Error>,
+    /// A table is gone and no snapshot is due, or another sink has taken one over. `checkpoint` reports
+    /// this instead of `open`, so that `resnapshot` and `retire` still work.
+    obstacle: Option<Error>,
     /// An error of `open` about a table that another sink id writes. The first write reports it.
     pub(crate) postponed: Option<Error>,
-    /// Whether the last write removed a view, so that `relations` may have foreign keys that are gone.
-    has_removed: bool,
+    /// Whether the last write claimed a table or removed a view, so that `relations` is outdated.
+    has_altered: bool,
 }
 
 impl<H: Postgres + Log> Sink for TableSink<H> {
@@ -65,6 +66,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             host,
             checkpoint: Checkpoint {
                 table: qualified(&config.schema, &config.checkpoint_table),
+                identity: checkpoint::identity(&sink_id, &config.checkpoint_table),
                 sink_id,
             },
             config,
@@ -73,9 +75,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             relations: Vec::new(),
             recreated: BTreeSet::new(),
             missing: None,
-            gone: None,
+            obstacle: None,
             postponed: None,
-            has_removed: false,
+            has_altered: false,
         };
         let stored = sink.prepare(tables)?;
         let is_gone = |at: &usize| {
@@ -84,9 +86,10 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 && StoredView::find(stored.as_deref(), &view.name)
                     .is_some_and(|former| former.is_current(view))
         };
-        sink.gone = (0..sink.views.len())
+        let gone = (0..sink.views.len())
             .find(is_gone)
             .map(|at| prepare::gone(&sink.tables[at]));
+        sink.obstacle = sink.displaced(&sink.relations, stored.as_deref()).or(gone);
         if stored.is_none() {
             return Ok((sink, None));
         }
@@ -96,32 +99,32 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
-        self.gone.clone().map_or(Ok(()), Err)?;
+        self.obstacle.clone().map_or(Ok(()), Err)?;
         let outcome = self.run(self.checkpoint.read())?;
         Ok(outcome.text().map(str::to_owned))
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
         let info = batch.info();
-        self.gone = None;
-        let has_data = info.rows > 0 || info.upper > info.lower || !info.snapshot_of.is_empty();
+        self.obstacle = None;
+        let has_data = ownership::has_data(&info);
         for _ in 0..MAX_RELOADS {
-            if self.is_migrating() || self.has_removed || self.missing.is_some() {
+            if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
                     return Err(Error::Conflict(stored));
                 }
             }
-            self.check_ownership(&info, expected, next)?;
+            let claims = self.check_ownership(&info, expected, next)?;
             self.plan_migration(&info, expected)?;
             if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {
                 return Err(missing.clone());
             }
             self.require_snapshots(&info, expected)?;
             let removals = self.plan_removals(&info, expected, next)?;
-            match self.write_once(batch, expected, next, removals.as_ref()) {
+            match self.write_once(batch, expected, next, &claims, removals.as_ref()) {
                 Ok(()) => {
-                    self.has_removed = removals.is_some();
+                    self.has_altered = removals.is_some() || !claims.is_empty();
                     self.recreated
                         .retain(|view| !info.snapshot_of.contains(&(*view as u32)));
                     return Ok(());
@@ -159,10 +162,11 @@ impl<H: Postgres + Log> TableSink<H> {
         batch: &mut B,
         expected: Option<&str>,
         next: &str,
+        claims: &[Claim],
         removals: Option<&Ddl>,
     ) -> Result<(), Stop> {
         let info = batch.info();
-        let begin = || self.begin(&info, expected, next, removals);
+        let begin = || self.begin(&info, expected, next, claims, removals);
         let blocked = match fast::write(begin()?, &self.tables, batch, &self.config) {
             Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal) => {
                 let reason = refusal::reason(&refusal);
@@ -192,6 +196,7 @@ impl<H: Postgres + Log> TableSink<H> {
         info: &Info,
         expected: Option<&str>,
         next: &str,
+        claims: &[Claim],
         removals: Option<&Ddl>,
     ) -> Result<Work<H::Transaction>, Stop> {
         let transaction = self.host.begin(&self.config.connection)?;
@@ -205,6 +210,9 @@ impl<H: Postgres + Log> TableSink<H> {
             if self.recreated.contains(&view) || self.tables[view].ddl.is_some() {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
             }
+        }
+        for claim in claims {
+            claim.apply(&mut work, &self.config.schema)?;
         }
         if let Some(ddl) = removals {
             work.alter(ddl)?;

@@ -166,11 +166,7 @@ impl Table {
 
     /// The statement that creates the table.
     pub fn create(&self) -> String {
-        format!(
-            "CREATE TABLE IF NOT EXISTS {} {}",
-            self.sql,
-            self.definition()
-        )
+        format!("CREATE TABLE {} {}", self.sql, self.definition())
     }
 
     /// The columns and the primary key, in parentheses.
@@ -193,6 +189,24 @@ impl Table {
 }
 
 impl Column {
+    /// Whether a value can be `-0`, or have it as an element, and is then equal to the one with `0`.
+    pub fn merges_zeros(&self) -> bool {
+        use ColumnType::{Float32, Float64};
+        let has_floats = matches!(
+            self.form,
+            Form::Scalar(Float32 | Float64) | Form::Array(Float32 | Float64)
+        );
+        match self
+            .conversion
+            .as_ref()
+            .map(|conversion| &conversion.target)
+        {
+            None => has_floats,
+            Some(target) if has_floats => !target.is_string(),
+            Some(target) => target.is_vector() || matches!(&*target.name, "float4" | "float8"),
+        }
+    }
+
     /// The column of a row `t`, for a comparison. A domain over an enum has no operators of its own.
     pub fn operand(&self) -> String {
         if self.is_domain {

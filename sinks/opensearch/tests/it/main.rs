@@ -5,6 +5,7 @@ mod items;
 mod maintenance;
 mod mappings;
 mod operators;
+mod ownership;
 mod stale_workers;
 mod support;
 mod values;

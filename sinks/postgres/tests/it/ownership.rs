@@ -1,6 +1,5 @@
 //! Columns of the application and tables of other sinks are not taken over.
 
-use mz_sink_guest::Retire;
 use serde_json::json;
 
 use crate::deployment::{deployed, t};
@@ -168,31 +167,6 @@ fn a_table_is_free_if_the_other_sink_has_another_name_or_is_deleted() {
     let (_, text) = permanent(world.deploy(&[]));
     world.follow_advice(&text);
     world.deploy(&[]).unwrap();
-}
-
-#[test]
-fn a_new_sink_id_for_the_same_object_and_replace_take_the_table_over() {
-    let mut world = deployed(t(NARROW), defaults(), &[]);
-    world.sink_id = "second";
-    world.deploy(&["0 + 1|a"]).unwrap();
-    world.sink_id = "third";
-    assert_eq!(permanent(world.deploy(&[])).0, "table-not-empty");
-    world.config = json!({ "on_existing": "replace" });
-    world.deploy(&["0 + 2|b"]).unwrap();
-    world.sink_id = "fourth";
-    world.deploy_from("other", &["0 + 3|c"]).unwrap();
-
-    // Retiring a predecessor leaves the table to its successor.
-    world.sink_id = "test";
-    world.start().unwrap();
-    let checkpoint = world.checkpoint.clone().unwrap();
-    world
-        .sink
-        .as_mut()
-        .unwrap()
-        .retire(&checkpoint, false)
-        .unwrap();
-    assert_eq!(world.query(ALL), ["3|c"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::turbopuffer_targets::asked;
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
 /// Runs a command for the configuration that was written last.
-async fn command(world: &World, component: &Path, words: &str) -> Ended {
+pub async fn command(world: &World, component: &Path, words: &str) -> Ended {
     let file = world.file("mz-wasm-sink.toml");
     let (name, more) = words.split_once(" -- ").unwrap_or((words, ""));
     let mut arguments: Vec<&std::ffi::OsStr> = name.split(' ').map(AsRef::as_ref).collect();

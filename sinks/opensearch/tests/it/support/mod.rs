@@ -27,6 +27,8 @@ pub struct Search {
     /// The emulator, even if a real server is used.
     pub server: Server,
     pub net: Net,
+    /// The id with which the sink is opened.
+    pub sink_id: &'static str,
     /// Stands for [`ALIAS`] in all names. Tests that run at the same time share a real server.
     alias: String,
     // Last, because the server runs on it.
@@ -67,6 +69,7 @@ impl Search {
         let server = runtime.block_on(Server::start(options)).expect("starts");
         Search {
             net: Net::new(&server.url()),
+            sink_id: "sink-1",
             alias: ALIAS.into(),
             server,
             _runtime: runtime,
@@ -87,7 +90,7 @@ impl Search {
         OpenSearch::open(
             self.net.clone(),
             Context {
-                sink_id: "sink-1".into(),
+                sink_id: self.sink_id.into(),
                 config: serde_json::from_str(&config).expect("a configuration"),
                 views: views.to_vec(),
             },

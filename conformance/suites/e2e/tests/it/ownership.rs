@@ -1,0 +1,66 @@
+//! Two sink ids on one target: neither a takeover nor `retire` damages the successor's data.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::time::Instant;
+
+use e2e::{PATIENCE, Postgres, Table, World, edited, guest};
+
+use crate::operate::command;
+
+async fn table(world: &World) -> Table {
+    let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+    let insert = format!("INSERT INTO {} VALUES (1, 'a')", table.name);
+    world.sql(&[&insert]).await.unwrap();
+    table
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_displaced_postgres_sink_stops_and_can_be_given_its_table_back() {
+    let postgres = Postgres::start().await.unwrap();
+    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let table = table(world).await;
+    let config = postgres.config(&[&table]).unwrap() + "on_existing = 'replace'\n";
+    let mut first = postgres.host_with(&config).unwrap();
+    postgres.caught_up(&[&table], &mut first).await.unwrap();
+
+    let other = edited(&config, "\"e2e\"", "\"other\"");
+    let second = postgres.host_with(&other).unwrap();
+    let says = ["(table-taken-over)", "\"other\""];
+    first.end(PATIENCE).await.unwrap().assert(1, &says);
+    let restarted = postgres.host_with(&config).unwrap();
+    restarted.end(PATIENCE).await.unwrap().assert(1, &says);
+
+    let retired = command(world, &component, "retire -- --yes --keep-data").await;
+    retired.assert_clean();
+    let mut first = postgres.host_with(&config).unwrap();
+    second.end(PATIENCE).await.unwrap().assert(1, &says[..1]);
+    postgres.caught_up(&[&table], &mut first).await.unwrap();
+
+    world.config_file(&other).unwrap();
+    let retired = command(world, &component, "retire -- --yes").await;
+    let output = retired.assert_clean();
+    assert!(output.contains("belongs to another sink"), "{output}");
+    postgres.caught_up(&[&table], &mut first).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn turbopuffer_sinks_with_one_namespace_keep_their_documents_apart() {
+    let world = World::start().await.unwrap();
+    let (table, component) = (table(&world).await, guest("turbopuffer").unwrap());
+    let config = world.config(&table).unwrap() + "retired_grace = '0s'\n";
+    let mut first = world.host_with(&config).unwrap();
+    world.caught_up(&table, &mut first).await.unwrap();
+
+    let other = edited(&config, "sink_id = \"e2e\"", "sink_id = \"other\"");
+    let mut second = world.host_with(&other).unwrap();
+    let started = Instant::now();
+    while command(&world, &component, "verify").await.code != Some(0) {
+        let is_waiting = second.runs().unwrap() && started.elapsed() < 3 * PATIENCE;
+        assert!(is_waiting, "{}", second.output());
+    }
+    second.kill_9().unwrap();
+    let retired = command(&world, &component, "retire -- --yes").await;
+    let output = retired.assert_clean();
+    let kept = world.caught_up(&table, &mut first).await.unwrap().namespace;
+    assert!(output.contains("namespace e2e-") && !output.contains(&kept));
+}
