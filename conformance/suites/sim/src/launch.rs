@@ -266,7 +266,9 @@ impl DeadLetters for Letters {
             time: refused.chunk.timestamps[refused.row],
             key: decoded(refused.view, refused.chunk, refused.row).key,
         };
-        state.targets[self.target].letters.insert(letter);
+        let target = &mut state.targets[self.target];
+        target.letters.insert(letter);
+        target.letter_file += &String::from_utf8_lossy(&refused.line(&target.sink_id));
         Ok(1)
     }
 }

@@ -150,8 +150,9 @@ pub(crate) fn tamper(state: &mut State, fault: Fault, dice: &mut Dice) -> Option
                 return None;
             };
             let letters = std::mem::take(&mut target.letters);
+            let letter_file = std::mem::take(&mut target.letter_file);
             *target = *backup;
-            target.letters = letters;
+            (target.letters, target.letter_file) = (letters, letter_file);
             for worker in &mut state.workers {
                 worker.kill();
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::column_type;
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::{Entry, Letters};
 use mz_sink_core::replay::wrong_row;
 use mz_sink_core::types::{Column, View};
 use mz_sink_core::verify::Counts;
@@ -31,7 +31,10 @@ const ROWS: usize = 3;
 pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, VerifyFailure> {
     let mut starting = Starting::new(&sim, target);
     let (mut source, mut side) = (starting.source(&sim), starting.source(&sim));
-    let rejected = || dead_letters(&sim, target);
+    let rejected = || {
+        let letters = Letters::parse(&sim.state().targets[target].letter_file);
+        letters.unwrap_or_default().entries
+    };
     let options = VerifyOptions {
         view: None,
         sample: 1.0,

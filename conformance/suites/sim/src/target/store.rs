@@ -42,6 +42,8 @@ pub(crate) struct Target {
     pub(crate) commits: BTreeMap<String, Option<u64>>,
     /// What is in the dead-letter log.
     pub(crate) letters: BTreeSet<Letter>,
+    /// The same as the lines of a file, with the values that `verify` needs.
+    pub(crate) letter_file: String,
     /// Batches that were skipped after all retries: the worker, and the bounds of the batch.
     pub(crate) given_up: BTreeSet<(WorkerId, u64, u64)>,
     /// Requests that have not been applied yet.
@@ -77,6 +79,7 @@ impl Target {
             epochs: BTreeMap::new(),
             commits: BTreeMap::new(),
             letters: BTreeSet::new(),
+            letter_file: String::new(),
             given_up: BTreeSet::new(),
             in_flight: 0,
             ledgers: Default::default(),
