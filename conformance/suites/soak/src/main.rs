@@ -9,11 +9,13 @@
 //!
 //! The commands `postgres` and `redis` do the same with those sinks and real servers, and `serve` with
 //! many sinks in one process. `webhook` kills a sink for events. The command `memory` writes many
-//! batches with one instance of a sink in each language.
+//! batches with one instance of a sink in each language. `lifecycle` combines source events,
+//! operator commands and target events.
 
 mod cycle;
 mod deployment;
 mod kubernetes;
+mod lifecycle;
 mod memory;
 mod plan;
 mod postgres;
@@ -53,6 +55,9 @@ enum What {
     Webhook(webhook::Options),
     /// Kill workers and restart Materialize without history, for an event sink and a convergent one.
     Resync(resync::Options),
+    /// Play random sequences of source events, operator commands and target events against every
+    /// built-in sink.
+    Lifecycle(lifecycle::Options),
     /// Write very many batches with one instance of each language, and see whether it goes on
     /// taking memory.
     Memory(memory::Options),
@@ -85,6 +90,7 @@ async fn main() -> ExitCode {
         What::Kubernetes(options) => finish(kubernetes::run(&options).await),
         What::Webhook(options) => finish(webhook::run(&options).await),
         What::Resync(options) => finish(resync::run(&options).await),
+        What::Lifecycle(options) => finish(lifecycle::run(&options).await),
         What::Memory(options) => finish(memory::run(&options).await),
     }
 }

@@ -1,0 +1,81 @@
+//! Reads the next step out of an error message, as an operator would.
+
+use e2e::Ended;
+
+/// The error with which a process ended.
+#[derive(Debug)]
+pub struct Report {
+    pub code: String,
+    pub text: String,
+}
+
+/// What an operator does about a [`Report`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Advice {
+    /// Add this top-level setting.
+    Set(&'static str, String),
+    /// Let the sink replace what is at its place.
+    Replace,
+    Run(&'static str),
+    /// Wait until the frontier of the view advances.
+    AwaitSource,
+    StartAgain,
+}
+
+/// `retire` is missing, because it must never be the only way forward.
+const COMMANDS: [(&str, &str); 4] = [
+    ("resnapshot --view items`", "resnapshot --view items --yes"),
+    ("resnapshot`", "resnapshot --yes"),
+    ("checkpoint reset`", "checkpoint reset --yes"),
+    ("use --repair", "verify --repair --yes"),
+];
+
+impl Report {
+    pub fn of(ended: &Ended) -> Option<Self> {
+        let (_, error) = ended.output.rsplit_once("error[")?;
+        let (code, text) = error.split_once(']')?;
+        Some(Self {
+            code: code.to_owned(),
+            text: text.trim_start_matches(':').trim().to_owned(),
+        })
+    }
+
+    /// Whether an outage or a restart that is already over explains it.
+    pub fn is_transient(&self) -> bool {
+        ["connection", "sink-retryable", "sink-unknown"].contains(&self.code.as_str())
+    }
+
+    /// Whether the message warns that the receiver of events can keep deleted rows.
+    pub fn warns_of_missed_deletes(&self) -> bool {
+        self.text.contains("can miss deletes")
+    }
+
+    pub fn advice(&self) -> Option<Advice> {
+        const ACCEPT: &str = "source.accept_environment";
+        let text = &self.text;
+        if let Some((_, rest)) = text.split_once(&format!("{ACCEPT} = \"")) {
+            let (id, _) = rest.split_once('"')?;
+            return Some(Advice::Set(ACCEPT, format!("'{id}'")));
+        }
+        if text.contains("= \"replace\"") {
+            return Some(Advice::Replace);
+        }
+        if let Some((_, command)) = COMMANDS.iter().find(|(words, _)| text.contains(words)) {
+            return Some(Advice::Run(command));
+        }
+        if text.contains("wait until it advances") {
+            return Some(Advice::AwaitSource);
+        }
+        let lower = text.to_lowercase();
+        let phrases = [
+            "start it again",
+            "start the sink again",
+            "restart to continue",
+            "run it again",
+            // The steps create a dropped view again at once.
+            "create it again",
+        ];
+        let says_so = phrases.iter().any(|phrase| lower.contains(phrase));
+        (says_so || self.is_transient()).then_some(Advice::StartAgain)
+    }
+}

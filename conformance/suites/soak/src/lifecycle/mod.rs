@@ -1,0 +1,146 @@
+//! Plays random sequences of source events, operator commands and target events against the real
+//! program, because most faults lie where two features meet.
+//!
+//! ```text
+//!  seed ─> plan ─> for each step: steps (act) ─> operator (wait, follow advice) ─> checks
+//!                                   │                                               │
+//!                     source ─> sink (mz-wasm-sink) ─> gate ─> target <── read directly
+//! ```
+//!
+//! To add a sink, implement [`targets::Target`] and list it in [`targets::SINKS`]. To add a command
+//! or an event, add a variant to [`plan::Action`], with its weight there and its arm in [`steps`].
+
+mod advice;
+mod checks;
+mod gate;
+mod operator;
+mod plan;
+mod row;
+mod scenario;
+mod sink;
+mod source;
+mod steps;
+mod targets;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use futures::{StreamExt, stream};
+
+use plan::Plan;
+use scenario::{Failure, RunOptions};
+
+/// Which seeds to run, and how.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The number of seeds.
+    #[arg(long, default_value_t = 24)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+    /// Run only these seeds, separated by commas.
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "first"])]
+    seed: Vec<u64>,
+    /// Run only these steps of the seed, as a failure prints them.
+    #[arg(long, value_delimiter = ',', requires = "seed")]
+    steps: Option<Vec<usize>>,
+    /// Seeds that run at the same time.
+    #[arg(long, default_value_t = 6)]
+    jobs: usize,
+    /// The most runs that are spent on shortening each failure; 0 turns that off.
+    #[arg(long, default_value_t = 12)]
+    shrink: usize,
+    /// Seconds after which a sink that neither catches up nor stops has failed.
+    #[arg(long, default_value_t = e2e::PATIENCE.as_secs())]
+    timeout: u64,
+    /// Print the sequences, and run nothing.
+    #[arg(long)]
+    list: bool,
+    /// Print each step, command and piece of advice.
+    #[arg(long)]
+    verbose: bool,
+}
+
+/// Runs all seeds, and fails if any of them did.
+pub async fn run(options: &Options) -> Result<()> {
+    let mut seeds = options.seed.clone();
+    if seeds.is_empty() {
+        seeds.extend((options.first..).take(options.seeds.try_into()?));
+    }
+    let mut plans: Vec<_> = seeds.into_iter().map(Plan::generate).collect();
+    if let Some(kept) = &options.steps {
+        for plan in &mut plans {
+            plan.steps.retain(|step| kept.contains(&step.number));
+        }
+    }
+    if options.list {
+        plans.iter().for_each(|plan| println!("{plan}"));
+        return Ok(());
+    }
+    let (count, started) = (plans.len(), Instant::now());
+    let runs = stream::iter(plans).map(|plan| run_seed(plan, options));
+    let results: Vec<_> = runs.buffer_unordered(options.jobs.max(1)).collect().await;
+    let mut failed: Vec<_> = results.into_iter().flatten().collect();
+    failed.sort_unstable();
+    ensure!(
+        failed.is_empty(),
+        "{} of {count} seeds failed: {failed:?}",
+        failed.len()
+    );
+    println!("{count} seeds passed in {:.0?}", started.elapsed());
+    Ok(())
+}
+
+/// Returns the seed if it failed.
+async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
+    let run = RunOptions {
+        timeout: Duration::from_secs(options.timeout),
+        is_verbose: options.verbose,
+    };
+    let (seed, started) = (plan.seed, Instant::now());
+    let Err(failure) = (plan.sink.play)(&plan, run).await else {
+        let (name, time) = (plan.sink.name, started.elapsed());
+        println!("seed {seed} ({name}) passed in {time:.1?}");
+        return None;
+    };
+    let (plan, failure) = shrink(plan, failure, run, options.shrink).await;
+    let numbers: Vec<_> = plan.steps.iter().map(|it| it.number.to_string()).collect();
+    let steps = if numbers.is_empty() {
+        String::new()
+    } else {
+        format!(" --steps {}", numbers.join(","))
+    };
+    println!(
+        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --seed {seed}{steps} --verbose\n",
+        failure.error
+    );
+    Some(seed)
+}
+
+/// Removes one step after another, as long as the same check still fails.
+async fn shrink(
+    mut plan: Plan,
+    mut failure: Failure,
+    run: RunOptions,
+    budget: usize,
+) -> (Plan, Failure) {
+    plan.steps.truncate(failure.steps_begun);
+    let mut candidate = plan.steps.len().saturating_sub(1);
+    for _ in 0..budget {
+        let Some(removed) = candidate.checked_sub(1) else {
+            break;
+        };
+        candidate = removed;
+        let mut shorter = plan.clone();
+        shorter.steps.remove(removed);
+        if let Err(found) = (shorter.sink.play)(&shorter, run).await
+            && found.summary() == failure.summary()
+        {
+            shorter.steps.truncate(found.steps_begun);
+            candidate = candidate.min(shorter.steps.len().saturating_sub(1));
+            (plan, failure) = (shorter, found);
+        }
+    }
+    (plan, failure)
+}

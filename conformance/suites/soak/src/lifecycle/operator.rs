@@ -1,0 +1,220 @@
+//! Keeps the sink running as an operator would: by doing what its errors say, and nothing else.
+//!
+//! Every wait ends on a frontier or an exit. The timeout only catches a sink that hangs.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use e2e::{Ended, Host};
+use serde_json::Value;
+
+use super::advice::{Advice, Report};
+use super::scenario::{Scenario, tail};
+use super::sink::Sink;
+use super::source::{Shape, Source};
+use super::targets::Target;
+
+const POLL: Duration = Duration::from_millis(40);
+
+/// Advice that has not helped after this many attempts goes in circles.
+const ATTEMPTS: usize = 8;
+
+impl<T: Target> Scenario<T> {
+    /// Runs a worker until it has committed the present state of the view.
+    pub async fn settle(&mut self) -> Result<()> {
+        let mut reports = Vec::new();
+        while reports.len() < ATTEMPTS {
+            let Some(report) = self.await_commit().await? else {
+                return Ok(());
+            };
+            self.follow(&report).await?;
+            reports.push(report);
+        }
+        bail!("the sink's advice does not repair it\n{reports:#?}")
+    }
+
+    /// Starts a worker if there is none. Returns its report if it does not catch up.
+    pub async fn await_commit(&mut self) -> Result<Option<Report>> {
+        let (present, started) = (self.source.frontier()?, Instant::now());
+        loop {
+            let mut worker = match self.worker.take() {
+                Some(worker) => worker,
+                None => self.sink.spawn(&self.target, "run")?,
+            };
+            if !worker.runs()? {
+                return report(&worker.end(self.options.timeout).await?).map(Some);
+            }
+            let status = self.sink.status(&worker).await;
+            let worker = self.worker.insert(worker);
+            if started.elapsed() > self.options.timeout {
+                let log = tail(&worker.output());
+                let checkpoint = self.target.checkpoint(&self.sink).await?;
+                let difference = self.compare().await?;
+                bail!(
+                    "the sink neither catches up nor stops\n{difference:?}\n{status}\n{}\n{log}",
+                    checkpoint.unwrap_or_default()
+                );
+            }
+            if self.is_caught_up(&status, present).await? {
+                return Ok(None);
+            }
+            let error = &status["last_error"];
+            if error["code"] == "stands-still" && !self.source.is_live() {
+                return Ok(Some(Report {
+                    code: "stands-still".into(),
+                    text: error["text"].as_str().unwrap_or_default().into(),
+                }));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn is_caught_up(&self, status: &Value, present: u64) -> Result<bool> {
+        let is_live = self.source.is_live();
+        if status["is_ready"] != true || (is_live && status["frontier"].as_u64() <= Some(present)) {
+            return Ok(false);
+        }
+        let Some(checkpoint) = self.target.checkpoint(&self.sink).await? else {
+            return Ok(false);
+        };
+        // A worker that has not noticed a swap still commits the frontiers of the old object.
+        let checkpoint: Value = serde_json::from_str(&checkpoint)?;
+        let view = &checkpoint["views"][0];
+        if view["id"] != self.source.id.as_str() || view["needs_snapshot"] == true {
+            return Ok(false);
+        }
+        let frontier: u64 = checkpoint["frontier"].as_str().unwrap_or("0").parse()?;
+        if is_live {
+            // The worker confirms a commit only once readers can see it.
+            let is_confirmed = status["frontier"].as_u64() >= Some(frontier);
+            return Ok(is_confirmed && frontier > present && frontier <= self.source.frontier()?);
+        }
+        // No later commit will come, so only the rows show that the last one is complete.
+        Ok(frontier >= present && (self.may_differ || self.compare().await?.is_right()))
+    }
+
+    /// Waits until a worker of a live view stops. Kills it and returns `None` if it commits instead.
+    pub async fn await_stop(
+        &self,
+        source: &Source,
+        sink: &Sink,
+        mut process: Host,
+    ) -> Result<Option<Report>> {
+        let present = source.control.frontier(sink.view)?;
+        let present = present.context("the view is finished")?;
+        let started = Instant::now();
+        while process.runs()? {
+            if sink.status(&process).await["frontier"].as_u64() > Some(present) {
+                return Ok(None);
+            }
+            ensure!(
+                started.elapsed() < self.options.timeout,
+                "a worker neither commits nor stops\n{}",
+                tail(&process.output())
+            );
+            tokio::time::sleep(POLL).await;
+        }
+        let report = report(&process.end(self.options.timeout).await?)?;
+        self.trace(format_args!("{} stopped: {report:?}", sink.label));
+        Ok(Some(report))
+    }
+
+    /// Waits until the worker has failed once more than `retries`, or has ended.
+    pub async fn await_retry(&mut self, retries: u64) -> Result<()> {
+        let started = Instant::now();
+        while let Some(worker) = &mut self.worker
+            && worker.runs()?
+            && self.sink.status(worker).await["retries"].as_u64() <= Some(retries)
+        {
+            ensure!(
+                started.elapsed() < self.options.timeout,
+                "the sink does not report an outage\n{}",
+                tail(&worker.output())
+            );
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Runs a command once.
+    pub async fn attempt(&self, sink: &Sink, command: &str) -> Result<Ended> {
+        let ended = sink.spawn(&self.target, command)?.end(self.options.timeout);
+        let ended = ended.await.with_context(|| format!("`{command}` hangs"))?;
+        let (id, code) = (&sink.label, ended.code);
+        let last = ended.output.lines().last().unwrap_or_default();
+        self.trace(format_args!("{id}: `{command}` -> {code:?}: {last}"));
+        Ok(ended)
+    }
+
+    /// Runs a command until it succeeds, and follows the advice of its errors.
+    pub async fn command(&mut self, command: &'static str) -> Result<()> {
+        let mut pending = vec![command];
+        let mut reports = Vec::new();
+        while let Some(&command) = pending.last() {
+            ensure!(
+                reports.len() < ATTEMPTS,
+                "the advice of `{command}` does not help\n{reports:#?}"
+            );
+            let ended = self.attempt(&self.sink, command).await?;
+            if ended.code == Some(0) {
+                pending.pop();
+                continue;
+            }
+            let report = report(&ended)?;
+            let advised = self.prepare(&report).await;
+            pending.extend(advised.with_context(|| format!("`{command}` failed"))?);
+            reports.push(report);
+        }
+        Ok(())
+    }
+
+    /// Does what a report advises.
+    pub async fn follow(&mut self, report: &Report) -> Result<()> {
+        match self.prepare(report).await? {
+            Some(command) => self.command(command).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Does what a report advises, except for running a command, which it returns.
+    async fn prepare(&mut self, report: &Report) -> Result<Option<&'static str>> {
+        let Report { code, text } = report;
+        let advice = report.advice();
+        self.trace(format_args!("error[{code}]: {text} -> {advice:?}"));
+        ensure!(
+            self.may_stop || report.is_transient(),
+            "the sink stopped with `{code}` after a harmless step\n{text}"
+        );
+        let Some(advice) = advice else {
+            bail!("`{code}` advises nothing, or only `retire`\n{text}");
+        };
+        match advice {
+            Advice::Set(setting, value) => drop(self.sink.advised.insert(setting.into(), value)),
+            Advice::Replace => self.sink.replaces = true,
+            Advice::Run(command) => {
+                if report.warns_of_missed_deletes() {
+                    self.target.reset_consumer().await?;
+                }
+                return Ok(Some(command));
+            }
+            Advice::AwaitSource => {
+                let has_schedule = self.source.shape == Shape::Refresh;
+                ensure!(has_schedule, "the sink waits for no refresh\n{text}");
+                // The next refresh is a day away, so the operator removes the schedule.
+                self.source.shape = Shape::Live;
+                self.source.recreate().await?;
+            }
+            Advice::StartAgain => {}
+        }
+        Ok(None)
+    }
+}
+
+/// The error of a process that should not have ended without one.
+pub fn report(ended: &Ended) -> Result<Report> {
+    let found = Report::of(ended).filter(|_| matches!(ended.code, Some(1..=3)));
+    found.with_context(|| {
+        let (code, log) = (ended.code, tail(&ended.output));
+        format!("a process ended with {code:?} and reported no error\n{log}")
+    })
+}

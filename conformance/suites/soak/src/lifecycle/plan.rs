@@ -1,0 +1,201 @@
+//! The sequence that a seed stands for.
+
+use std::fmt;
+
+use e2e::Random;
+
+use super::source::{Extra, Shape};
+use super::targets::{SINKS, SinkKind};
+
+const STEPS: usize = 8;
+
+/// One source event, operator command or target event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Inserts, updates and deletes rows.
+    Write,
+    /// Deletes the rows.
+    Clear,
+    /// Writes a row that the sink rejects until the cause is fixed.
+    BadRow,
+    /// Swaps schemas, as a blue/green deployment does.
+    Swap(Shape),
+    /// Drops the view and creates it again.
+    Recreate(Shape),
+    /// Swaps in a view that gains, loses or retypes a column.
+    ChangeColumn(Extra),
+    RestartSource {
+        loses_history: bool,
+    },
+    /// Runs a command with the URL of another environment.
+    WrongEnvironment(&'static str),
+    /// Another environment answers at the same URL, and the operator accepts it.
+    MoveEnvironment,
+
+    /// Kills the worker and starts another.
+    KillWorker,
+    /// Runs `restart`.
+    Restart,
+    /// Runs `pause`, writes, and runs `resume`.
+    Pause,
+    /// Runs a command that needs no preparation.
+    Command(&'static str),
+    Replay {
+        fixes_cause: bool,
+    },
+    Discard,
+    /// Exports the checkpoint, and backs up the target.
+    Save,
+    /// Imports the last exported checkpoint.
+    Import,
+    /// Retires the sink, and deploys it again.
+    Retire {
+        keeps_data: bool,
+    },
+    /// Changes a setting that affects what the sink writes.
+    ChangeSetting,
+    /// Starts a sink for another view on the same place, and retires it.
+    SecondSink,
+    /// Hands the place over to a new sink id, and retires the old one.
+    Takeover,
+
+    /// The target is unreachable while rows change.
+    Outage,
+    /// Restores the last backup of the target, or its state before the first start.
+    Restore,
+    /// The user stores data of their own next to the sink's.
+    UserData,
+    /// The user overwrites a row of the sink.
+    Tamper,
+}
+
+/// An action with its own randomness, so that removing a step does not change the others.
+#[derive(Clone, Copy, Debug)]
+pub struct Step {
+    /// Its position before any shortening.
+    pub number: usize,
+    pub action: Action,
+    /// Whether the worker is killed first, so that the action meets undelivered changes.
+    pub is_offline: bool,
+    pub seed: u64,
+}
+
+/// Everything that a seed decides.
+#[derive(Clone)]
+pub struct Plan {
+    pub seed: u64,
+    pub sink: &'static SinkKind,
+    /// Whether `source.on_schema_change` is `"follow"`.
+    pub follows: bool,
+    pub starts_empty: bool,
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    pub fn generate(seed: u64) -> Self {
+        // Small seeds give xorshift similar first outputs.
+        let mut random = Random::seeded((seed ^ 0x5EED).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let (follows, starts_empty) = (random.below(4) > 0, random.below(4) == 0);
+        // Each seed leaves out half of the actions, so that the others meet more often.
+        let enabled = random.below(1 << 40);
+        let mut steps: Vec<Step> = Vec::new();
+        for number in 0..STEPS {
+            let choices = choices(&mut random, &steps).into_iter().enumerate();
+            let choices = choices.filter(|(at, _)| *at < ALWAYS || (enabled >> at) & 1 == 1);
+            let choices: Vec<_> = choices
+                .flat_map(|(_, (weight, action))| std::iter::repeat_n(action, weight))
+                .collect();
+            steps.push(Step {
+                number,
+                action: pick(&mut random, &choices),
+                is_offline: random.below(4) == 0,
+                seed: random.below(1 << 40),
+            });
+        }
+        Self {
+            seed,
+            sink: &SINKS[(seed % SINKS.len() as u64) as usize],
+            follows,
+            starts_empty,
+            steps,
+        }
+    }
+}
+
+/// The number of leading [`choices`] that no seed leaves out.
+const ALWAYS: usize = 5;
+
+/// The possible next actions with their weights.
+fn choices(random: &mut Random, earlier: &[Step]) -> Vec<(usize, Action)> {
+    use Action::*;
+    use Shape::*;
+    let after = |action| usize::from(earlier.iter().any(|step| step.action == action));
+    let shape = pick(random, &[Live, Live, Live, Constants, Refresh]);
+    let extra = pick(random, &[Extra::Absent, Extra::Integer, Extra::Text]);
+    let command = pick(random, &WRITING_COMMANDS);
+    let flag = random.below(3) > 0;
+    vec![
+        (2, Write),
+        (3 * after(BadRow), Replay { fixes_cause: flag }),
+        (after(BadRow), Discard),
+        (1 + 2 * after(Save), Restore),
+        (3 * after(Save), Import),
+        (1, Clear),
+        (6, BadRow),
+        (3, Swap(shape)),
+        (3, Recreate(shape)),
+        (3, ChangeColumn(extra)),
+        (
+            3,
+            RestartSource {
+                loses_history: flag,
+            },
+        ),
+        (2, WrongEnvironment(command)),
+        (1, MoveEnvironment),
+        (1, KillWorker),
+        (1, Restart),
+        (1, Pause),
+        (3, Command("resnapshot --yes")),
+        (2, Command("checkpoint reset --yes")),
+        (3, Save),
+        (2, Retire { keeps_data: !flag }),
+        (2, ChangeSetting),
+        (2, SecondSink),
+        (2, Takeover),
+        (2, Outage),
+        (3, UserData),
+        (2, Tamper),
+    ]
+}
+
+const WRITING_COMMANDS: [&str; 7] = [
+    "run",
+    "resnapshot --yes",
+    "checkpoint reset --yes",
+    "checkpoint import --yes",
+    "retire --yes",
+    "verify --repair --yes",
+    "dlq replay --all --yes",
+];
+
+fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
+    choices[random.below(choices.len() as u64) as usize]
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let offline = if self.is_offline { " offline" } else { "" };
+        write!(f, "{}: {:?}{offline}", self.number, self.action)
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let follows = if self.follows { "" } else { ", not following" };
+        let empty = if self.starts_empty { ", empty" } else { "" };
+        let steps: Vec<_> = self.steps.iter().map(Step::to_string).collect();
+        let (seed, name, steps) = (self.seed, self.sink.name, steps.join("; "));
+        write!(f, "seed {seed} ({name}{follows}{empty}): {steps}")
+    }
+}

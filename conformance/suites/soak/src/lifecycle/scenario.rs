@@ -1,0 +1,143 @@
+//! The state of one seed, and the loop over its steps.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use e2e::{Host, Random};
+
+use super::plan::{Action, Plan};
+use super::row::Row;
+use super::sink::Sink;
+use super::source::{PINNED_KEY, Source, VIEW};
+use super::targets::Target;
+
+/// The number of a worker's last log lines that a failure shows.
+const LOG_LINES: usize = 12;
+
+#[derive(Clone, Copy)]
+pub struct RunOptions {
+    pub timeout: Duration,
+    pub is_verbose: bool,
+}
+
+pub struct Failure {
+    /// The last of them failed; zero if the first start did.
+    pub steps_begun: usize,
+    pub error: anyhow::Error,
+}
+
+impl Failure {
+    /// Identifies the check that failed. Checks put details after the first line.
+    pub fn summary(&self) -> String {
+        let cause = self.error.root_cause().to_string();
+        cause.lines().next().unwrap_or_default().to_owned()
+    }
+}
+
+pub struct Scenario<T> {
+    // Fields drop in this order, so the worker ends before its servers and its folder.
+    pub worker: Option<Host>,
+    pub target: T,
+    pub source: Source,
+    pub sink: Sink,
+    pub options: RunOptions,
+    pub seed: u64,
+    /// What [`Target::user_data`] must still contain.
+    pub user_data: BTreeMap<String, String>,
+    /// Events that the operator has given up with `dlq discard`.
+    pub discarded: Vec<Row>,
+    /// Whether this step gives the sink a reason to stop and ask for an operator.
+    pub may_stop: bool,
+    /// Whether this step causes a difference that only `verify` can notice.
+    pub may_differ: bool,
+}
+
+/// Plays a plan against a new target.
+pub async fn play<T: Target>(
+    target: impl Future<Output = Result<T>>,
+    plan: &Plan,
+    options: RunOptions,
+) -> Result<(), Failure> {
+    let mut steps_begun = 0;
+    let played = async {
+        let mut scenario = Scenario::new(target.await?, plan, options).await?;
+        let result = scenario.run(plan, &mut steps_begun).await;
+        if let Some(worker) = scenario.worker.take()
+            && result.is_err()
+        {
+            scenario.trace(format_args!("the worker's log:\n{}", worker.output()));
+        }
+        result.and(scenario.target.close().await)
+    };
+    let result = played.await;
+    result.map_err(|error| Failure { steps_begun, error })
+}
+
+impl<T: Target> Scenario<T> {
+    async fn new(target: T, plan: &Plan, options: RunOptions) -> Result<Self> {
+        let mut source = Source::start(target.traits().is_keyed).await?;
+        if target.traits().shares_rows {
+            source.put(PINNED_KEY, false);
+        }
+        if !plan.starts_empty {
+            let mut random = Random::seeded(plan.seed);
+            (0..4).for_each(|_| source.put_any(&mut random, false));
+        }
+        source.recreate().await?;
+        let sink = Sink {
+            id: "first".into(),
+            label: "first".into(),
+            folder: source.folder(),
+            materialize_url: source.url(),
+            view: VIEW,
+            follows: plan.follows,
+            rejects_bad_rows: true,
+            has_changed_setting: false,
+            replaces: false,
+            advised: BTreeMap::new(),
+        };
+        Ok(Self {
+            worker: None,
+            target,
+            source,
+            sink,
+            options,
+            seed: plan.seed,
+            user_data: BTreeMap::new(),
+            discarded: Vec::new(),
+            may_stop: false,
+            may_differ: false,
+        })
+    }
+
+    async fn run(&mut self, plan: &Plan, steps_begun: &mut usize) -> Result<()> {
+        self.user_data = self.target.user_data().await?;
+        if plan.steps.iter().any(|it| it.action == Action::Restore) {
+            self.target.back_up().await?;
+        }
+        self.settle().await?;
+        self.check().await?;
+        for step in &plan.steps {
+            *steps_begun += 1;
+            self.trace(format_args!("step {step}"));
+            (self.may_stop, self.may_differ) = (false, false);
+            self.apply(step).await?;
+            self.settle().await?;
+            self.check().await?;
+        }
+        Ok(())
+    }
+
+    pub fn trace(&self, line: std::fmt::Arguments<'_>) {
+        if self.options.is_verbose {
+            println!("seed {}: {line}", self.seed);
+        }
+    }
+}
+
+/// The end of a process's output.
+pub fn tail(output: &str) -> String {
+    let lines: Vec<_> = output.lines().collect();
+    lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+}

@@ -1,0 +1,246 @@
+//! A simulated Materialize with one view, and the model of that view's rows.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use e2e::{Random, World};
+use materialize_sim::{Column, Control};
+
+use super::row::{EXTRA, KEY, Row, SIZE_LIMIT, VALUE};
+
+/// The sink's view.
+pub const VIEW: &str = "eu.items";
+
+/// Another view whose name leads to the same place in a target.
+pub const OTHER_VIEW: &str = "us.items";
+
+/// The user's values in a shared row are attached to this key, so it is never deleted.
+pub const PINNED_KEY: i64 = 0;
+
+const KEYS: u64 = 6;
+
+/// History is only lost when a step says so, and never because the machine is slow.
+const RETENTION: &str = "RETAIN HISTORY FOR '48h'";
+
+/// How the frontier of a view advances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Live,
+    /// It is finished.
+    Constants,
+    /// It is a day ahead, and stays there.
+    Refresh,
+}
+
+/// The third column of a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extra {
+    Absent,
+    Integer,
+    Text,
+}
+
+pub struct Source {
+    world: World,
+    pub control: Control,
+    pub shape: Shape,
+    pub extra: Extra,
+    /// The catalog id of the object that is [`VIEW`] now.
+    pub id: String,
+    rows: Vec<Row>,
+    is_keyed: bool,
+    /// The table that a live view reads.
+    input: String,
+    /// Makes names and values unique.
+    serial: u64,
+}
+
+impl Source {
+    /// Starts a server without views.
+    pub async fn start(is_keyed: bool) -> Result<Self> {
+        let world = World::ticking(materialize_sim::Options {
+            tick: Duration::from_millis(100),
+            ..Default::default()
+        })
+        .await?;
+        let control = world.control().context("not simulated")?;
+        for schema in ["eu", "us", "next"] {
+            control.create_schema(schema);
+        }
+        Ok(Self {
+            world,
+            control,
+            shape: Shape::Live,
+            extra: Extra::Absent,
+            id: String::new(),
+            rows: Vec::new(),
+            is_keyed,
+            input: String::new(),
+            serial: 0,
+        })
+    }
+
+    pub fn url(&self) -> String {
+        self.world.url().to_owned()
+    }
+
+    /// A temporary folder that lasts as long as the server.
+    pub fn folder(&self) -> PathBuf {
+        self.world.file("")
+    }
+
+    pub fn is_live(&self) -> bool {
+        self.shape == Shape::Live
+    }
+
+    /// The write frontier of [`VIEW`]; the largest number if it is finished.
+    pub fn frontier(&self) -> Result<u64> {
+        Ok(self.control.frontier(VIEW)?.unwrap_or(u64::MAX))
+    }
+
+    /// The rows of [`VIEW`].
+    pub fn rows(&self) -> Vec<Row> {
+        let with_extra = |row: &Row| Row {
+            extra: (self.extra != Extra::Absent).then(|| (row.key + 100).to_string()),
+            ..row.clone()
+        };
+        self.rows.iter().map(with_extra).collect()
+    }
+
+    /// Changes the model. The next [`Self::publish`], [`Self::swap`] or [`Self::recreate`] applies it.
+    pub fn put(&mut self, key: i64, is_bad: bool) {
+        self.serial += 1;
+        let value = if is_bad {
+            format!("bad{}{}", self.serial, ".".repeat(SIZE_LIMIT))
+        } else {
+            format!("v{}", self.serial)
+        };
+        self.rows.retain(|row| row.key != key);
+        self.rows.push(Row {
+            key,
+            value,
+            extra: None,
+        });
+    }
+
+    /// Like [`Self::put`], for a random key.
+    pub fn put_any(&mut self, random: &mut Random, is_bad: bool) {
+        self.put(1 + random.below(KEYS) as i64, is_bad);
+    }
+
+    /// Like [`Self::put`], with several changes, of which at least one is a new valid row.
+    pub fn mutate(&mut self, random: &mut Random) {
+        for _ in 0..random.below(4) {
+            let at = random.below(KEYS) as usize;
+            match (self.rows.get(at).cloned(), random.below(3)) {
+                (None, _) => self.put_any(random, false),
+                (Some(row), 0) if !self.is_keyed => self.rows.push(row),
+                (Some(row), _) if row.key == PINNED_KEY => self.put(row.key, false),
+                (Some(_), _) => drop(self.rows.remove(at)),
+            }
+        }
+        self.put_any(random, false);
+    }
+
+    /// Like [`Self::put`], but deletes every row that is not pinned.
+    pub fn clear(&mut self) {
+        self.rows.retain(|row| row.key == PINNED_KEY);
+    }
+
+    /// Applies the model. A view that is not live can only change by being created again.
+    pub async fn publish(&mut self) -> Result<()> {
+        if self.is_live() {
+            self.update_input()
+        } else {
+            self.recreate().await
+        }
+    }
+
+    /// Makes the input equal to the model, at one timestamp. This needs no connection.
+    pub fn update_input(&self) -> Result<()> {
+        let old = self.control.fold(&self.input, u64::MAX)?;
+        let retractions = old.into_iter().map(|(row, count)| (row, -count));
+        let additions = self.rows().into_iter().map(|row| {
+            let values = [row.key.to_string(), row.value].into_iter();
+            (values.chain(row.extra).map(Some).collect(), 1)
+        });
+        let mut net = std::collections::BTreeMap::<materialize_sim::Row, i64>::new();
+        for (row, diff) in retractions.chain(additions) {
+            *net.entry(row).or_default() += diff;
+        }
+        let changes = net.into_iter().filter(|(_, diff)| *diff != 0).collect();
+        self.control.apply(&self.input, changes)?;
+        Ok(())
+    }
+
+    pub async fn swap(&mut self) -> Result<()> {
+        self.create("next.items").await?;
+        Ok(self.control.swap_schemas("eu", "next")?)
+    }
+
+    pub async fn recreate(&mut self) -> Result<()> {
+        self.create(VIEW).await
+    }
+
+    /// Replaces the view `name` with one that has the model's rows from its first timestamp.
+    async fn create(&mut self, name: &str) -> Result<()> {
+        if self.shape == Shape::Constants && self.rows.is_empty() {
+            // VALUES needs a row.
+            self.put(1, false);
+        }
+        self.serial += 1;
+        self.input = format!("input_{}", self.serial);
+        let mut columns = vec![Column::new(KEY, "int")?, Column::new(VALUE, "text")?];
+        match self.extra {
+            Extra::Absent => {}
+            Extra::Integer => columns.push(Column::new(EXTRA, "int")?),
+            Extra::Text => columns.push(Column::new(EXTRA, "text")?),
+        }
+        self.control.create_table(&self.input, columns, None)?;
+        self.update_input()?;
+        let select = format!("SELECT * FROM {}", self.input);
+        let (schedule, query) = match self.shape {
+            Shape::Live => ("", select),
+            Shape::Refresh => (", REFRESH EVERY '1 day'", select),
+            Shape::Constants => ("", self.values()),
+        };
+        if self.control.frontier(name).is_ok() {
+            self.control.drop_object(name)?;
+        }
+        let create =
+            format!("CREATE MATERIALIZED VIEW {name} WITH ({RETENTION}{schedule}) AS {query}");
+        let (schema, _) = name.split_once('.').context("no schema")?;
+        let id = format!(
+            "SELECT o.id FROM mz_objects o JOIN mz_schemas s ON o.schema_id = s.id \
+             WHERE s.name = '{schema}' AND o.name = 'items'"
+        );
+        let found = self.world.sql(&[&create, &id]).await?;
+        let found = found.into_iter().flatten().flatten().next();
+        self.id = found.context("the view is not in the catalog")?;
+        Ok(())
+    }
+
+    fn values(&self) -> String {
+        let tuple = |Row { key, value, extra }| match (extra, self.extra) {
+            (Some(extra), Extra::Text) => format!("({key}, '{value}', '{extra}')"),
+            (Some(extra), _) => format!("({key}, '{value}', {extra})"),
+            (None, _) => format!("({key}, '{value}')"),
+        };
+        let tuples: Vec<_> = self.rows().into_iter().map(tuple).collect();
+        format!("VALUES {}", tuples.join(", "))
+    }
+
+    /// Creates [`OTHER_VIEW`], with the same columns and with rows that [`VIEW`] never has.
+    pub async fn create_other_view(&mut self) -> Result<()> {
+        let kept = (self.rows.clone(), self.input.clone(), self.id.clone());
+        let shape = std::mem::replace(&mut self.shape, Shape::Live);
+        self.rows.clear();
+        self.put(1, false);
+        self.put(99, false);
+        self.create(OTHER_VIEW).await?;
+        (self.rows, self.input, self.id) = kept;
+        self.shape = shape;
+        Ok(())
+    }
+}

@@ -1,0 +1,374 @@
+//! What each action does. Afterwards the caller waits for the sink and runs the checks.
+
+use std::fs;
+
+use anyhow::{Result, bail, ensure};
+use e2e::{Host, Random};
+
+use super::advice::Report;
+use super::operator::report;
+use super::plan::{Action, Step};
+use super::scenario::{Scenario, tail};
+use super::sink::Sink;
+use super::source::{OTHER_VIEW, PINNED_KEY, Shape, Source, VIEW};
+use super::targets::Target;
+
+const ENVIRONMENT_CHANGED: &str = "environment-changed";
+
+impl<T: Target> Scenario<T> {
+    pub async fn apply(&mut self, step: &Step) -> Result<()> {
+        let random = &mut Random::seeded(step.seed);
+        if step.is_offline {
+            self.worker = None;
+            if self.source.is_live() {
+                self.write(random).await?;
+            }
+        }
+        match step.action {
+            Action::Write => self.write(random).await?,
+            Action::Clear => {
+                self.source.clear();
+                self.publish().await?;
+            }
+            Action::BadRow => {
+                self.target.enforce_size_limit(&self.sink).await?;
+                self.source.put_any(random, true);
+                self.publish().await?;
+            }
+            Action::Swap(shape) => {
+                self.prepare_replacement(shape, random);
+                self.source.swap().await?;
+            }
+            Action::Recreate(shape) => {
+                self.prepare_replacement(shape, random);
+                self.source.recreate().await?;
+            }
+            Action::ChangeColumn(extra) => {
+                self.may_stop = true;
+                self.source.extra = extra;
+                self.source.mutate(random);
+                self.source.swap().await?;
+            }
+            Action::RestartSource { loses_history } => {
+                self.restart_source(loses_history, random)?
+            }
+            Action::WrongEnvironment(command) => self.wrong_environment(command, random).await?,
+            Action::MoveEnvironment => self.move_environment(step, random).await?,
+
+            Action::KillWorker => {
+                self.write(random).await?;
+                self.worker = None;
+            }
+            Action::Restart => self.command_if_running("restart").await?,
+            Action::Pause => {
+                self.command_if_running("pause").await?;
+                self.write(random).await?;
+                self.command_if_running("resume").await?;
+            }
+            Action::Command(command) => {
+                self.may_stop = true;
+                self.command(command).await?;
+            }
+            Action::Replay { fixes_cause } => self.replay(fixes_cause).await?,
+            Action::Discard => self.discard().await?,
+            Action::Save => {
+                self.export().await?;
+                self.target.back_up().await?;
+            }
+            Action::Import => self.import().await?,
+            Action::Retire { keeps_data } => self.retire(keeps_data).await?,
+            Action::ChangeSetting => {
+                self.may_stop = true;
+                self.sink.has_changed_setting ^= true;
+                self.worker = None;
+            }
+            Action::SecondSink => self.second_sink(step).await?,
+            Action::Takeover => self.takeover(step).await?,
+
+            Action::Outage => self.outage(random).await?,
+            Action::Restore => {
+                self.may_stop = true;
+                // A sink notices a restore at its next commit, and only a live view causes one.
+                self.worker.take_if(|_| !self.source.is_live());
+                self.target.restore().await?;
+                self.user_data = self.target.user_data().await?;
+            }
+            Action::UserData => {
+                self.target.add_user_data(step.number).await?;
+                self.user_data = self.target.user_data().await?;
+            }
+            Action::Tamper => self.tamper(random).await?,
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, random: &mut Random) -> Result<()> {
+        self.source.mutate(random);
+        self.publish().await
+    }
+
+    async fn publish(&mut self) -> Result<()> {
+        self.may_stop |= !self.source.is_live() && self.may_stop_at_replacement();
+        self.source.publish().await
+    }
+
+    /// An event sink can have to wait for a refresh, or lack the ledger for a resync.
+    fn may_stop_at_replacement(&self) -> bool {
+        !self.sink.follows || self.target.traits().sends_events
+    }
+
+    fn prepare_replacement(&mut self, shape: Shape, random: &mut Random) {
+        self.may_stop = self.may_stop_at_replacement();
+        self.source.shape = shape;
+        self.source.mutate(random);
+    }
+
+    async fn command_if_running(&mut self, command: &'static str) -> Result<()> {
+        if self.worker.is_some() {
+            self.command(command).await?;
+        }
+        Ok(())
+    }
+
+    fn restart_source(&mut self, loses_history: bool, random: &mut Random) -> Result<()> {
+        self.may_stop = loses_history && self.target.traits().sends_events;
+        self.source.control.stop();
+        if self.source.is_live() {
+            self.source.mutate(random);
+            self.source.update_input()?;
+            if loses_history {
+                self.source.control.compact(VIEW, u64::MAX)?;
+            }
+        }
+        self.source.control.start();
+        Ok(())
+    }
+
+    async fn wrong_environment(&mut self, command: &str, random: &mut Random) -> Result<()> {
+        let traits = self.target.traits();
+        let mut staging = Source::start(traits.is_keyed).await?;
+        staging.control.set_environment_id("staging");
+        staging.extra = self.source.extra;
+        staging.mutate(random);
+        staging.put(99, false);
+        staging.recreate().await?;
+        let mut sink = self.sink.clone();
+        sink.materialize_url = staging.url();
+        // It has its own copy of the dead letters, so that no file lock stops it first.
+        sink.label = "staging".into();
+        let letters = fs::read(self.sink.file("letters")).unwrap_or_default();
+        fs::write(sink.file("letters"), &letters)?;
+        if command.starts_with("checkpoint import") {
+            self.export().await?;
+        }
+        let before = self.target.rows(&self.sink).await?;
+        let refusal = if command == "run" {
+            let worker = sink.spawn(&self.target, command)?;
+            self.await_stop(&staging, &sink, worker).await?
+        } else {
+            Report::of(&self.attempt(&sink, command).await?)
+        };
+        self.check_untouched(&before, "another environment").await?;
+        let has_no_work = (command.starts_with("dlq") && letters.is_empty())
+            || (command.starts_with("verify") && traits.sends_events);
+        ensure!(
+            has_no_work
+                || refusal
+                    .as_ref()
+                    .is_some_and(|it| it.code == ENVIRONMENT_CHANGED),
+            "`{command}` does not refuse another environment\n{refusal:?}"
+        );
+        Ok(())
+    }
+
+    async fn move_environment(&mut self, step: &Step, random: &mut Random) -> Result<()> {
+        let before = self.target.rows(&self.sink).await?;
+        let control = self.source.control.clone();
+        control.stop();
+        control.set_environment_id(format!("environment-{}", step.number));
+        // A worker must not see the new rows over a session of the old environment.
+        while control.connections() > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        control.start();
+        self.source.shape = Shape::Live;
+        self.source.mutate(random);
+        self.source.recreate().await?;
+        self.may_stop = true;
+        loop {
+            let Some(report) = self.await_commit().await? else {
+                bail!("a worker commits from another environment");
+            };
+            if report.code == ENVIRONMENT_CHANGED {
+                return self.check_untouched(&before, "another environment").await;
+            }
+            ensure!(
+                report.is_transient(),
+                "the sink does not name the other environment\n{report:?}"
+            );
+        }
+    }
+
+    async fn replay(&mut self, fixes_cause: bool) -> Result<()> {
+        const REPLAY: &str = "dlq replay --all --yes";
+        if fixes_cause {
+            self.sink.rejects_bad_rows = false;
+        }
+        self.target.enforce_size_limit(&self.sink).await?;
+        self.command_if_running("pause").await?;
+        if self.sink.rejects_bad_rows {
+            let ended = self.attempt(&self.sink, REPLAY).await?;
+            let is_rejected = Report::of(&ended).is_some_and(|it| it.code == "dead-letter");
+            if ended.code != Some(0) && !is_rejected {
+                self.may_stop = true;
+                self.follow(&report(&ended)?).await?;
+            }
+        } else {
+            self.may_stop = true;
+            self.command(REPLAY).await?;
+            let left = self.sink.dead_letters()?;
+            ensure!(left.is_empty(), "a replay left dead letters\n{left:?}");
+        }
+        if fixes_cause {
+            // The worker still has the old limit.
+            self.worker = None;
+        }
+        self.command_if_running("resume").await
+    }
+
+    async fn discard(&mut self) -> Result<()> {
+        if self.target.traits().sends_events {
+            self.discarded.extend(self.sink.dead_letters()?);
+        } else {
+            self.may_differ = true;
+        }
+        self.command_if_running("pause").await?;
+        self.command("dlq discard --all --yes").await?;
+        self.command_if_running("resume").await
+    }
+
+    async fn export(&mut self) -> Result<()> {
+        let ended = self.attempt(&self.sink, "checkpoint export").await?;
+        let Some(text) = ended.output.lines().find(|line| line.starts_with('{')) else {
+            bail!("no checkpoint was exported\n{}", tail(&ended.output));
+        };
+        Ok(fs::write(self.sink.folder.join("exported"), text)?)
+    }
+
+    async fn import(&mut self) -> Result<()> {
+        if !self.sink.folder.join("exported").exists() {
+            self.export().await?;
+        }
+        self.may_stop = true;
+        let ended = self.attempt(&self.sink, "checkpoint import --yes").await?;
+        // Refusing a checkpoint that no longer fits is safe.
+        if ended.code != Some(0) {
+            report(&ended)?;
+        }
+        Ok(())
+    }
+
+    async fn retire(&mut self, keeps_data: bool) -> Result<()> {
+        let traits = self.target.traits();
+        let before = self.target.rows(&self.sink).await?;
+        self.may_stop = true;
+        let command = if keeps_data {
+            "retire --keep-data --yes"
+        } else {
+            "retire --yes"
+        };
+        self.command(command).await?;
+        if let Some(worker) = self.worker.take() {
+            self.expect_stop(&self.sink, worker, "a retired").await?;
+        }
+        if !keeps_data && !traits.sends_events && !traits.shares_rows {
+            self.check_untouched(&[], "after `retire`, something")
+                .await?;
+        } else if keeps_data && traits.replace_setting.is_some() {
+            self.check_untouched(&before, "`retire --keep-data`")
+                .await?;
+        }
+        self.check_user_data().await?;
+        // The sink has forgotten what it sent, so its consumer starts afresh too.
+        self.target.reset_consumer().await
+    }
+
+    /// A worker learns that it has lost its place at its next commit, which only a live view causes.
+    async fn expect_stop(&self, sink: &Sink, worker: Host, which: &str) -> Result<()> {
+        if self.source.is_live() {
+            let report = self.await_stop(&self.source, sink, worker).await?;
+            ensure!(report.is_some(), "{which} sink keeps committing");
+        }
+        Ok(())
+    }
+
+    async fn second_sink(&mut self, step: &Step) -> Result<()> {
+        self.source.create_other_view().await?;
+        let mut second = self.sink.with_id(format!("second{}", step.number));
+        second.view = OTHER_VIEW;
+        let before = self.target.rows(&self.sink).await?;
+        let process = second.spawn(&self.target, "run")?;
+        let refusal = self.await_stop(&self.source, &second, process).await?;
+        ensure!(
+            refusal.is_some() || self.target.traits().separates_sink_ids,
+            "a second sink commits to the same place"
+        );
+        self.check_untouched(&before, "a second sink").await?;
+        // Refusing is as good as removing nothing.
+        self.attempt(&second, "retire --yes").await?;
+        self.check_untouched(&before, "retiring a second sink")
+            .await
+    }
+
+    async fn takeover(&mut self, step: &Step) -> Result<()> {
+        let traits = self.target.traits();
+        if traits.replace_setting.is_none() && !traits.separates_sink_ids {
+            self.retire(false).await?;
+        }
+        let mut successor = self.sink.with_id(format!("successor{}", step.number));
+        successor.replaces = true;
+        let old = std::mem::replace(&mut self.sink, successor);
+        let old_worker = self.worker.take();
+        // A new sink id knows of no earlier events.
+        self.target.reset_consumer().await?;
+        self.settle().await?;
+        if let Some(worker) = old_worker.filter(|_| !traits.separates_sink_ids) {
+            self.expect_stop(&old, worker, "a displaced").await?;
+        }
+        self.sink.replaces = false;
+        let before = self.target.rows(&self.sink).await?;
+        self.attempt(&old, "retire --yes").await?;
+        self.check_untouched(&before, "retiring a displaced sink")
+            .await
+    }
+
+    async fn outage(&mut self, random: &mut Random) -> Result<()> {
+        let retries = match &self.worker {
+            Some(worker) => self.sink.status(worker).await["retries"].as_u64(),
+            None => None,
+        };
+        self.target.gate().close();
+        self.write(random).await?;
+        if self.worker.is_none() {
+            self.worker = Some(self.sink.spawn(&self.target, "run")?);
+        }
+        self.await_retry(retries.unwrap_or(0)).await?;
+        self.target.gate().open();
+        Ok(())
+    }
+
+    async fn tamper(&mut self, random: &mut Random) -> Result<()> {
+        let mut rows = self.target.rows(&self.sink).await?;
+        // A stale row of a rejected key has no right value that `verify` could miss.
+        let view = self.source.rows();
+        let is_rejected = |key| view.iter().any(|row| row.key == key && row.is_bad());
+        rows.retain(|row| row.key != PINNED_KEY && !is_rejected(row.key));
+        rows.sort();
+        if !rows.is_empty() && !self.target.traits().sends_events {
+            let key = rows[random.below(rows.len() as u64) as usize].key;
+            self.target.tamper(&self.sink, key).await?;
+            self.may_differ = true;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,26 @@
+//! A consumer of events that follows the documented rules, and so must end equal to the view.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::Row;
+use crate::lifecycle::row::VALUE;
+
+/// Ignores events whose idempotency key it has seen, and those older than the last one for their key.
+pub fn consume(events: &[Value]) -> Result<Vec<Row>> {
+    let mut seen = BTreeSet::new();
+    let mut latest = BTreeMap::new();
+    for event in events {
+        let field = |name| event[name].as_str().context("an event lacks a field");
+        let (row, time) = (Row::from_json(&event["row"], VALUE)?, field("timestamp")?);
+        // This orders both decimal numbers and RFC 3339.
+        let time = (time.len(), time);
+        let is_late = latest.get(&row.key).is_some_and(|(last, _)| *last > time);
+        if seen.insert(field("idempotency_key")?) && !is_late {
+            latest.insert(row.key, (time, (field("op")? == "put").then_some(row)));
+        }
+    }
+    Ok(latest.into_values().filter_map(|(_, row)| row).collect())
+}

@@ -1,0 +1,126 @@
+//! The targets of the built-in sinks, as their readers and their other users see them.
+
+mod emulated;
+mod events;
+mod opensearch;
+mod postgres;
+mod redis;
+mod redis_streams;
+mod turbopuffer;
+mod webhook;
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use futures::future::LocalBoxFuture;
+
+use super::gate::Gate;
+use super::plan::Plan;
+use super::row::Row;
+use super::scenario::{Failure, RunOptions, play};
+use super::sink::Sink;
+use postgres::{Postgres, Table};
+
+/// A built-in sink in one configuration.
+pub struct SinkKind {
+    pub name: &'static str,
+    pub play: for<'a> fn(&'a Plan, RunOptions) -> LocalBoxFuture<'a, Result<(), Failure>>,
+}
+
+macro_rules! kind {
+    ($name:literal, $start:expr) => {
+        SinkKind {
+            name: $name,
+            play: |plan, options| Box::pin(play($start, plan, options)),
+        }
+    };
+}
+
+/// Consecutive seeds take these in turn.
+pub static SINKS: &[SinkKind] = &[
+    kind!("postgres", Postgres::start(Table::Keyed)),
+    kind!("postgres-keyless", Postgres::start(Table::Keyless)),
+    kind!("postgres-user-table", Postgres::start(Table::OfUser)),
+    kind!("redis", redis::Redis::start()),
+    kind!("redis-streams", redis_streams::RedisStreams::start()),
+    kind!("webhook", webhook::Webhook::start()),
+    kind!("turbopuffer", turbopuffer::Turbopuffer::start()),
+    kind!("opensearch", opensearch::OpenSearch::start()),
+];
+
+/// What a sink's README promises. The checks allow nothing else.
+#[derive(Clone, Copy)]
+pub struct Traits {
+    pub is_keyed: bool,
+    /// The rows are those of a consumer, and `verify` cannot read them.
+    pub sends_events: bool,
+    /// The user has created the place, and has values of their own in the sink's rows.
+    pub shares_rows: bool,
+    pub keeps_removed_columns: bool,
+    /// Sink ids with the same settings write to different places.
+    pub separates_sink_ids: bool,
+    /// The setting in `[sink]` whose value `"replace"` takes over a place.
+    pub replace_setting: Option<&'static str>,
+}
+
+impl Traits {
+    const KEYED_STORE: Self = Self {
+        is_keyed: true,
+        sends_events: false,
+        shares_rows: false,
+        keeps_removed_columns: false,
+        separates_sink_ids: false,
+        replace_setting: None,
+    };
+}
+
+/// One seed's target. Only [`Target::config`] leads through the gate.
+pub trait Target {
+    fn traits(&self) -> Traits;
+
+    /// The component, its connection and its settings, as dotted keys.
+    fn config(&self, sink: &Sink) -> String;
+
+    fn gate(&self) -> &Gate;
+
+    /// The stored text, if there is one.
+    async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>>;
+
+    /// What a reader sees who follows the README.
+    async fn rows(&self, sink: &Sink) -> Result<Vec<Row>>;
+
+    /// Stores data under a name that is close to the sink's, but not the sink's.
+    async fn add_user_data(&self, _number: usize) -> Result<()> {
+        Ok(())
+    }
+
+    /// The user's data by name.
+    async fn user_data(&self) -> Result<BTreeMap<String, String>> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Gives a stored row another value.
+    async fn tamper(&self, _sink: &Sink, _key: i64) -> Result<()> {
+        Ok(())
+    }
+
+    /// Applies [`Sink::rejects_bad_rows`], if that is not a setting of the sink.
+    async fn enforce_size_limit(&self, _sink: &Sink) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes the consumer of events forget those so far.
+    async fn reset_consumer(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn back_up(&mut self) -> Result<()>;
+
+    /// Returns to the last backup.
+    async fn restore(&mut self) -> Result<()>;
+
+    /// Frees what the seed has used in a shared server.
+    async fn close(&mut self) -> Result<()> {
+        Ok(())
+    }
+}

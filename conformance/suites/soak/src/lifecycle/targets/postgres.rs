@@ -1,0 +1,187 @@
+//! A database of its own in the real PostgreSQL that all seeds share.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use postgres_server::Database;
+use serde_json::Value;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::{Gate, Row, Sink, Target, Traits};
+use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE};
+use crate::lifecycle::source::PINNED_KEY;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Table {
+    Keyed,
+    Keyless,
+    /// The user has created it, with a column of their own.
+    OfUser,
+}
+
+pub struct Postgres {
+    table: Table,
+    database: Database<'static>,
+    client: Client,
+    gate: Gate,
+}
+
+impl Postgres {
+    pub async fn start(table: Table) -> Result<Self> {
+        let database = postgres_server::database().await?;
+        let client = database.connect().await?;
+        let mut create = "CREATE TABLE items_archive (name text, value text);".to_owned();
+        if table == Table::OfUser {
+            create +=
+                &format!("CREATE TABLE items ({KEY} int PRIMARY KEY, {VALUE} text, note text)");
+        }
+        client.batch_execute(&create).await?;
+        Ok(Self {
+            table,
+            gate: Gate::start(database.cluster().address()).await?,
+            database,
+            client,
+        })
+    }
+
+    /// The rows of a table as JSON; none if it does not exist.
+    async fn read(&self, table: &str) -> Result<Vec<Value>> {
+        let select = format!("SELECT to_json(t)::text FROM {table} t");
+        let rows = match self.client.query_typed(&select, &[]).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Vec::new(),
+            rows => rows?,
+        };
+        let parse = |row: &tokio_postgres::Row| Ok(serde_json::from_str(row.get(0))?);
+        rows.iter().map(parse).collect()
+    }
+
+    /// Replaces the database `to` with a copy of `from`, which must have no sessions.
+    async fn copy(&mut self, from: &str, to: &str) -> Result<()> {
+        let (admin, name) = (
+            self.database.cluster().connect().await?,
+            self.database.name(),
+        );
+        self.gate.close();
+        for statement in [
+            format!(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{name}'"
+            ),
+            format!("DROP DATABASE IF EXISTS {to} WITH (FORCE)"),
+            format!("CREATE DATABASE {to} TEMPLATE {from} OWNER {name}"),
+        ] {
+            admin.batch_execute(&statement).await?;
+        }
+        self.client = self.database.connect().await?;
+        self.gate.open();
+        Ok(())
+    }
+
+    fn names(&self) -> (String, String) {
+        let name = self.database.name();
+        (name.to_owned(), format!("{name}_backup"))
+    }
+}
+
+impl Target for Postgres {
+    fn traits(&self) -> Traits {
+        Traits {
+            is_keyed: self.table != Table::Keyless,
+            shares_rows: self.table == Table::OfUser,
+            keeps_removed_columns: true,
+            replace_setting: Some("on_existing"),
+            ..Traits::KEYED_STORE
+        }
+    }
+
+    fn config(&self, sink: &Sink) -> String {
+        let name = self.database.name();
+        let url = postgres_server::url(self.gate.address, name, name);
+        let mut config = format!(
+            "component.file = 'builtin:postgres'\npostgres.main.url = '{url}'\n\
+             sink.on_violation = 'reject'\n"
+        );
+        if sink.has_changed_setting {
+            config += &format!("sink.tables.items.types.{VALUE} = 'varchar(100000)'");
+        }
+        config
+    }
+
+    fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>> {
+        let rows = self.read("mz_wasm_sink").await?;
+        let row = rows.iter().find(|row| row["sink_id"] == sink.id.as_str());
+        Ok(row.and_then(|row| Some(row["checkpoint"].as_str()?.to_owned())))
+    }
+
+    async fn rows(&self, _: &Sink) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        for stored in self.read("items").await? {
+            let count = stored["mz_count"].as_i64().unwrap_or(1);
+            anyhow::ensure!(count > 0, "a row has no positive count\n{count}");
+            rows.extend(vec![Row::from_json(&stored, VALUE)?; count.try_into()?]);
+        }
+        Ok(rows)
+    }
+
+    async fn add_user_data(&self, number: usize) -> Result<()> {
+        let mut sql = format!("INSERT INTO items_archive VALUES ('row {number}', 'mine');");
+        if self.table == Table::OfUser {
+            sql += &format!("UPDATE items SET note = 'note {number}' WHERE {KEY} = {PINNED_KEY}");
+        }
+        Ok(self.client.batch_execute(&sql).await?)
+    }
+
+    async fn user_data(&self) -> Result<BTreeMap<String, String>> {
+        let mut sql = "SELECT name, value FROM items_archive".to_owned();
+        if self.table == Table::OfUser {
+            sql += " UNION ALL SELECT 'the column items.note', data_type FROM information_schema.columns \
+                    WHERE table_name = 'items' AND column_name = 'note'";
+        }
+        let rows = self.client.query_typed(&sql, &[]).await?;
+        let mut data: BTreeMap<_, _> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        for row in self.read("items").await? {
+            if let Some(note) = row["note"].as_str() {
+                data.insert(format!("the note of row {}", row[KEY]), note.to_owned());
+            }
+        }
+        Ok(data)
+    }
+
+    async fn tamper(&self, _: &Sink, key: i64) -> Result<()> {
+        let update = format!("UPDATE items SET {VALUE} = 'tampered' WHERE {KEY} = {key}");
+        Ok(self.client.batch_execute(&update).await?)
+    }
+
+    async fn enforce_size_limit(&self, sink: &Sink) -> Result<()> {
+        let mut alter = "ALTER TABLE IF EXISTS items DROP CONSTRAINT IF EXISTS small".to_owned();
+        if sink.rejects_bad_rows {
+            alter += &format!(
+                ", ADD CONSTRAINT small CHECK (length({VALUE}) <= {SIZE_LIMIT}) NOT VALID"
+            );
+        }
+        Ok(self.client.batch_execute(&alter).await?)
+    }
+
+    async fn back_up(&mut self) -> Result<()> {
+        let (name, backup) = self.names();
+        self.copy(&name, &backup).await
+    }
+
+    async fn restore(&mut self) -> Result<()> {
+        let (name, backup) = self.names();
+        self.copy(&backup, &name).await
+    }
+
+    async fn close(&mut self) -> Result<()> {
+        let admin = self.database.cluster().connect().await?;
+        for name in <[String; 2]>::from(self.names()) {
+            let drop = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
+            admin.batch_execute(&drop).await?;
+        }
+        Ok(())
+    }
+}
