@@ -123,25 +123,29 @@ impl Plan {
 }
 
 /// The number of leading [`choices`] that no seed leaves out.
-const ALWAYS: usize = 5;
+const ALWAYS: usize = 6;
 
 /// The possible next actions with their weights.
 fn choices(random: &mut Random, earlier: &[Step]) -> Vec<(usize, Action)> {
     use Action::*;
     use Shape::*;
     let after = |action| usize::from(earlier.iter().any(|step| step.action == action));
+    let is_fixed = after(Replay { fixes_cause: true }) == 1;
+    // Dead letters are most interesting once other steps have happened to them.
+    let since_bad_row = earlier.iter().skip_while(|step| step.action != BadRow);
+    let letter_age = if is_fixed { 0 } else { since_bad_row.count() };
     let shape = pick(random, &[Live, Live, Live, Constants, Refresh]);
     let extra = pick(random, &[Extra::Absent, Extra::Integer, Extra::Text]);
     let command = pick(random, &WRITING_COMMANDS);
     let flag = random.below(3) > 0;
     vec![
         (2, Write),
-        (3 * after(BadRow), Replay { fixes_cause: flag }),
-        (after(BadRow), Discard),
-        (1 + 2 * after(Save), Restore),
-        (3 * after(Save), Import),
+        (if is_fixed { 0 } else { 4 - 2 * after(BadRow) }, BadRow),
+        (4 * letter_age, Replay { fixes_cause: flag }),
+        (letter_age.min(2), Discard),
+        (1 + 3 * after(Save), Restore),
+        (5 * after(Save), Import),
         (1, Clear),
-        (6, BadRow),
         (3, Swap(shape)),
         (3, Recreate(shape)),
         (3, ChangeColumn(extra)),
