@@ -18,6 +18,9 @@ const SINKS: [&str; 8] = [
     "kv-go",
 ];
 
+/// Seeds that have found faults: a retired predecessor, a second sink, a finished view, a replay.
+const LIFECYCLE_SEEDS: &str = "11,28,39,129";
+
 /// Runs the soak program with the caller's arguments.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
     setup::servers()?;
@@ -26,6 +29,9 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         let mut soak = program(&[])?;
         soak.env(kubernetes::VARIABLE, programs);
         soak
+    } else if arguments.first().is_some_and(|name| name == "lifecycle") {
+        // It runs the sinks that are embedded in the program.
+        program(&[])?
     } else {
         program(&SINKS)?
     };
@@ -46,6 +52,7 @@ pub fn test(share: &share::Share) -> Result<()> {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
     soak(&["redis", "--cycles", "20"])?;
+    soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
     soak(&["serve", "--cycles", share.serve_cycles, "--sinks", "20"])?;
     soak(&["memory", "--batches", share.batches, "--longest", "5000"])
 }

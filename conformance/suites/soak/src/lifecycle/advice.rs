@@ -12,8 +12,8 @@ pub struct Report {
 /// What an operator does about a [`Report`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Advice {
-    /// Add this top-level setting.
-    Set(&'static str, String),
+    /// Run this statement in the target.
+    Execute(String),
     /// Let the sink replace what is at its place.
     Replace,
     Run(&'static str),
@@ -23,7 +23,11 @@ pub enum Advice {
 }
 
 /// `retire` is missing, because it must never be the only way forward.
-const COMMANDS: [(&str, &str); 4] = [
+const COMMANDS: [(&str, &str); 5] = [
+    (
+        "resnapshot --accept-environment`",
+        "resnapshot --accept-environment --yes",
+    ),
     ("resnapshot --view items`", "resnapshot --view items --yes"),
     ("resnapshot`", "resnapshot --yes"),
     ("checkpoint reset`", "checkpoint reset --yes"),
@@ -51,11 +55,11 @@ impl Report {
     }
 
     pub fn advice(&self) -> Option<Advice> {
-        const ACCEPT: &str = "source.accept_environment";
         let text = &self.text;
-        if let Some((_, rest)) = text.split_once(&format!("{ACCEPT} = \"")) {
-            let (id, _) = rest.split_once('"')?;
-            return Some(Advice::Set(ACCEPT, format!("'{id}'")));
+        if let Some(at) = text.find("run ALTER ").or(text.find("run COMMENT ")) {
+            // The statement ends with its sentence, or before the sink's own error code.
+            let (rest, _) = text[at + "run ".len()..].rsplit_once(" (")?;
+            return Some(Advice::Execute(rest.split(". ").next()?.to_owned()));
         }
         if text.contains("= \"replace\"") {
             return Some(Advice::Replace);

@@ -30,19 +30,26 @@ impl<T: Target> Scenario<T> {
             self.follow(&report).await?;
             reports.push(report);
         }
-        bail!("the sink's advice does not repair it\n{reports:#?}")
+        bail!(
+            "the sink's advice does not repair it\n{:?}",
+            reports.last_chunk::<2>()
+        )
     }
 
     /// Starts a worker if there is none. Returns its report if it does not catch up.
     pub async fn await_commit(&mut self) -> Result<Option<Report>> {
         let (present, started) = (self.source.frontier()?, Instant::now());
+        // Only a sink that follows the name outlives a finished view.
+        let is_finite = self.source.shape == Shape::Constants && !self.sink.follows;
         loop {
             let mut worker = match self.worker.take() {
                 Some(worker) => worker,
                 None => self.sink.spawn(&self.target, "run")?,
             };
             if !worker.runs()? {
-                return report(&worker.end(self.options.timeout).await?).map(Some);
+                let ended = worker.end(self.options.timeout).await?;
+                let is_done = is_finite && ended.code == Some(0);
+                return (!is_done).then(|| report(&ended)).transpose();
             }
             let status = self.sink.status(&worker).await;
             let worker = self.worker.insert(worker);
@@ -55,7 +62,8 @@ impl<T: Target> Scenario<T> {
                     checkpoint.unwrap_or_default()
                 );
             }
-            if self.is_caught_up(&status, present).await? {
+            let is_busy = self.source.is_live() && is_rebuilding_ledger(&worker.output());
+            if !is_finite && !is_busy && self.is_caught_up(&status, present).await? {
                 return Ok(None);
             }
             let error = &status["last_error"];
@@ -119,16 +127,20 @@ impl<T: Target> Scenario<T> {
         Ok(Some(report))
     }
 
-    /// Waits until the worker has failed once more than `retries`, or has ended.
-    pub async fn await_retry(&mut self, retries: u64) -> Result<()> {
+    /// Waits until the worker, if there is one, reports `what` or has ended.
+    pub async fn await_status(
+        &mut self,
+        what: &str,
+        is_reported: impl Fn(&Value) -> bool,
+    ) -> Result<()> {
         let started = Instant::now();
         while let Some(worker) = &mut self.worker
             && worker.runs()?
-            && self.sink.status(worker).await["retries"].as_u64() <= Some(retries)
+            && !is_reported(&self.sink.status(worker).await)
         {
             ensure!(
                 started.elapsed() < self.options.timeout,
-                "the sink does not report an outage\n{}",
+                "the sink does not report {what}\n{}",
                 tail(&worker.output())
             );
             tokio::time::sleep(POLL).await;
@@ -153,7 +165,8 @@ impl<T: Target> Scenario<T> {
         while let Some(&command) = pending.last() {
             ensure!(
                 reports.len() < ATTEMPTS,
-                "the advice of `{command}` does not help\n{reports:#?}"
+                "the advice of `{command}` does not help\n{:?}",
+                reports.last_chunk::<2>()
             );
             let ended = self.attempt(&self.sink, command).await?;
             if ended.code == Some(0) {
@@ -189,7 +202,7 @@ impl<T: Target> Scenario<T> {
             bail!("`{code}` advises nothing, or only `retire`\n{text}");
         };
         match advice {
-            Advice::Set(setting, value) => drop(self.sink.advised.insert(setting.into(), value)),
+            Advice::Execute(statement) => self.target.execute(&statement).await?,
             Advice::Replace => self.sink.replaces = true,
             Advice::Run(command) => {
                 if report.warns_of_missed_deletes() {
@@ -208,6 +221,14 @@ impl<T: Target> Scenario<T> {
         }
         Ok(None)
     }
+}
+
+/// The manual tells operators to wait for the rebuild, because a gap before it can lose deletes.
+fn is_rebuilding_ledger(log: &str) -> bool {
+    let since_warning = log.rsplit_once("a rebuild replaces it");
+    since_warning.is_some_and(|(_, log)| {
+        !log.contains("ledger is rebuilt") && !log.contains("with a snapshot")
+    })
 }
 
 /// The error of a process that should not have ended without one.

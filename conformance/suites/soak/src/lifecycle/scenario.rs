@@ -95,7 +95,6 @@ impl<T: Target> Scenario<T> {
             rejects_bad_rows: true,
             has_changed_setting: false,
             replaces: false,
-            advised: BTreeMap::new(),
         };
         Ok(Self {
             worker: None,

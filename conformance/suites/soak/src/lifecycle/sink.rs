@@ -1,6 +1,5 @@
 //! The configuration and the processes of one sink id.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::PathBuf;
@@ -29,8 +28,6 @@ pub struct Sink {
     pub has_changed_setting: bool,
     /// Whether it may replace what is already at its place.
     pub replaces: bool,
-    /// Top-level settings that advice has added.
-    pub advised: BTreeMap<String, String>,
 }
 
 impl Sink {
@@ -40,7 +37,6 @@ impl Sink {
             label: id.clone(),
             id,
             replaces: false,
-            advised: BTreeMap::new(),
             ..self.clone()
         }
     }
@@ -75,8 +71,6 @@ impl Sink {
             "source.envelope = 'diff'".to_owned()
         };
         let on_schema_change = if self.follows { "follow" } else { "stop" };
-        let advised = self.advised.iter();
-        let advised: Vec<_> = advised.map(|(key, to)| format!("{key} = {to}")).collect();
         let replace = target.traits().replace_setting.filter(|_| self.replaces);
         let replace = replace.map(|setting| format!("sink.{setting} = 'replace'"));
         format!(
@@ -90,9 +84,7 @@ retry = {{ min_backoff = '20ms', max_backoff = '300ms' }}
 dead_letter.path = '{label}.letters'
 {}
 {}
-{}
 ",
-            advised.join("\n"),
             target.config(self),
             replace.unwrap_or_default(),
         )
@@ -109,7 +101,9 @@ dead_letter.path = '{label}.letters'
             let row = Row::from_json(&letter["text"], VALUE)?;
             Ok(Row { extra: None, ..row })
         };
-        text.lines().map(row).collect()
+        // A worker can be in the middle of appending the last line.
+        let lines = text.split_inclusive('\n');
+        lines.filter(|line| line.ends_with('\n')).map(row).collect()
     }
 
     /// What a worker reports about itself; `Null` while it does not listen.

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Result, bail, ensure};
 use e2e::{Host, Random};
+use serde_json::Value;
 
 use super::advice::Report;
 use super::operator::report;
@@ -61,7 +62,7 @@ impl<T: Target> Scenario<T> {
             }
             Action::Restart => self.command_if_running("restart").await?,
             Action::Pause => {
-                self.command_if_running("pause").await?;
+                self.pause().await?;
                 self.write(random).await?;
                 self.command_if_running("resume").await?;
             }
@@ -128,6 +129,13 @@ impl<T: Target> Scenario<T> {
             self.command(command).await?;
         }
         Ok(())
+    }
+
+    /// `pause` returns before the write in flight has ended.
+    async fn pause(&mut self) -> Result<()> {
+        self.command_if_running("pause").await?;
+        let is_paused = |status: &Value| status["state"] == "paused";
+        self.await_status("a pause", is_paused).await
     }
 
     fn restart_source(&mut self, loses_history: bool, random: &mut Random) -> Result<()> {
@@ -215,7 +223,7 @@ impl<T: Target> Scenario<T> {
             self.sink.rejects_bad_rows = false;
         }
         self.target.enforce_size_limit(&self.sink).await?;
-        self.command_if_running("pause").await?;
+        self.pause().await?;
         if self.sink.rejects_bad_rows {
             let ended = self.attempt(&self.sink, REPLAY).await?;
             let is_rejected = Report::of(&ended).is_some_and(|it| it.code == "dead-letter");
@@ -242,7 +250,7 @@ impl<T: Target> Scenario<T> {
         } else {
             self.may_differ = true;
         }
-        self.command_if_running("pause").await?;
+        self.pause().await?;
         self.command("dlq discard --all --yes").await?;
         self.command_if_running("resume").await
     }
@@ -352,7 +360,8 @@ impl<T: Target> Scenario<T> {
         if self.worker.is_none() {
             self.worker = Some(self.sink.spawn(&self.target, "run")?);
         }
-        self.await_retry(retries.unwrap_or(0)).await?;
+        let has_retried = |status: &Value| status["retries"].as_u64() > retries.or(Some(0));
+        self.await_status("an outage", has_retried).await?;
         self.target.gate().open();
         Ok(())
     }

@@ -11,7 +11,7 @@ mod webhook;
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use futures::future::LocalBoxFuture;
 
 use super::gate::Gate;
@@ -107,6 +107,11 @@ pub trait Target {
     /// Applies [`Sink::rejects_bad_rows`], if that is not a setting of the sink.
     async fn enforce_size_limit(&self, _sink: &Sink) -> Result<()> {
         Ok(())
+    }
+
+    /// Runs a statement that an error message advises.
+    async fn execute(&self, statement: &str) -> Result<()> {
+        bail!("the target cannot run the advised statement\n{statement}")
     }
 
     /// Makes the consumer of events forget those so far.

@@ -166,6 +166,10 @@ impl Target for Postgres {
         Ok(self.client.batch_execute(&alter).await?)
     }
 
+    async fn execute(&self, statement: &str) -> Result<()> {
+        Ok(self.client.batch_execute(statement).await?)
+    }
+
     async fn back_up(&mut self) -> Result<()> {
         let (name, backup) = self.names();
         self.copy(&name, &backup).await
