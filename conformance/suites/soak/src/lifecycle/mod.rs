@@ -14,6 +14,7 @@ mod advice;
 mod checks;
 mod gate;
 mod operator;
+mod ownership;
 mod plan;
 mod row;
 mod scenario;

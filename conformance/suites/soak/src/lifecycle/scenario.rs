@@ -45,6 +45,9 @@ pub struct Scenario<T> {
     pub seed: u64,
     /// What [`Target::user_data`] must still contain.
     pub user_data: BTreeMap<String, String>,
+    /// The sink id that created the place, now and in the backup.
+    pub creator: Option<String>,
+    pub creator_in_backup: Option<String>,
     /// Events that the operator has given up with `dlq discard`.
     pub discarded: Vec<Row>,
     /// Whether this step gives the sink a reason to stop and ask for an operator.
@@ -104,6 +107,8 @@ impl<T: Target> Scenario<T> {
             options,
             seed: plan.seed,
             user_data: BTreeMap::new(),
+            creator: None,
+            creator_in_backup: None,
             discarded: Vec::new(),
             may_stop: false,
             may_differ: false,
@@ -120,6 +125,7 @@ impl<T: Target> Scenario<T> {
         for step in &plan.steps {
             *steps_begun += 1;
             self.trace(format_args!("step {step}"));
+            self.creator.get_or_insert_with(|| self.sink.id.clone());
             (self.may_stop, self.may_differ) = (false, false);
             self.apply(step).await?;
             self.settle().await?;

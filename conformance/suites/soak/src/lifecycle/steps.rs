@@ -3,18 +3,15 @@
 use std::fs;
 
 use anyhow::{Result, bail, ensure};
-use e2e::{Host, Random};
+use e2e::Random;
 use serde_json::Value;
 
 use super::advice::Report;
 use super::operator::report;
 use super::plan::{Action, Step};
 use super::scenario::{Scenario, tail};
-use super::sink::Sink;
-use super::source::{OTHER_VIEW, PINNED_KEY, Shape, Source, VIEW};
+use super::source::{PINNED_KEY, Shape, VIEW};
 use super::targets::Target;
-
-const ENVIRONMENT_CHANGED: &str = "environment-changed";
 
 impl<T: Target> Scenario<T> {
     pub async fn apply(&mut self, step: &Step) -> Result<()> {
@@ -74,7 +71,7 @@ impl<T: Target> Scenario<T> {
             Action::Discard => self.discard().await?,
             Action::Save => {
                 self.export().await?;
-                self.target.back_up().await?;
+                self.back_up().await?;
             }
             Action::Import => self.import().await?,
             Action::Retire { keeps_data } => self.retire(keeps_data).await?,
@@ -92,6 +89,7 @@ impl<T: Target> Scenario<T> {
                 // A sink notices a restore at its next commit, and only a live view causes one.
                 self.worker.take_if(|_| !self.source.is_live());
                 self.target.restore().await?;
+                self.creator.clone_from(&self.creator_in_backup);
                 self.user_data = self.target.user_data().await?;
             }
             Action::UserData => {
@@ -152,71 +150,6 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    async fn wrong_environment(&mut self, command: &str, random: &mut Random) -> Result<()> {
-        let traits = self.target.traits();
-        let mut staging = Source::start(traits.is_keyed).await?;
-        staging.control.set_environment_id("staging");
-        staging.extra = self.source.extra;
-        staging.mutate(random);
-        staging.put(99, false);
-        staging.recreate().await?;
-        let mut sink = self.sink.clone();
-        sink.materialize_url = staging.url();
-        // It has its own copy of the dead letters, so that no file lock stops it first.
-        sink.label = "staging".into();
-        let letters = fs::read(self.sink.file("letters")).unwrap_or_default();
-        fs::write(sink.file("letters"), &letters)?;
-        if command.starts_with("checkpoint import") {
-            self.export().await?;
-        }
-        let before = self.target.rows(&self.sink).await?;
-        let refusal = if command == "run" {
-            let worker = sink.spawn(&self.target, command)?;
-            self.await_stop(&staging, &sink, worker).await?
-        } else {
-            Report::of(&self.attempt(&sink, command).await?)
-        };
-        self.check_untouched(&before, "another environment").await?;
-        let has_no_work = (command.starts_with("dlq") && letters.is_empty())
-            || (command.starts_with("verify") && traits.sends_events);
-        ensure!(
-            has_no_work
-                || refusal
-                    .as_ref()
-                    .is_some_and(|it| it.code == ENVIRONMENT_CHANGED),
-            "`{command}` does not refuse another environment\n{refusal:?}"
-        );
-        Ok(())
-    }
-
-    async fn move_environment(&mut self, step: &Step, random: &mut Random) -> Result<()> {
-        let before = self.target.rows(&self.sink).await?;
-        let control = self.source.control.clone();
-        control.stop();
-        control.set_environment_id(format!("environment-{}", step.number));
-        // A worker must not see the new rows over a session of the old environment.
-        while control.connections() > 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        control.start();
-        self.source.shape = Shape::Live;
-        self.source.mutate(random);
-        self.source.recreate().await?;
-        self.may_stop = true;
-        loop {
-            let Some(report) = self.await_commit().await? else {
-                bail!("a worker commits from another environment");
-            };
-            if report.code == ENVIRONMENT_CHANGED {
-                return self.check_untouched(&before, "another environment").await;
-            }
-            ensure!(
-                report.is_transient(),
-                "the sink does not name the other environment\n{report:?}"
-            );
-        }
-    }
-
     async fn replay(&mut self, fixes_cause: bool) -> Result<()> {
         const REPLAY: &str = "dlq replay --all --yes";
         if fixes_cause {
@@ -255,7 +188,12 @@ impl<T: Target> Scenario<T> {
         self.command_if_running("resume").await
     }
 
-    async fn export(&mut self) -> Result<()> {
+    pub async fn back_up(&mut self) -> Result<()> {
+        self.creator_in_backup.clone_from(&self.creator);
+        self.target.back_up().await
+    }
+
+    pub async fn export(&mut self) -> Result<()> {
         let ended = self.attempt(&self.sink, "checkpoint export").await?;
         let Some(text) = ended.output.lines().find(|line| line.starts_with('{')) else {
             bail!("no checkpoint was exported\n{}", tail(&ended.output));
@@ -274,80 +212,6 @@ impl<T: Target> Scenario<T> {
             report(&ended)?;
         }
         Ok(())
-    }
-
-    async fn retire(&mut self, keeps_data: bool) -> Result<()> {
-        let traits = self.target.traits();
-        let before = self.target.rows(&self.sink).await?;
-        self.may_stop = true;
-        let command = if keeps_data {
-            "retire --keep-data --yes"
-        } else {
-            "retire --yes"
-        };
-        self.command(command).await?;
-        if let Some(worker) = self.worker.take() {
-            self.expect_stop(&self.sink, worker, "a retired").await?;
-        }
-        if !keeps_data && !traits.sends_events && !traits.shares_rows {
-            self.check_untouched(&[], "after `retire`, something")
-                .await?;
-        } else if keeps_data && traits.replace_setting.is_some() {
-            self.check_untouched(&before, "`retire --keep-data`")
-                .await?;
-        }
-        self.check_user_data().await?;
-        // The sink has forgotten what it sent, so its consumer starts afresh too.
-        self.target.reset_consumer().await
-    }
-
-    /// A worker learns that it has lost its place at its next commit, which only a live view causes.
-    async fn expect_stop(&self, sink: &Sink, worker: Host, which: &str) -> Result<()> {
-        if self.source.is_live() {
-            let report = self.await_stop(&self.source, sink, worker).await?;
-            ensure!(report.is_some(), "{which} sink keeps committing");
-        }
-        Ok(())
-    }
-
-    async fn second_sink(&mut self, step: &Step) -> Result<()> {
-        self.source.create_other_view().await?;
-        let mut second = self.sink.with_id(format!("second{}", step.number));
-        second.view = OTHER_VIEW;
-        let before = self.target.rows(&self.sink).await?;
-        let process = second.spawn(&self.target, "run")?;
-        let refusal = self.await_stop(&self.source, &second, process).await?;
-        ensure!(
-            refusal.is_some() || self.target.traits().separates_sink_ids,
-            "a second sink commits to the same place"
-        );
-        self.check_untouched(&before, "a second sink").await?;
-        // Refusing is as good as removing nothing.
-        self.attempt(&second, "retire --yes").await?;
-        self.check_untouched(&before, "retiring a second sink")
-            .await
-    }
-
-    async fn takeover(&mut self, step: &Step) -> Result<()> {
-        let traits = self.target.traits();
-        if traits.replace_setting.is_none() && !traits.separates_sink_ids {
-            self.retire(false).await?;
-        }
-        let mut successor = self.sink.with_id(format!("successor{}", step.number));
-        successor.replaces = true;
-        let old = std::mem::replace(&mut self.sink, successor);
-        let old_worker = self.worker.take();
-        // A new sink id knows of no earlier events.
-        self.target.reset_consumer().await?;
-        self.settle().await?;
-        if let Some(worker) = old_worker.filter(|_| !traits.separates_sink_ids) {
-            self.expect_stop(&old, worker, "a displaced").await?;
-        }
-        self.sink.replaces = false;
-        let before = self.target.rows(&self.sink).await?;
-        self.attempt(&old, "retire --yes").await?;
-        self.check_untouched(&before, "retiring a displaced sink")
-            .await
     }
 
     async fn outage(&mut self, random: &mut Random) -> Result<()> {

@@ -57,6 +57,8 @@ pub struct Traits {
     /// The user has created the place, and has values of their own in the sink's rows.
     pub shares_rows: bool,
     pub keeps_removed_columns: bool,
+    /// `retire` keeps a place that another sink created, with its rows.
+    pub keeps_inherited_place: bool,
     /// Sink ids with the same settings write to different places.
     pub separates_sink_ids: bool,
     /// The setting in `[sink]` whose value `"replace"` takes over a place.
@@ -69,6 +71,7 @@ impl Traits {
         sends_events: false,
         shares_rows: false,
         keeps_removed_columns: false,
+        keeps_inherited_place: false,
         separates_sink_ids: false,
         replace_setting: None,
     };

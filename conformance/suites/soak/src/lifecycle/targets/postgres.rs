@@ -89,6 +89,7 @@ impl Target for Postgres {
             is_keyed: self.table != Table::Keyless,
             shares_rows: self.table == Table::OfUser,
             keeps_removed_columns: true,
+            keeps_inherited_place: true,
             replace_setting: Some("on_existing"),
             ..Traits::KEYED_STORE
         }
