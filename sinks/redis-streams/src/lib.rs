@@ -23,7 +23,7 @@ const PULL_BYTES: u32 = 1 << 20;
 /// Settings of the Redis Streams sink.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("mz:schema-changes" = true))]
+#[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 pub struct Settings {
     /// The connection: `main` stands for `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
@@ -139,6 +139,8 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
         } = &self.context;
         let info = batch.info();
         let snapshots = info.snapshot_of;
+        // A later snapshot stands for changes that were never appended, so it cannot be ignored.
+        let ignores_snapshot = settings.snapshot == Snapshot::Ignore && info.committed.is_none();
         let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
         let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
         let trim = settings
@@ -159,7 +161,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             for row in json_rows(&chunk)? {
                 let (view, is_snapshot) =
                     (&views[row.view], snapshots.contains(&(row.view as u32)));
-                if is_snapshot && settings.snapshot == Snapshot::Ignore {
+                if is_snapshot && ignores_snapshot {
                     continue;
                 }
                 if row.row.get().len() > settings.max_row_bytes {
