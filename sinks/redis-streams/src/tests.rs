@@ -16,7 +16,12 @@ impl Redis for &Recorder {
     fn pipeline(&self, _: &str, commands: Vec<Command>) -> Result<Vec<Reply>, RedisError> {
         let reply = |Command(words): Command| {
             let text = |word| String::from_utf8(word).expect("UTF-8");
-            let status = if words[0] == b"SCAN" { "0" } else { "ok" };
+            // A cursor of 0 ends the search for other sinks.
+            let status = if words.contains(&b"MATCH".to_vec()) {
+                "0"
+            } else {
+                "ok"
+            };
             self.0.replace(words.into_iter().map(text).collect());
             Reply::Array(vec![Reply::Bytes(status.into())])
         };

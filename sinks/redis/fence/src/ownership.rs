@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::pattern::Pattern;
 use crate::store::{KEY_PREFIX, READ_PEERS, SCAN_COUNT, SLOTS_PER_CALL, State, Store};
 
+/// SCAN without the markers of retired sinks, of which the test kit leaves hundreds.
+const PEERS: &str = include_str!("lua/peers.lua");
+
 /// The field `ownership` of a sink's state. Releases that do not know it ignore it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -129,7 +132,13 @@ impl<H: Redis> Store<H> {
         let (mut peers, mut ids) = (Peers::default(), BTreeSet::new());
         let (glob, mut cursor) = (format!("{KEY_PREFIX}*"), Some("0".to_owned()));
         while cursor.is_some() {
-            let page = unless_denied(self.scan(&glob, &mut cursor, SCAN_COUNT))?;
+            // In a cluster, a script cannot read the keys of several slots.
+            let command = if self.tags.is_some() {
+                Command::new("SCAN")
+            } else {
+                Command::eval(PEERS, Vec::new())
+            };
+            let page = unless_denied(self.scan_with(command, &glob, &mut cursor, SCAN_COUNT))?;
             peers.is_incomplete |= page.is_none();
             for key in page.flatten().unwrap_or_default() {
                 let key = String::from_utf8_lossy(&key);

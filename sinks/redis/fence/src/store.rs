@@ -143,10 +143,21 @@ impl<H: Redis> Store<H> {
         cursor: &mut Cursor,
         count: usize,
     ) -> Result<Option<Vec<Vec<u8>>>> {
+        self.scan_with(Command::new("SCAN"), glob, cursor, count)
+    }
+
+    /// [`Self::scan`] with a command that takes the arguments of SCAN and replies like it.
+    pub(crate) fn scan_with(
+        &self,
+        command: Command,
+        glob: &str,
+        cursor: &mut Cursor,
+        count: usize,
+    ) -> Result<Option<Vec<Vec<u8>>>> {
         let Some(at) = cursor.take() else {
             return Ok(None);
         };
-        let command = Command::new("SCAN").args([&*at, "MATCH", glob, "COUNT", &count.to_string()]);
+        let command = command.args([&*at, "MATCH", glob, "COUNT", &count.to_string()]);
         let mut page = self.read(command)?.into_array().into_iter();
         *cursor = page
             .next()
