@@ -58,6 +58,11 @@ async fn commits_that_the_server_has_lost_are_written_again() {
     let mut cluster = Cluster::start(options).await.unwrap();
     let (postgres, table) = setting(&cluster).await;
     let mut host = patient(&postgres, &table);
+    // A crash that also takes the first checkpoint is `checkpoint-lost`, so flush that one.
+    postgres.caught_up(&[&table], &mut host).await.unwrap();
+    let flush = "SET synchronous_commit = on; CREATE TABLE flushed ()";
+    let client = postgres.connect().await.unwrap();
+    client.batch_execute(flush).await.unwrap();
     let mut lost = 0;
     for k in 0..2 {
         insert(&postgres, &table, k).await;
