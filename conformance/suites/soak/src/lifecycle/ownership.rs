@@ -54,17 +54,10 @@ impl<T: Target> Scenario<T> {
 
     pub async fn move_environment(&mut self, step: &Step, random: &mut Random) -> Result<()> {
         let before = self.target.rows(&self.sink).await?;
-        let control = self.source.control.clone();
-        control.stop();
-        control.set_environment_id(format!("environment-{}", step.number));
-        // A worker must not see the new rows over a session of the old environment.
-        while control.connections() > 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        control.start();
         self.source.shape = Shape::Live;
         self.source.mutate(random);
-        self.source.recreate().await?;
+        let id = format!("environment-{}", step.number);
+        self.source.become_environment(id).await?;
         self.may_stop = true;
         loop {
             let Some(report) = self.await_commit().await? else {

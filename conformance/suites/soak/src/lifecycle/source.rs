@@ -15,6 +15,8 @@ pub const VIEW: &str = "eu.items";
 /// Another view whose name leads to the same place in a target.
 pub const OTHER_VIEW: &str = "us.items";
 
+const STAGED_VIEW: &str = "next.items";
+
 /// The user's values in a shared row are attached to this key, so it is never deleted.
 pub const PINNED_KEY: i64 = 0;
 
@@ -175,8 +177,23 @@ impl Source {
     }
 
     pub async fn swap(&mut self) -> Result<()> {
-        self.create("next.items").await?;
+        self.create(STAGED_VIEW).await?;
         Ok(self.control.swap_schemas("eu", "next")?)
+    }
+
+    /// Restarts as another environment, in which [`VIEW`] is another object.
+    pub async fn become_environment(&mut self, id: String) -> Result<()> {
+        self.create(STAGED_VIEW).await?;
+        self.control.stop();
+        // No session may see a mixture of the two environments.
+        while self.control.connections() > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        self.control.set_environment_id(id);
+        self.control.swap_schemas("eu", "next")?;
+        self.control.drop_object(STAGED_VIEW)?;
+        self.control.start();
+        Ok(())
     }
 
     pub async fn recreate(&mut self) -> Result<()> {
