@@ -141,7 +141,7 @@ impl Layout {
             let column = self.key_columns[field];
             let value = chunk.columns()[column].get(row);
             value
-                .map(|value| self.codecs[column].push_key(value, out))
+                .map(|value| self.codecs[column].push_plain(value, out))
                 .is_some()
         })
     }

@@ -102,8 +102,8 @@ fn push_row(layout: &Layout, key: &[u8], reply: Option<Reply>, out: &mut Vec<u8>
         layout.codecs[column].push_read_back(&value, &mut json);
         let copy = stored.as_ref().and_then(|values| values.get(&column));
         match copy.map(|copy| (unquoted(copy), copy)) {
-            // Both zeros have the same key.
-            Some((b"-0" | b"-0.0", copy)) if value == b"0" => json.clone_from(copy),
+            // JSON has another spelling for it.
+            Some((b"-0" | b"-0.0", copy)) if value == b"-0" => json.clone_from(copy),
             Some((copy, _)) if copy == unquoted(&json) => {}
             None if matches!(layout.format, Format::Column(_)) => {}
             _ => stored = None,

@@ -25,19 +25,12 @@ impl Codec {
         }
     }
 
-    /// Appends the text in a key, where both zeros are the same.
-    pub fn push_key(&self, value: ValueRef<'_>, out: &mut Vec<u8>) {
-        if let ValueRef::Bytes(bytes) = value {
-            out.extend_from_slice(bytes);
-        } else {
-            push_plain(Some(value), self.plain, out);
-        }
-    }
-
-    fn push_plain(&self, value: ValueRef<'_>, out: &mut Vec<u8>) {
+    /// Appends the value as it appears in a key or a hash field. The zeros `0` and `-0` differ.
+    pub fn push_plain(&self, value: ValueRef<'_>, out: &mut Vec<u8>) {
         match value {
+            ValueRef::Bytes(bytes) => out.extend_from_slice(bytes),
             ValueRef::Float(_) => drop(self.plain.map(|plain| plain.push(value, out))),
-            _ => self.push_key(value, out),
+            _ => push_plain(Some(value), self.plain, out),
         }
     }
 

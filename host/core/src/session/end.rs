@@ -62,7 +62,7 @@ impl Session {
         }
         // Ledger entries at or after the frontier would count as being in flight.
         let after_ledger = latest.map_or(1, |latest| latest.saturating_add(1));
-        found.frontier = Some(self.reader.present().max(after_ledger).min(frontier - 1));
+        found.frontier = Some(self.reader.present().max(after_ledger).min(frontier));
         self.stored = found.frontier;
     }
 }

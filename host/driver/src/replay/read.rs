@@ -12,7 +12,7 @@ use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::Relation;
 use mz_sink_core::statements;
-use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
+use mz_sink_core::types::{CLOSED, Envelope, Guarantee, Timestamp, View};
 use mz_sink_core::verify::PageError;
 
 use super::{ReplayFailure, ReplayOptions};
@@ -79,7 +79,11 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             replayed.push(replay.finish()?);
         } else {
-            let mut replay = view_replay(config, index, view, frontier, entries)?;
+            // Not every target can store the last timestamp there is.
+            let upper = if frontier == CLOSED { latest } else { frontier };
+            let (sink_id, envelope) = (&config.sink_id, config.envelope);
+            let mut replay =
+                ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries)?;
             replay.read_no_later_than(latest);
             if let Some(as_of) = replay.reads_at() {
                 read_view(source, scan(as_of), view, config.envelope, &mut replay).await?;
@@ -88,17 +92,6 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         }
     }
     Ok(replayed)
-}
-
-fn view_replay(
-    config: &SessionConfig,
-    index: usize,
-    view: &View,
-    frontier: Frontier,
-    entries: Vec<Entry>,
-) -> Result<ViewReplay, ReplayError> {
-    let (sink_id, envelope) = (&config.sink_id, config.envelope);
-    ViewReplay::new(sink_id, index as u32, view, envelope, frontier, entries)
 }
 
 fn unread(error: SinkError) -> SessionError {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Outcome, Phase, Plan, Reader};
-use crate::catalog::CatalogError;
+use crate::catalog::{CatalogError, ResolvedObject};
 use crate::chunk::Chunk;
 use crate::planted::{self, Planted};
 use crate::release::{Held, Start, resume_as_of};
@@ -109,12 +109,20 @@ impl Reader {
             .try_for_each(|(_, found)| found.object.check_reached(from))
     }
 
-    /// Whether an object that must be read whole cannot be read at a committed frontier.
+    /// Whether an object must be read whole, and the committed frontier may be too late for that.
     pub(in crate::session) fn must_rewind(&self, from: Frontier) -> bool {
+        let has_ended =
+            |found: &ResolvedObject| found.object.frontiers.is_some_and(|it| it.write == CLOSED);
+        // These have reached any frontier, but they are read at the present.
+        let mut objects = self.objects.iter();
+        let is_present_unknown =
+            objects.all(|it| has_ended(it) || it.is_scheduled()) && !self.is_scheduled();
         let objects = self.objects.iter().enumerate();
         objects
             .filter(|(view, _)| self.expired.contains(*view))
-            .any(|(_, found)| from == CLOSED || found.object.check_reached(from).is_err())
+            .any(|(_, found)| {
+                from == CLOSED || is_present_unknown || found.object.check_reached(from).is_err()
+            })
     }
 
     /// A recent time that is not in the future; 0 if all objects are constant.

@@ -11,7 +11,7 @@ const DAILY: &str =
 const PLAIN: &str = "AS SELECT k, v FROM data.blue";
 
 /// Each one follows the one before it.
-const VERSIONS: [&str; 5] = [OTHER_CONSTANT, DAILY, PLAIN, CONSTANT, PLAIN];
+const VERSIONS: [&str; 5] = [DAILY, OTHER_CONSTANT, PLAIN, DAILY, PLAIN];
 
 impl Site {
     /// Waits until the committed frontier is past the snapshot of the present view.
@@ -42,11 +42,11 @@ async fn a_running_event_sink_sends_only_the_differences() {
     logged(&mut host, "can never change", 1).await;
     assert_eq!(site.new_events(), [(1, false), (2, false)]);
     let differences: [&[i64]; 5] = [
-        &[2, 3],
+        &[2, 4, 5, 6],
         &[2, 3, 4, 5, 6],
+        &[2, 4, 5],
         &[2, 3, 6],
-        &[3, 4, 5],
-        &[3, 4, 5],
+        &[2, 3, 6],
     ];
     for (version, keys) in VERSIONS.into_iter().zip(differences) {
         site.recreate(version).await;

@@ -32,7 +32,7 @@ const ARRAYS: [(&str, u32); 11] = [
     ("jsonb", 3807),
 ];
 
-/// A table of random rows whose key is a double that needs all its digits. `None` with a real server.
+/// A table of random rows whose key is a zero or a double that needs all its digits. `None` with a real server.
 fn table(world: &World) -> Option<Table> {
     let Some(control) = world.control() else {
         println!("skipped with MZ_TEST_URL: the values are loaded into the simulator");
@@ -45,7 +45,11 @@ fn table(world: &World) -> Option<Table> {
     let array = |(ty, oid)| Column::exact(format!("a{oid}"), &format!("{ty}[]"), oid, -1);
     columns.extend(ARRAYS.map(array));
     let row = |number: u64| {
-        let key = Some(((700 + number) as f64 / 3.0).to_string());
+        let key = Some(match number {
+            0 => "0".into(),
+            1 => "-0".into(),
+            _ => ((700 + number) as f64 / 3.0).to_string(),
+        });
         let value = |column| (random.below(10) > 0).then(|| values::value(column, &mut random));
         let row = [key].into_iter().chain(columns[1..].iter().map(value));
         (row.collect(), 1)
@@ -63,7 +67,7 @@ fn table(world: &World) -> Option<Table> {
 }
 
 /// Waits for the snapshot, which has all rows, and compares the target.
-async fn assert_equal(world: &World, component: &Path, mut host: Host) {
+async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected: u64) {
     let started = Instant::now();
     let ended = loop {
         let ended = verify(world, component, &["--json"]).await;
@@ -82,7 +86,7 @@ async fn assert_equal(world: &World, component: &Path, mut host: Host) {
         println!("{}", shown.output);
     }
     let found = ["equal", "rejected", "not_compared"].map(|name| view[name].clone());
-    let expected = [json!(ROWS), json!(0), json!([])];
+    let expected = [json!(ROWS - rejected), json!(rejected), json!([])];
     assert_eq!(found, expected, "{view}\n{}", host.output());
     assert_eq!(ended.code, Some(0));
 }
@@ -92,7 +96,8 @@ async fn postgres_reads_back_what_it_has_written() {
     let postgres = Postgres::start().await.unwrap();
     if let Some(table) = table(&postgres.world) {
         let host = postgres.host(&[&table]).unwrap();
-        assert_equal(&postgres.world, &guest("postgres").unwrap(), host).await;
+        // A primary key cannot hold both zeros.
+        assert_equal(&postgres.world, &guest("postgres").unwrap(), host, 1).await;
     }
 }
 
@@ -101,7 +106,7 @@ async fn turbopuffer_reads_back_what_it_has_written() {
     let world = World::start().await.unwrap();
     if let Some(table) = table(&world) {
         let host = world.host(&table).unwrap();
-        assert_equal(&world, &guest("turbopuffer").unwrap(), host).await;
+        assert_equal(&world, &guest("turbopuffer").unwrap(), host, 0).await;
     }
 }
 
@@ -110,7 +115,7 @@ async fn opensearch_reads_back_what_it_has_written() {
     let search = Search::emulated().await.unwrap();
     if let Some(table) = table(&search.world) {
         let host = search.host(&table).unwrap();
-        assert_equal(&search.world, search.component(), host).await;
+        assert_equal(&search.world, search.component(), host, 0).await;
     }
 }
 
@@ -122,7 +127,7 @@ async fn redis_reads_back_what_it_has_written() {
             let format = format!("[sink]\nviews.types.format = '{format}'\n");
             let config = edited(&redis.config(&[&table]), "[sink]\n", &format);
             let host = redis.spawn("run", &config).unwrap();
-            assert_equal(&redis.world, Path::new("builtin:redis"), host).await;
+            assert_equal(&redis.world, Path::new("builtin:redis"), host, 0).await;
         }
     }
 }
