@@ -30,7 +30,7 @@ impl Codec {
         match value {
             ValueRef::Bytes(bytes) => out.extend_from_slice(bytes),
             ValueRef::Float(_) => drop(self.plain.map(|plain| plain.push(value, out))),
-            _ => push_plain(Some(value), self.plain, out),
+            _ => drop(push_plain(Some(value), self.plain, out)),
         }
     }
 
