@@ -73,6 +73,7 @@ impl Report {
         let lower = text.to_lowercase();
         let phrases = [
             "start it again",
+            "start this one again",
             "start the sink again",
             "restart to continue",
             "run it again",
