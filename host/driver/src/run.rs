@@ -104,6 +104,8 @@ pub async fn run_with<S: Source>(
         ledger,
     } = source_options;
     policy.watches_names = names.is_some();
+    let restart = &options.progress.restart;
+    policy.expects_checkpoint = restart.expects_checkpoint(policy.is_target_volatile);
     policy.keeps_ledger &= ledger.is_some();
     let ledger = ledger
         .filter(|_| policy.keeps_ledger)
@@ -147,6 +149,7 @@ pub async fn run_with<S: Source>(
         prepare.clone(),
         ledger,
         options.sink_threads,
+        options.progress.clone(),
         sink_id.clone(),
     );
     // The span from the subscription to the first commit.
@@ -225,6 +228,7 @@ pub async fn run_with<S: Source>(
                             start: Start::Snapshot | Start::SnapshotAt(_),
                             ..
                         } => snapshot = Some(tracing::info_span!("snapshot", sink_id)),
+                        Notice::Claimed { .. } => progress.restart.set_has_checkpoint(true),
                         Notice::Committed { .. } => drop(snapshot.take()),
                         _ => {}
                     }

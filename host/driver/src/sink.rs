@@ -1,6 +1,7 @@
 //! What the driver needs of a sink, and the task that runs it.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, SinkError};
 use mz_sink_core::ledger::Report;
@@ -13,6 +14,7 @@ use tracing::Instrument as _;
 
 use crate::batch::Prepare;
 use crate::ledger::Ledger;
+use crate::progress::Progress;
 
 /// A sink: a component in the sandbox, or native code in a test.
 pub trait Sink: Send + 'static {
@@ -143,9 +145,14 @@ async fn open(
     sink: &mut impl Sink,
     ledger: Option<&mut Ledger>,
     views: &[View],
+    progress: &Progress,
     report: impl FnOnce(Report),
 ) -> Result<Option<String>, SinkError> {
-    let mut stored = open_to_write(sink, views).await?;
+    let mut stored = sink.open(views).await?;
+    progress.restart.set_has_checkpoint(stored.is_some());
+    if stored.is_some() {
+        stored = sink.checkpoint().await?;
+    }
     if let Some(ledger) = ledger {
         report(Report::Opened(ledger.inspect(sink, &mut stored).await?));
     }
@@ -157,6 +164,7 @@ pub(crate) fn spawn<S: Sink>(
     prepare: Prepare,
     mut ledger: Option<Ledger>,
     threads: Option<Handle>,
+    progress: Arc<Progress>,
     sink_id: String,
 ) -> SinkTask {
     let (commands, mut inbox) = mpsc::unbounded_channel::<Command>();
@@ -167,9 +175,9 @@ pub(crate) fn spawn<S: Sink>(
             // If the run loop has ended, the result of the call notices it.
             let report = |report| drop(outbox.send(Event::Ledger(report)));
             let event = match (command, &mut ledger) {
-                (Command::OpenSink { views }, ledger) => {
-                    Event::SinkOpened(open(&mut sink, ledger.as_mut(), &views, report).await)
-                }
+                (Command::OpenSink { views }, ledger) => Event::SinkOpened(
+                    open(&mut sink, ledger.as_mut(), &views, &progress, report).await,
+                ),
                 (Command::ReadCheckpoint, _) => Event::CheckpointRead(sink.checkpoint().await),
                 (Command::Write(batch), ledger) => {
                     if let Some(ledger) = ledger {

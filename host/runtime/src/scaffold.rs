@@ -205,26 +205,8 @@ impl Scaffold {
 
     /// The configuration for a run without a file. It contains no password.
     pub fn toml(&self) -> String {
-        self.render("")
-    }
-
-    /// The configuration as a file, which also keeps dead letters beside it.
-    pub fn file(&self) -> String {
-        let dead_letters = format!(
-            "dead_letter.path = \"{}.dead-letters.jsonl\"\n",
-            self.sink_id
-        );
-        format!(
-            "# Connects to {URL}. More settings: mz-wasm-sink example-config {}\n{}",
-            self.sink.name,
-            self.render(&dead_letters)
-        )
-    }
-
-    fn render(&self, extra: &str) -> String {
         let (sink_id, sink) = (&self.sink_id, self.sink.name);
-        let mut top =
-            format!("sink_id = \"{sink_id}\"\ncomponent.file = \"builtin:{sink}\"\n{extra}");
+        let mut top = format!("sink_id = \"{sink_id}\"\ncomponent.file = \"builtin:{sink}\"\n");
         if variable(PASSWORD).is_some() {
             top += &format!("materialize.password_env = \"{PASSWORD}\"\n");
         }
@@ -242,6 +224,15 @@ impl Scaffold {
             top += &format!("checkpoint.store = \"file:{sink_id}.checkpoint\"\n");
         }
         format!("{top}\n{source}\n{}", self.preset.tables)
+    }
+
+    /// The configuration as a file.
+    pub fn file(&self) -> String {
+        format!(
+            "# Connects to {URL}. More settings: mz-wasm-sink example-config {}\n{}",
+            self.sink.name,
+            self.toml()
+        )
     }
 
     /// Parses [`Self::toml`] or [`Self::file`] as the file `path`, with the target URL's credential.

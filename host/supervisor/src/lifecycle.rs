@@ -459,7 +459,10 @@ impl SinkSupervisor {
         let shown = humantime::format_duration(Duration::from_secs(wait.as_secs() + 1));
         self.report(failure, &format!("stopped, and starts again in {shown}"));
         tokio::select! {
-            () = tokio::time::sleep(wait) => Some(version),
+            () = tokio::time::sleep(wait) => {
+                self.launcher.record.progress.restarts_automatically(failure.is_permanent());
+                Some(version)
+            }
             next = self.change() => next,
         }
     }

@@ -75,8 +75,8 @@ impl<H: Postgres + Log> TableSink<H> {
         let (mut statements, mut renames) = (Vec::new(), Vec::new());
         for view in StoredView::removed(expected, next) {
             let Some(name) = self.removed_table(&view) else {
-                let message = "a view was removed, and the name of its table is not known: drop the table, \
-                               because its rows are no longer updated";
+                let message = "a view was removed, and the name of its table is not known: this sink no \
+                               longer updates it; drop it unless its comment names another sink as the owner";
                 self.host.log(Level::Warn, message, &[("view", &view.name)]);
                 continue;
             };

@@ -32,14 +32,7 @@ impl ChosenSink {
     /// Returns an error if the sink is not found, or its configuration cannot be used.
     pub fn find(&self) -> Result<(ComponentPlace, Config), Failure> {
         let NamedSink { component, scope } = &self.named;
-        if self.endpoints.is_given() && !scope.is_empty() {
-            let text = "--from describes a sink of its own; remove --config-dir and --sink";
-            return Err(Failure::usage("arguments", text));
-        }
-        let sink = match self.endpoints.derive(component.as_ref())? {
-            Some((sink, _)) => sink,
-            None => scope.find(component.as_ref())?,
-        };
+        let sink = scope.find_or_derive(component.as_ref(), &self.endpoints)?;
         Ok((sink.component()?, sink.config))
     }
 }
@@ -85,6 +78,25 @@ impl Scope {
     /// Whether `--sink` is given.
     pub fn names_sink(&self) -> bool {
         self.sink.is_some()
+    }
+
+    /// Derives the sink from `endpoints` if they are given, and otherwise finds it.
+    ///
+    /// # Errors
+    /// Returns an error if it is not found, or its configuration cannot be used.
+    pub fn find_or_derive(
+        &self,
+        argument: Option<&ComponentPlace>,
+        endpoints: &Endpoints,
+    ) -> Result<LocatedSink, Failure> {
+        if endpoints.is_given() && !self.is_empty() {
+            let text = "--from describes a sink of its own; remove --config-dir and --sink";
+            return Err(Failure::usage("arguments", text));
+        }
+        match endpoints.derive(argument)? {
+            Some((sink, _)) => Ok(sink),
+            None => self.find(argument),
+        }
     }
 
     /// Finds the sink.

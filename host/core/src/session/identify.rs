@@ -142,7 +142,8 @@ impl Session {
 
     /// The sink is open: takes over what the target holds, and claims the next epoch.
     pub(super) fn adopt(&mut self, mut found: Option<Checkpoint>) -> Result<(), SessionError> {
-        if found.is_none() && self.writer.is_watching() {
+        let is_expected = self.reader.policy().expects_checkpoint && !self.writer.has_epoch();
+        if found.is_none() && (is_expected || self.writer.is_watching()) {
             // Somebody has retired the sink. A new snapshot would bring it back.
             return Err(SessionError::CheckpointLost);
         }

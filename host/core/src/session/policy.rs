@@ -87,6 +87,9 @@ pub struct SourcePolicy {
     /// follow another object. Internal.
     #[doc(hidden)]
     pub outlives_objects: bool,
+    /// Whether a missing checkpoint at the start means that the sink was retired. Internal.
+    #[doc(hidden)]
+    pub expects_checkpoint: bool,
 }
 
 impl SourcePolicy {

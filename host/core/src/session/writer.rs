@@ -4,6 +4,7 @@
 mod attempt;
 mod ledger;
 mod maintain;
+mod results;
 mod retry;
 mod settle;
 mod skip;
@@ -13,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::command::{Command, Notice};
+use super::command::Command;
 use super::{Now, SessionConfig, SessionError};
-use crate::batch::{BatchInfo, Failure, SinkError};
+use crate::batch::{BatchInfo, Failure};
 use crate::catalog::Reconciled;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::{Annotations, StoredSettings};
 use crate::ledger::{Gap, Plan};
-use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, View};
@@ -341,137 +341,6 @@ impl Writer {
             }
         }
         Outcome::Nothing
-    }
-
-    pub(super) fn handle_opened(
-        &mut self,
-        now: Now,
-        result: Result<Option<String>, SinkError>,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        let pending = match std::mem::replace(&mut self.state, State::Stopped) {
-            State::Opening(pending) => pending,
-            other => return self.unexpected("SinkOpened", other),
-        };
-        match (result, pending) {
-            // The write was not applied. The retry needs no wait: that came before the sink was
-            // opened.
-            (Ok(stored), Some(in_flight)) if stored == self.expected => {
-                self.not_applied(in_flight, config, out)
-            }
-            (Ok(stored), Some(in_flight)) => {
-                self.settle(now, stored.as_deref(), in_flight, config, out)
-            }
-            (Ok(stored), None) => {
-                let found = stored
-                    .as_deref()
-                    .map(|text| Checkpoint::parse(text, &config.sink_id));
-                match found.transpose() {
-                    Ok(found) => {
-                        if let Err(error) = self.check_reclaim(found.as_ref()) {
-                            return Outcome::Failed(error);
-                        }
-                        self.former.clear();
-                        self.announced.clear();
-                        self.expected = stored;
-                        self.state = State::Opened;
-                        Outcome::Opened(found)
-                    }
-                    Err(error) => Outcome::Failed(error.into()),
-                }
-            }
-            (Err(error), pending) => {
-                self.retry(now, "open", error, Then::Open(pending), config, out)
-            }
-        }
-    }
-
-    pub(super) fn handle_written(
-        &mut self,
-        now: Now,
-        result: Result<(), SinkError>,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        let mut in_flight = match std::mem::replace(&mut self.state, State::Stopped) {
-            State::Writing(in_flight) => in_flight,
-            other => return self.unexpected("Written", other),
-        };
-        match result {
-            Ok(()) => {
-                let text = in_flight.next_text.clone();
-                self.commit(now, text, in_flight, config, out)
-            }
-            Err(SinkError::Conflict(found)) => {
-                self.settle(now, found.as_deref(), in_flight, config, out)
-            }
-            Err(error @ SinkError::Retryable(_)) => {
-                self.retry(now, "write", error, Then::Write(in_flight), config, out)
-            }
-            Err(error @ SinkError::Trapped(_)) => self.retry(
-                now,
-                "write",
-                error,
-                Then::Open(Some(in_flight)),
-                config,
-                out,
-            ),
-            Err(SinkError::Unknown(_)) if planted::is(Planted::UnknownIsCommitted) => {
-                let text = in_flight.next_text.clone();
-                self.commit(now, text, in_flight, config, out)
-            }
-            Err(error @ SinkError::Unknown(_)) if planted::is(Planted::NoReadBack) => {
-                self.retry(now, "write", error, Then::Write(in_flight), config, out)
-            }
-            Err(SinkError::Unknown(failure)) => {
-                in_flight.unknown = Some(failure.clone());
-                out.push_back(Command::Tell(Notice::Retrying {
-                    error: SessionError::of_sink("write", SinkError::Unknown(failure)),
-                    wait: Duration::ZERO,
-                    failures: self.retries.failures(),
-                    is_first: !self.has_committed,
-                }));
-                out.push_back(Command::ReadCheckpoint);
-                self.state = State::ReadingBack(in_flight);
-                Outcome::Nothing
-            }
-            Err(error @ (SinkError::Permanent(_) | SinkError::Limit(_) | SinkError::Store(_))) => {
-                Outcome::Failed(SessionError::of_sink("write", error))
-            }
-        }
-    }
-
-    pub(super) fn handle_read(
-        &mut self,
-        now: Now,
-        result: Result<Option<String>, SinkError>,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
-        let in_flight = match std::mem::replace(&mut self.state, State::Stopped) {
-            State::ReadingBack(in_flight) => in_flight,
-            other => return self.unexpected("CheckpointRead", other),
-        };
-        match result {
-            Ok(stored) => self.settle(now, stored.as_deref(), in_flight, config, out),
-            Err(error @ SinkError::Trapped(_)) => self.retry(
-                now,
-                "checkpoint",
-                error,
-                Then::Open(Some(in_flight)),
-                config,
-                out,
-            ),
-            Err(error) => self.retry(
-                now,
-                "checkpoint",
-                error,
-                Then::ReadBack(in_flight),
-                config,
-                out,
-            ),
-        }
     }
 
     /// Whether everything that can ever come is committed.

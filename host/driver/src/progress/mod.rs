@@ -3,6 +3,7 @@
 
 mod course;
 mod loading;
+mod restart;
 mod times;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use mz_sink_core::ledger::Gap;
 use mz_sink_core::session::{Notice, Outcome};
 use mz_sink_core::types::CLOSED;
 use mz_sink_health::{Activity, Observation};
+use restart::RestartGuard;
 use tokio::time::Instant;
 
 pub use course::LastError;
@@ -45,6 +47,7 @@ pub struct Progress {
     /// Moments as milliseconds since `began`, and 1 more; 0 for never.
     last_commit: AtomicU64,
     last_news: AtomicU64,
+    pub(crate) restart: RestartGuard,
     unwritten_since: AtomicU64,
     hold_opened: AtomicU64,
     course: Mutex<Course>,
@@ -111,6 +114,7 @@ impl Default for Progress {
             commits: Times::default(),
             last_commit: AtomicU64::new(0),
             last_news: AtomicU64::new(0),
+            restart: RestartGuard::default(),
             unwritten_since: AtomicU64::new(0),
             hold_opened: AtomicU64::new(0),
             course: Mutex::new(Course::new(now)),

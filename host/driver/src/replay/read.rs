@@ -1,6 +1,7 @@
 //! Reads what a replay writes: the original events, or what the views have now.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog;
@@ -21,6 +22,9 @@ use crate::look_up::run;
 use crate::open::Opened;
 use crate::source::Source;
 use crate::verify::Page;
+
+/// How far [`present`] is ahead of the server's clock.
+const LEAD_MS: u64 = 2000;
 
 /// Reads the target back; `None` if the sink cannot.
 pub(super) trait PageReader<S> {
@@ -79,8 +83,17 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             replayed.push(replay.finish()?);
         } else {
-            // Not every target can store the last timestamp there is.
-            let upper = if frontier == CLOSED { latest } else { frontier };
+            // Not every target can store the last timestamp there is, and a receiver would ignore
+            // the events that follow one from the future.
+            let has_receiver = config.guarantee == Guarantee::AtLeastOnce;
+            let upper = if frontier == CLOSED || has_receiver {
+                latest.min(frontier)
+            } else {
+                frontier
+            };
+            if has_receiver && upper < frontier {
+                tokio::time::sleep(Duration::from_millis(LEAD_MS)).await;
+            }
             let (sink_id, envelope) = (&config.sink_id, config.envelope);
             let mut replay =
                 ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries)?;
@@ -137,7 +150,6 @@ async fn read_view(
 
 /// A time at which an object is still readable for the next statement, and soon complete.
 async fn present(source: &mut impl Source, name: &[String; 3]) -> Result<Timestamp, SessionError> {
-    const LEAD_MS: u64 = 2000;
     for statement in statements::hold_readable([name]) {
         run(source, &statement).await?;
     }

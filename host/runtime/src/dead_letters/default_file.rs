@@ -20,7 +20,6 @@ pub fn keep_by_default(config: &mut Config) {
 
 fn default_path(config: &Config) -> Option<PathBuf> {
     if let Some(CheckpointStore::File(checkpoint)) = &config.checkpoint.store {
-        // For `--from`, this is the file that `init` would name.
         return Some(checkpoint.with_extension("dead-letters.jsonl"));
     }
     // One id can be used with several targets.

@@ -15,6 +15,7 @@ use mz_sink_supervisor::locate;
 
 use crate::commands::chosen::Scope;
 use crate::commands::component;
+use crate::commands::endpoints::Endpoints;
 use crate::config::{ComponentPlace, Config};
 use crate::output;
 
@@ -58,10 +59,12 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
 #[derive(Args)]
 struct FileArguments {
     /// The file of dead letters; otherwise `dead_letter.path` or `dead_letter.store` of the configuration.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
     file: Option<PathBuf>,
     #[command(flatten)]
     scope: Scope,
+    #[command(flatten)]
+    endpoints: Endpoints,
 }
 
 impl FileArguments {
@@ -80,7 +83,7 @@ impl FileArguments {
     }
 
     fn config(&self, sink: Option<&ComponentPlace>) -> Result<Config, Failure> {
-        let found = self.scope.find(sink)?;
+        let found = self.scope.find_or_derive(sink, &self.endpoints)?;
         // The component is not loaded here, so a mistyped name or id would go unnoticed.
         if let Some(name) = sink.and_then(locate::as_name)
             && Builtin::named(name).is_none()

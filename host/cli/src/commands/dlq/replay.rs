@@ -6,6 +6,7 @@ use mz_sink_runtime::dead_letters::{counted, lock, replay_from};
 use super::{Chosen, warn_of_cut};
 use crate::commands::chosen::Scope;
 use crate::commands::confirm::confirm;
+use crate::commands::endpoints::Endpoints;
 use crate::commands::runtime::block_on;
 use crate::output;
 use crate::telemetry::{self, LogFormat};
@@ -17,6 +18,8 @@ pub struct Arguments {
     chosen: Chosen,
     #[command(flatten)]
     scope: Scope,
+    #[command(flatten)]
+    endpoints: Endpoints,
     /// Read what would be written, and write nothing.
     #[arg(long)]
     dry_run: bool,
@@ -32,7 +35,9 @@ pub struct Arguments {
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let named = arguments.chosen.take_sink(arguments.scope.names_sink())?;
-    let sink = arguments.scope.find(named.as_ref())?;
+    let sink = arguments
+        .scope
+        .find_or_derive(named.as_ref(), &arguments.endpoints)?;
     let (component, config) = (sink.component()?, sink.config);
     let mut store = lock(&config)?;
     warn_of_cut(&*store);

@@ -20,6 +20,11 @@ impl Writer {
         self.watched.is_some()
     }
 
+    /// Whether this worker has tried to claim the sink.
+    pub(in crate::session) fn has_epoch(&self) -> bool {
+        self.epoch > 0
+    }
+
     /// Whether this worker has to wait, because the checkpoint that was found may be that of a
     /// worker that goes on, or of a command. It is read again later: once it has stayed the same for
     /// long enough, the other one counts as gone. If it is not, it is fenced like any other, so that

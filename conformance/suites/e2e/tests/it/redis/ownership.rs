@@ -311,3 +311,35 @@ async fn a_released_acl_resumes_and_a_new_claim_names_the_missing_rule() {
     cache.fails("retire --yes", "--keep-data").await;
     assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_does_not_bring_back_a_retired_sink() {
+    let redis = Redis::start().await.unwrap();
+    let (world, table) = (&redis.world, filled(&redis, 2).await);
+    let tenant = format!(
+        "objects = ['materialize.public.*']\nmaterialize.url = '{}'\ncapabilities.redis.main.url = '{}'",
+        world.url(),
+        redis.nodes[0].url()
+    );
+    let sink = format!(
+        "component.file = 'builtin:redis'\ncommit.idle_interval = '100ms'\n\
+         source = {{ object = 'materialize.public.{0}', key = 'k' }}\nsink.views.{0}.key = 'user:{{k}}'",
+        table.name
+    );
+    for (name, text) in [("tenants/acme.toml", tenant), ("sinks/acme/s.toml", sink)] {
+        let path = world.file("directory").join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    let start = |line: &str| {
+        let words: Vec<_> = line.split(' ').map(AsRef::as_ref).collect();
+        let folder = world.file("");
+        Host::start_from(&folder, &words, &folder, &[]).unwrap()
+    };
+    let mut serve = start("serve --config-dir directory");
+    logged(&mut serve, "claimed the sink").await;
+    let retire = start("retire acme/s --config-dir directory --yes");
+    retire.end(PATIENCE).await.unwrap().assert_clean();
+    logged(&mut serve, "needs an operator").await;
+    assert_eq!(redis.keys("user:*").await.unwrap(), [""; 0]);
+}

@@ -65,7 +65,6 @@ impl Site {
 async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     let site = Site::new().await;
     site.init(&site.webhook(), "").await;
-    site.edit("dead_letter.path", "# dead_letter.path");
     site.edit("[sink]", REJECTS);
     let refused = site.refuse_bad(422);
     site.sql(&["UPDATE data.blue SET v = 'bad in a snapshot' WHERE k = 1"])
@@ -193,4 +192,20 @@ async fn a_table_without_a_key_gets_the_counts_that_the_view_has_now() {
         assert_eq!(rows, "7x2 9x1", "with a snapshot: {takes_snapshot}");
         host = site.start("run");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
+    let site = Site::new().await;
+    site.sql(&["INSERT INTO data.blue VALUES (1, 'duplicate')"])
+        .await;
+    let sink = site.turbopuffer();
+    let mut host = site.start(&format!("run {sink}"));
+    logged(&mut host, "does not reach the target", 1).await;
+    terminate(host).await;
+    let listed = site.command(&format!("dlq list {sink}"), 0).await;
+    assert!(listed.contains("key-violation"), "{listed}");
+    site.init(&sink, "").await;
+    let listed = site.command("dlq list", 0).await;
+    assert!(listed.contains("key-violation"), "{listed}");
 }
