@@ -14,6 +14,7 @@ use mz_sink_driver::{Source as _, look_up};
 use sha2::{Digest, Sha256};
 use toml::Value;
 
+use crate::dead_letters::keep_by_default;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 
@@ -244,7 +245,9 @@ impl Scaffold {
             Some((variable, value)) if *variable == name => Some(value.clone()),
             _ => variable(name),
         };
-        Ok(Config::parse(text, path, env)?)
+        let mut config = Config::parse(text, path, env)?;
+        keep_by_default(&mut config);
+        Ok(config)
     }
 }
 

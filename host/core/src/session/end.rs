@@ -38,7 +38,10 @@ impl Session {
     /// objects that will be read are behind it. All views are then read again, because the others would
     /// repeat changes. The claim records both together.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
-        let Some(frontier) = found.frontier.filter(|it| self.reader.must_rewind(*it)) else {
+        let Some(frontier) = found
+            .frontier
+            .filter(|it| self.reader.must_rewind(*it, &self.config))
+        else {
             return;
         };
         let sends_events = self.config.guarantee == Guarantee::AtLeastOnce;
@@ -64,5 +67,6 @@ impl Session {
         let after_ledger = latest.map_or(1, |latest| latest.saturating_add(1));
         found.frontier = Some(self.reader.present().max(after_ledger).min(frontier));
         self.stored = found.frontier;
+        self.rewound_to = found.frontier;
     }
 }

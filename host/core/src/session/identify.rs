@@ -38,7 +38,10 @@ impl Session {
                 self.writer.identify(now);
                 // Only a claim may move the frontier back.
                 let from = self.reader.lower().max(self.writer.committed());
-                self.must_reopen |= from.is_some_and(|from| self.reader.must_rewind(from));
+                self.reopens_to_rewind = from.is_some_and(|from| {
+                    self.rewound_to != Some(from) && self.reader.must_rewind(from, &self.config)
+                });
+                self.must_reopen |= self.reopens_to_rewind;
             }
             Err(error)
                 if !self.schema.follows()
@@ -147,7 +150,10 @@ impl Session {
             // Somebody has retired the sink. A new snapshot would bring it back.
             return Err(SessionError::CheckpointLost);
         }
-        self.reader.forget_expired();
+        // The checkpoint does not show the gap that the rewind is for.
+        if !self.reopens_to_rewind {
+            self.reader.forget_expired();
+        }
         self.stored = found.as_ref().and_then(|found| found.frontier);
         if let Some(found) = &found {
             found.check_environment(self.reader.environment())?;
@@ -194,6 +200,7 @@ impl Session {
         if let Some(found) = &mut found {
             self.rewind_if_ahead(found);
         }
+        self.reopens_to_rewind = false;
         self.writer.environment = self.reader.environment().map(Into::into);
         let snapshots = self.reader.expired.snapshots();
         self.writer

@@ -72,6 +72,10 @@ pub struct Session {
     schema: SchemaPolicy,
     /// Whether the views have changed, so that the sink is opened again once its write has settled.
     must_reopen: bool,
+    /// Whether that is to move the frontier back.
+    reopens_to_rewind: bool,
+    /// The frontier that it was last moved back to.
+    rewound_to: Option<Frontier>,
     /// The generation and the catalog ids of a checkpoint that is older than the last lookup.
     read_before_lookup: Option<(u64, Vec<String>)>,
     /// A committed frontier that was found ahead of the objects.
@@ -107,6 +111,8 @@ impl Session {
             ),
             schema: policy.schema.clone(),
             must_reopen: false,
+            reopens_to_rewind: false,
+            rewound_to: None,
             read_before_lookup: None,
             reader: Reader::new(seed ^ 0x5eed_5eed, config.views.len(), policy),
             config,

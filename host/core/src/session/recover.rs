@@ -26,8 +26,8 @@ impl Session {
     fn fall_back(&mut self) -> Result<(), SessionError> {
         let sends_events = self.config.guarantee == Guarantee::AtLeastOnce;
         let has_ledger = self.writer.ledger_latest().is_some();
-        // A scheduled view has no readable time after its frontier until the next refresh. Events
-        // wait for that.
+        // A scheduled view has no readable time after its frontier until the next refresh. For
+        // events, the frontier was moved back.
         if has_ledger && (sends_events || !self.reader.is_scheduled()) {
             return Ok(());
         }

@@ -110,13 +110,15 @@ impl Reader {
     }
 
     /// Whether an object must be read whole, and the committed frontier may be too late for that.
-    pub(in crate::session) fn must_rewind(&self, from: Frontier) -> bool {
+    pub(in crate::session) fn must_rewind(&self, from: Frontier, config: &SessionConfig) -> bool {
         let has_ended =
             |found: &ResolvedObject| found.object.frontiers.is_some_and(|it| it.write == CLOSED);
-        // These have reached any frontier, but they are read at the present.
+        // These may have reached the frontier, but they are read at the present. Rows of scheduled views
+        // can be dated forward instead, but events cannot, and would wait for the next refresh.
+        let resyncs_events = config.guarantee == Guarantee::AtLeastOnce && self.policy.keeps_ledger;
         let mut objects = self.objects.iter();
-        let is_present_unknown =
-            objects.all(|it| has_ended(it) || it.is_scheduled()) && !self.is_scheduled();
+        let is_present_unknown = objects.all(|it| has_ended(it) || it.is_scheduled())
+            && (resyncs_events || !self.is_scheduled());
         let objects = self.objects.iter().enumerate();
         objects
             .filter(|(view, _)| self.expired.contains(*view))

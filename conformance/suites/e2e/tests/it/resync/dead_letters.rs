@@ -205,6 +205,7 @@ async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
     terminate(host).await;
     let listed = site.command(&format!("dlq list {sink}"), 0).await;
     assert!(listed.contains("key-violation"), "{listed}");
+    site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
     site.init(&sink, "").await;
     let listed = site.command("dlq list", 0).await;
     assert!(listed.contains("key-violation"), "{listed}");

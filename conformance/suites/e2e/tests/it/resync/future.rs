@@ -8,10 +8,12 @@ const CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (2, 'b')";
 const OTHER_CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (3, 'c')";
 const DAILY: &str =
     "WITH (REFRESH AT CREATION, REFRESH EVERY '1 day') AS SELECT k, v FROM data.green";
+const OTHER_DAILY: &str =
+    "WITH (REFRESH AT CREATION, REFRESH EVERY '1 day') AS SELECT k, v FROM data.blue";
 const PLAIN: &str = "AS SELECT k, v FROM data.blue";
 
 /// Each one follows the one before it.
-const VERSIONS: [&str; 5] = [DAILY, OTHER_CONSTANT, PLAIN, DAILY, PLAIN];
+const VERSIONS: [&str; 5] = [DAILY, OTHER_CONSTANT, OTHER_DAILY, DAILY, PLAIN];
 
 impl Site {
     /// Waits until the committed frontier is past the snapshot of the present view.
@@ -81,4 +83,17 @@ async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
     }
     site.sql(&["UPDATE data.blue SET v = 'new'"]).await;
     site.verified(host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_sink_takes_a_snapshot_of_a_scheduled_view_before_the_next_refresh() {
+    let site = Site::with_stock_flags(false).await;
+    site.recreate(DAILY).await;
+    site.init(&site.webhook(), "").await;
+    let mut host = site.start("run");
+    site.mirrored(&mut host).await;
+    site.settled(&mut host).await;
+    site.command("resnapshot --yes", 0).await;
+    until(&mut host, async |_| site.receiver.received().len() == 10).await;
+    site.settled(&mut host).await;
 }
