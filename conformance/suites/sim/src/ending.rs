@@ -47,11 +47,12 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         }
         "object-dropped" => has(Mark::ObjectDropped) || has(Mark::SawNoObject),
         "unknown-object" => has(Mark::SawNoObject),
-        // Even with `refollow`, a view that had ended cannot continue with another object.
+        // Without a snapshot or a resync, a view that had ended cannot continue with another object.
         "object-replaced"
             if state.profile.identity.refollow || state.profile.policy.schema.follows() =>
         {
-            target.frontier == Some(CLOSED)
+            let reads_again = state.profile.identity.refollow || state.profile.ledgers.is_some();
+            target.frontier == Some(CLOSED) && !reads_again
         }
         "object-replaced" => (0..state.profile.views).any(|view| {
             let expected = target.expected[view].as_ref().map(|e| e.shard);

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | a put of a row that the view still has | that row is missing, or an older one is in its place |
 //! | a delete | an extra row, while the view has none for the key |
+//! | one of the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
 //!
 //! Without a key, each explains as many copies of its row as it counts.
 
@@ -26,9 +27,13 @@ struct Rejected {
     /// The values beside the key, and how many copies were to be added.
     puts: Vec<(Vec<u8>, u64)>,
     deletes: u64,
+    awaits_replay: bool,
 }
 
 impl Rejections {
+    /// For a caller that knows that a key has not been written since its key violation.
+    pub const AWAITS_REPLAY: &str = "mz:awaits-replay";
+
     /// Collects the dead letters of the view that `form` describes.
     pub fn new<'a>(form: &Form, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
         let mut keys: HashMap<_, Rejected> = HashMap::new();
@@ -45,8 +50,9 @@ impl Rejections {
             } else if entry.category != "key-violation"
                 && let Some(key) = form.key_of(texts)
             {
-                let deletes = &mut keys.entry(key).or_default().deletes;
-                *deletes = deletes.saturating_add(count);
+                let rejected = keys.entry(key).or_default();
+                rejected.deletes = rejected.deletes.saturating_add(count);
+                rejected.awaits_replay |= entry.category == Self::AWAITS_REPLAY;
             }
         }
         let has_key = form.has_key();
@@ -60,6 +66,9 @@ impl Rejections {
         };
         let puts = rejected.puts.iter().filter(|(rest, _)| known.had(rest));
         let puts = puts.fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
+        if self.has_key && rejected.awaits_replay && known.found == 0 {
+            return true;
+        }
         if self.has_key {
             return known.found <= 1 && (puts > 0 || rejected.deletes > 0 && known.least == 0);
         }

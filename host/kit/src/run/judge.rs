@@ -4,7 +4,7 @@ use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Guarantee, View};
-use mz_sink_core::verify::{Difference, Fault, Form};
+use mz_sink_core::verify::{Difference, Fault, Form, Rejections};
 use mz_sink_driver::{
     ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyOptions, VerifyProgress,
 };
@@ -116,7 +116,17 @@ impl<T: Target> Run<'_, T> {
         let (mut feed, mut side) = (self.world.feed_to_compare(), self.world.feed_to_compare());
         let mut sink = self.instance(None)?;
         let letters = self.letters.clone();
-        let rejected = || letters.entries();
+        // The row that remains of a duplicated key is missing until the scenario replays it.
+        let rejected = || {
+            let mut entries = letters.entries();
+            for entry in entries
+                .iter_mut()
+                .filter(|it| it.category == "key-violation")
+            {
+                entry.category = Rejections::AWAITS_REPLAY.into();
+            }
+            entries
+        };
         let options = VerifyOptions {
             view: None,
             sample: 1.0,

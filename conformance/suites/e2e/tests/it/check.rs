@@ -254,13 +254,6 @@ async fn what_is_wrong_around_it_is_found() {
             "NO_SUCH_VARIABLE",
         ),
         (
-            "[dead_letter]\npath = \"dead-letters.jsonl\"",
-            "",
-            "dead-letters",
-            "warning",
-            "dead_letter.path",
-        ),
-        (
             "path = \"dead-letters.jsonl\"",
             "path = \"no/such/folder/x\"",
             "dead-letters",

@@ -43,7 +43,13 @@ impl Target {
                 stored.epoch
             ));
         }
-        if stored.frontier < self.frontier {
+        // With constant views, a claim may move the frontier back, if it obliges its successors to read
+        // everything again.
+        let rewinds = stored.epoch > self.epoch
+            && world.shards.iter().any(|shard| shard.constant)
+            && (stored.views.iter().all(|view| view.needs_snapshot)
+                || stored.nonce.contains("\"resync\":["));
+        if stored.frontier < self.frontier && !rewinds {
             return Err(format!(
                 "the frontier went back from {:?} to {:?}",
                 self.frontier, stored.frontier

@@ -220,7 +220,9 @@ impl Deployed {
                 }
                 None => self.committed().await.map(|committed| committed.frontier),
             };
-            if let Some(frontier) = frontier.filter(|frontier| *frontier > time) {
+            // A frontier in the far future is one that the worker has yet to move back.
+            let later = time + 1..time + 3_600_000;
+            if let Some(frontier) = frontier.filter(|frontier| later.contains(frontier)) {
                 (time, commits) = (frontier, commits + 1);
             }
         }
