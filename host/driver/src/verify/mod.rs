@@ -212,7 +212,10 @@ async fn attempt<S: Source>(
     }
     let mut verified = Vec::new();
     for (index, view) in opened.views.iter().enumerate() {
-        if options.view.as_ref().is_none_or(|name| *name == view.name) {
+        if options.view.as_ref().is_some_and(|name| *name != view.name) {
+            continue;
+        }
+        for is_last_attempt in [false, true] {
             let mut compare = async |is_worker_still| {
                 one(
                     source,
@@ -227,11 +230,21 @@ async fn attempt<S: Source>(
                 )
                 .await
             };
-            verified.push(match compare(false).await {
+            let result = match compare(false).await {
                 // The worker has not committed for a while. If it is paused, its hold stays where it is.
                 Err(VerifyFailure::HistoryLost(_)) => compare(true).await?,
                 result => result?,
-            });
+            };
+            // A target that was empty at first could not show which columns it leaves out.
+            if !is_last_attempt && result.counts.different > 0 {
+                let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
+                let form = Form::new(view, config.envelope, &first.rows)?;
+                if result.form.left_out().is_empty() && !form.left_out().is_empty() {
+                    continue;
+                }
+            }
+            verified.push(result);
+            break;
         }
     }
     Ok(verified)
