@@ -160,7 +160,7 @@ impl Host {
     }
 
     /// Pauses the process (SIGSTOP) or continues it. When this returns, a paused process has
-    /// stopped.
+    /// stopped, and not within a write to a ledger file, which would block its successor.
     ///
     /// # Errors
     /// When the signal cannot be sent.
@@ -169,10 +169,27 @@ impl Host {
         if !pauses {
             return Ok(kill(id, Signal::SIGCONT)?);
         }
-        kill(id, Signal::SIGSTOP)?;
-        // On a busy machine, its threads continue for a moment.
-        waitid(Id::Pid(id), WaitPidFlag::WSTOPPED).context("it does not stop")?;
-        Ok(())
+        for _ in 0..1000 {
+            kill(id, Signal::SIGSTOP)?;
+            // On a busy machine, its threads continue for a moment.
+            waitid(Id::Pid(id), WaitPidFlag::WSTOPPED).context("it does not stop")?;
+            if !self.holds_write_lock() {
+                return Ok(());
+            }
+            kill(id, Signal::SIGCONT)?;
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        anyhow::bail!("it always holds a write lock")
+    }
+
+    /// Whether the process holds a POSIX write lock, as SQLite does in a transaction.
+    fn holds_write_lock(&self) -> bool {
+        let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
+        let id = self.id().to_string();
+        locks.lines().any(|line| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            matches!(fields[..], [_, "POSIX", _, "WRITE", holder, ..] if holder == id)
+        })
     }
 
     /// The process id.
