@@ -101,8 +101,8 @@ pub enum OnFailure {
     /// Stop, for an operator to decide.
     #[default]
     Stall,
-    /// Put the whole batch into the dead-letter log and go on after it. A snapshot is never
-    /// skipped.
+    /// Make dead letters of the batch's unacknowledged rows, and continue after it. A snapshot is
+    /// never skipped.
     Skip,
 }
 
