@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::support::{Guest, OK, Rows, view};
 use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_core::fair::Terms;
-use mz_sink_plugin::http::Pace;
-use mz_sink_plugin::turns::{Share, Turns};
-use mz_sink_plugin::{Counts, Limit, Limits, PluginSink};
+use mz_sink_sandbox::{Counts, Limit, Limits, PluginSink};
+use mz_sink_scheduler::{FairSemaphore, Share};
 
 const FOR_EVER: &str = "(loop $again (br $again)) (unreachable)";
 
@@ -304,11 +303,11 @@ async fn a_tenant_gets_its_share_whatever_others_do() {
         cpu_timeout: Duration::from_millis(milliseconds),
         ..Limits::default()
     };
-    let turns = Turns::new(1);
+    let turns = FairSemaphore::new(1);
     let [one, many] = [(); 2].map(|()| turns.share(Terms::default()));
     let start = async |limits, share: &Share| {
         let mut sink = guest.sink(limits);
-        sink.join_others(Counts::default(), share.clone(), Pace::default());
+        sink.join_others(Counts::default(), share.clone());
         sink.open(&[view()]).await.expect("open");
         sink
     };

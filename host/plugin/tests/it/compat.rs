@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::types::Guarantee;
-use mz_sink_plugin::{Engine, EngineOptions, SinkComponent};
+use mz_sink_sandbox::SinkComponent;
 use sha2::{Digest, Sha256};
 
-use crate::support::{Guest, OK, Rows, view, wit_of};
+use crate::support::{Guest, OK, Rows, default_engine, view, wit_of};
 
 /// The hash of each released folder of `wit`. If this test fails, undo the change: a released
 /// version stays as it is. `wit/README.md` says what can go into the next one.
@@ -46,7 +46,7 @@ fn the_contract_is_frozen() {
 
 #[tokio::test]
 async fn components_of_every_language_still_run() {
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     let mut described = Vec::new();
     for file in kept() {
         let component = SinkComponent::load(&engine, &file);

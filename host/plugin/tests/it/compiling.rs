@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Guest, save};
-use mz_sink_plugin::{Compiler, CompilerProcess, Engine, EngineOptions, LoadError, SinkComponent};
+use crate::support::{Guest, new_engine, save};
+use mz_sink_sandbox::{Compiler, CompilerProcess, EngineOptions, LoadError, SinkComponent};
 
 /// What comes of a sink when this shell script is the compiler. Its first argument is the memory
 /// in bytes, its second the time in seconds.
@@ -19,7 +19,7 @@ fn compiled_within(timeout: Duration, script: &str) -> LoadError {
         timeout,
         compiled_size: 1 << 20,
     };
-    let engine = Engine::new(EngineOptions {
+    let engine = new_engine(EngineOptions {
         compiler: Compiler::Process(compiler),
         ..EngineOptions::default()
     });

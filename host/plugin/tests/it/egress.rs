@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mz_sink_plugin::budget::Budget;
-use mz_sink_plugin::http::{
+use mz_sink_http::{
     EgressProxy, Found, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy, Request,
     Resolver, TlsFiles, TlsSettings,
 };
+use mz_sink_sandbox::budget::Budget;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};

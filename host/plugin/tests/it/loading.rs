@@ -4,12 +4,12 @@ use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::{Guest, save};
+use crate::support::{Guest, default_engine, new_engine, save};
 use mz_sink_core::types::{Envelope, Guarantee};
-use mz_sink_plugin::{Engine, EngineOptions, LoadError, SinkComponent};
+use mz_sink_sandbox::{Engine, EngineOptions, LoadError, SinkComponent};
 
 fn engine() -> Engine {
-    Engine::new(EngineOptions::default()).expect("an engine")
+    default_engine()
 }
 
 fn load(bytes: &[u8]) -> Result<SinkComponent, LoadError> {
@@ -172,7 +172,7 @@ impl Cached {
     }
 
     fn engine(&self) -> Result<Engine, LoadError> {
-        Engine::new(EngineOptions {
+        new_engine(EngineOptions {
             cache_dir: Some(self.dir()),
             ..EngineOptions::default()
         })
@@ -267,7 +267,7 @@ fn the_entries_that_were_not_used_for_longest_go_when_the_cache_is_full() {
     });
     let cache = root.path().join("cache");
     let load = |file: &Path, cache_size: u64| {
-        let engine = Engine::new(EngineOptions {
+        let engine = new_engine(EngineOptions {
             cache_dir: Some(cache.clone()),
             cache_size,
             ..EngineOptions::default()
@@ -356,7 +356,7 @@ fn a_file_in_place_of_the_directory_is_refused() {
         ..EngineOptions::default()
     };
     assert!(matches!(
-        Engine::new(options).expect_err("refused"),
+        new_engine(options).expect_err("refused"),
         LoadError::CacheDirectory { .. }
     ));
 }

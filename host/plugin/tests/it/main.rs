@@ -1,7 +1,5 @@
 //! Sinks of every kind, good and bad, in the real runtime.
 
-#![allow(deprecated, reason = "these tests also cover the released API")]
-
 mod calls;
 mod capability;
 mod compat;
@@ -13,7 +11,6 @@ mod loading;
 mod pool;
 mod postgres;
 mod probe;
-mod released_api;
 mod signing;
 mod structure;
 mod support;

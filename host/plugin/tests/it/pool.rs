@@ -1,9 +1,9 @@
 //! Instances in places that are reserved for a whole process.
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_plugin::{Engine, EngineOptions, Limits};
+use mz_sink_sandbox::{Engine, EngineOptions, Limits};
 
-use crate::support::{Guest, Rows, view};
+use crate::support::{Guest, Rows, new_engine, view};
 
 /// Fails if someone was in its memory before, and leaves something there.
 const LEAVES_A_TRACE: Guest = Guest {
@@ -16,7 +16,7 @@ const LEAVES_A_TRACE: Guest = Guest {
 };
 
 fn engine(pool: u32) -> Engine {
-    Engine::new(EngineOptions {
+    new_engine(EngineOptions {
         pool: Some(pool),
         ..EngineOptions::default()
     })
@@ -56,5 +56,5 @@ fn a_pool_that_the_address_space_cannot_hold_is_refused() {
         pool: Some(1_000_000),
         ..EngineOptions::default()
     };
-    Engine::new(options).expect_err("this takes 17 PiB");
+    new_engine(options).expect_err("this takes 17 PiB");
 }

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::SinkError;
-use mz_sink_plugin::http::HttpClient;
-use mz_sink_plugin::postgres::{PostgresClient, PostgresOptions, PostgresTarget};
-use mz_sink_plugin::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_http::HttpClient;
+use mz_sink_postgres::{PostgresClient, PostgresOptions, PostgresTarget};
+use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use postgres_server::{Cluster, Options, PASSWORD, PgBouncer, PoolMode, database};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::view;
+use crate::support::{capabilities, default_engine, view};
 
 /// A URL that can change while the client is in use.
 type Url = Arc<Mutex<String>>;
@@ -56,13 +56,12 @@ async fn steps(client: &PostgresClient, steps: Value) -> Vec<Value> {
     let target = test.ancestors().nth(3).expect("a target folder");
     let file: PathBuf = target.join("guests/statements.wasm");
     assert!(file.exists(), "run `cargo xtask guests` first");
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     let mut sink = PluginSink::new(
         SinkComponent::load(&engine, &file).expect("a sink"),
         PluginOptions {
             limits: Limits::default(),
-            http: HttpClient::deny_all(),
-            postgres: client.clone(),
+            capabilities: capabilities(HttpClient::deny_all(), client.clone()),
             sink_id: "test".into(),
             config_json: json!({ "connection": "main", "steps": steps }).to_string(),
         },

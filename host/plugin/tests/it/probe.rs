@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use crate::support::{Rows, receive, view};
+use crate::support::{Rows, capabilities, default_engine, receive, view};
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
 use mz_sink_core::catalog::column_type;
 use mz_sink_core::chunk::{Chunk, Value as CoreValue};
 use mz_sink_core::decode::{Decoded, Decoder};
 use mz_sink_core::json;
 use mz_sink_core::types::{Column, Envelope, View};
-use mz_sink_plugin::http::{Binding, HttpClient, HttpGrant, HttpOptions, HttpPolicy, Secret};
-use mz_sink_plugin::postgres::PostgresClient;
-use mz_sink_plugin::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_http::{Binding, HttpClient, HttpGrant, HttpOptions, HttpPolicy, Secret};
+use mz_sink_postgres::PostgresClient;
+use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tracing::Dispatch;
@@ -30,14 +30,13 @@ fn probe(config: Value, limits: Limits, http: HttpClient) -> PluginSink {
     let target = test.ancestors().nth(3).expect("a target folder");
     let file = target.join("guests/probe.wasm");
     assert!(file.exists(), "run `cargo xtask guests` first");
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     let component = SinkComponent::load(&engine, &file).expect("a sink");
     PluginSink::new(
         component,
         PluginOptions {
             limits,
-            http,
-            postgres: PostgresClient::deny_all(),
+            capabilities: capabilities(http, PostgresClient::deny_all()),
             sink_id: "test".to_owned(),
             config_json: config.to_string(),
         },

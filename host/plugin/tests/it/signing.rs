@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mz_sink_plugin::budget::Budget;
-use mz_sink_plugin::http::{
+use mz_sink_http::{
     AwsSettings, HttpClient, HttpGrant, HttpOptions, HttpPolicy, Request, SigningRule,
     SigningScheme,
 };
+use mz_sink_sandbox::budget::Budget;
 use official_clients::Language;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

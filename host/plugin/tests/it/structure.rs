@@ -1,10 +1,10 @@
 //! What a component may be made of is known before it is compiled.
 
-use crate::support::{Guest, save};
-use mz_sink_plugin::{ComponentLimits, Engine, EngineOptions, LoadError, SinkComponent};
+use crate::support::{Guest, default_engine, new_engine, save};
+use mz_sink_sandbox::{ComponentLimits, EngineOptions, LoadError, SinkComponent};
 
 fn load(component: &[u8], limits: ComponentLimits) -> Result<SinkComponent, LoadError> {
-    let engine = Engine::new(EngineOptions {
+    let engine = new_engine(EngineOptions {
         limits,
         ..EngineOptions::default()
     });
@@ -202,7 +202,7 @@ fn a_definition_around_a_component_can_be_instantiated_in_it() {
 #[test]
 fn the_pinned_digest_comes_first() {
     let dir = tempfile::tempdir().expect("a directory");
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     let file = save(dir.path(), b"anything");
     let error = SinkComponent::load_pinned(&engine, &file, Some("sha256:00"));
     let error = error.expect_err("it is another file");
@@ -214,7 +214,7 @@ fn the_pinned_digest_comes_first() {
 
 #[test]
 fn what_is_no_regular_file_is_not_read() {
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     for path in ["/dev/zero", "/dev/null", "/tmp"] {
         let error = SinkComponent::load(&engine, path.as_ref()).expect_err("no file");
         assert!(error.to_string().contains("not a regular file"), "{error}");

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mz_sink_plugin::budget::Budget;
-use mz_sink_plugin::http::{
+use mz_sink_http::{
     Found, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy, Request, Resolver,
 };
+use mz_sink_sandbox::budget::Budget;
 use percent_encoding::percent_decode;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

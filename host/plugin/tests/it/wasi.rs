@@ -5,27 +5,26 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mz_sink_core::batch::{Failure, SinkError};
-use mz_sink_plugin::http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
-use mz_sink_plugin::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
-use mz_sink_plugin::postgres::PostgresClient;
-use mz_sink_plugin::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
+use mz_sink_postgres::PostgresClient;
+use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
+use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::support::{receive, view};
+use crate::support::{capabilities, default_engine, receive, view};
 
 static COMPONENT: LazyLock<SinkComponent> = LazyLock::new(|| {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests/wasi.wasm");
     assert!(file.exists(), "run `cargo xtask guests` first");
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     SinkComponent::load(&engine, &file).expect("a sink")
 });
 
 pub fn sink(http: HttpClient, config: &Value) -> PluginSink {
     let options = PluginOptions {
         limits: Limits::default(),
-        http,
-        postgres: PostgresClient::deny_all(),
+        capabilities: capabilities(http, PostgresClient::deny_all()),
         sink_id: "test".to_owned(),
         config_json: config.to_string(),
     };

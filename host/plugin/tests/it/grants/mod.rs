@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_plugin::budget::Budget;
-use mz_sink_plugin::http::{
+use mz_sink_http::{
     Binding, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy, Request, Secret,
     SigningRule, SigningScheme,
 };
-use mz_sink_plugin::postgres::PostgresClient;
-use mz_sink_plugin::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_postgres::PostgresClient;
+use mz_sink_sandbox::budget::Budget;
+use mz_sink_sandbox::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::json;
 
-use crate::support::{Rows, save, view};
+use crate::support::{Rows, capabilities, default_engine, new_engine, save, view};
 use server::{Names, Server};
 
 /// A request of a guest.
@@ -241,8 +241,7 @@ fn sink(engine: &Engine, file: &Path, http: HttpClient, config: &serde_json::Val
     let component = SinkComponent::load(engine, file).expect("a sink");
     let options = PluginOptions {
         limits: Limits::default(),
-        http,
-        postgres: PostgresClient::deny_all(),
+        capabilities: capabilities(http, PostgresClient::deny_all()),
         sink_id: "test".to_owned(),
         config_json: config.to_string(),
     };
@@ -274,7 +273,7 @@ fn check_arrived(server: &Server, allowed: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_function_of_the_host_does_what_is_granted_and_nothing_else() {
     let server = Server::start().await;
-    let engine = Engine::new(EngineOptions::default()).expect("an engine");
+    let engine = default_engine();
     let mut rows = 0;
     for table in &TABLES {
         let asked: Vec<_> = table
@@ -343,7 +342,7 @@ async fn fetch_does_the_same() {
     let server = Server::start().await;
     // It takes long to compile, so the result is kept.
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let engine = Engine::new(EngineOptions {
+    let engine = new_engine(EngineOptions {
         cache_dir: Some(kept.join("components")),
         ..EngineOptions::default()
     });

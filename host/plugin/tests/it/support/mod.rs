@@ -6,13 +6,41 @@ use std::sync::Arc;
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
 use mz_sink_core::chunk::{Chunk, Values};
 use mz_sink_core::types::{Column, ColumnType, View};
-use mz_sink_plugin::http::HttpClient;
-use mz_sink_plugin::postgres::PostgresClient;
-use mz_sink_plugin::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_http::HttpClient;
+use mz_sink_postgres::PostgresClient;
+use mz_sink_redis::RedisClient;
+use mz_sink_sandbox::{
+    Capabilities, CapabilityRegistry, Engine, EngineOptions, Limits, LoadError, PluginOptions,
+    PluginSink, Registration, SinkComponent,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
+
+const REGISTRY: CapabilityRegistry = CapabilityRegistry(&[
+    Registration::of::<HttpClient>(),
+    Registration::of::<PostgresClient>(),
+    Registration::of::<RedisClient>(),
+]);
+
+/// An engine that offers the product's capabilities.
+pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
+    Engine::new(options).map(|engine| engine.with_capabilities(REGISTRY))
+}
+
+/// [`new_engine`] with the default options.
+pub fn default_engine() -> Engine {
+    new_engine(EngineOptions::default()).expect("an engine")
+}
+
+/// The grants of a sink.
+pub fn capabilities(http: HttpClient, postgres: PostgresClient) -> Capabilities {
+    let mut capabilities = Capabilities::default();
+    capabilities.insert(http);
+    capabilities.insert(postgres);
+    capabilities
+}
 
 /// What a guest of the tests does; instructions in WebAssembly text.
 pub struct Guest<'a> {
@@ -127,7 +155,7 @@ impl Guest<'_> {
 
     /// A sink of this guest that is allowed `limits`.
     pub fn sink(&self, limits: Limits) -> PluginSink {
-        let engine = Engine::new(EngineOptions::default()).expect("an engine");
+        let engine = default_engine();
         self.sink_in(&engine, limits)
     }
 
@@ -138,7 +166,7 @@ impl Guest<'_> {
 
     /// A sink of this guest, built for the contract in a folder of `wit`.
     pub fn sink_for(&self, folder: &str) -> PluginSink {
-        let engine = Engine::new(EngineOptions::default()).expect("an engine");
+        let engine = default_engine();
         let bytes = self.build_for("http-plugin", &wit_of(folder));
         Self::load(&bytes, &engine, Limits::default())
     }
@@ -151,8 +179,7 @@ impl Guest<'_> {
             component,
             PluginOptions {
                 limits,
-                http: HttpClient::deny_all(),
-                postgres: PostgresClient::deny_all(),
+                capabilities: capabilities(HttpClient::deny_all(), PostgresClient::deny_all()),
                 sink_id: "test".to_owned(),
                 config_json: "{}".to_owned(),
             },
