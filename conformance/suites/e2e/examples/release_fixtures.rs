@@ -20,13 +20,20 @@ async fn main() -> Result<()> {
         let entry = entry?;
         let name = entry.file_name().display().to_string();
         if let Some((component, _)) = name.split_once('-') {
-            let component = build.join(component).with_extension("wasm");
+            let component = build
+                .join(component.replace('_', "-"))
+                .with_extension("wasm");
             let deployment = Deployment::start(&program, &component).await?;
             save_case(deployment, &entry.path()).await.context(name)?;
         }
     }
+    for file in ["turbopuffer.wasm", "redis.wasm"] {
+        // Earlier releases have no Redis sink.
+        if build.join(file).exists() {
+            fs::copy(build.join(file), release.join(file))?;
+        }
+    }
     let component = release.join("turbopuffer.wasm");
-    fs::copy(build.join("turbopuffer.wasm"), &component)?;
     save_command_output(Deployment::start(&program, &component).await?, &release).await
 }
 
@@ -68,7 +75,41 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     if dump.contains("CREATE TABLE") {
         fs::write(case.join("postgres.sql"), dump)?;
     }
+    let dump = redis_dump(&deployment.redis).await?;
+    if !dump.is_empty() {
+        fs::write(case.join("redis.jsonl"), dump)?;
+    }
     Ok(())
+}
+
+/// Dumps a database as commands, one JSON array per line. The output of `DUMP` depends on the server.
+async fn redis_dump(server: &redis_server::Server) -> Result<String> {
+    let mut keys: Vec<String> = server.query(&["KEYS", "*"]).await?;
+    keys.sort();
+    let mut commands = Vec::new();
+    for key in &keys {
+        let command = |name: &str, arguments: Vec<String>| {
+            [vec![name.to_owned(), key.clone()], arguments].concat()
+        };
+        ensure!(
+            server.query::<i64>(&["TTL", key]).await? == -1,
+            "{key} expires"
+        );
+        match server.query::<String>(&["TYPE", key]).await?.as_str() {
+            "string" => commands.push(command("SET", vec![server.query(&["GET", key]).await?])),
+            "hash" => commands.push(command("HSET", server.query(&["HGETALL", key]).await?)),
+            "stream" => {
+                let entries: Vec<(String, Vec<String>)> =
+                    server.query(&["XRANGE", key, "-", "+"]).await?;
+                for (id, fields) in entries {
+                    commands.push(command("XADD", [vec![id], fields].concat()));
+                }
+            }
+            other => bail!("{key} has the type {other}"),
+        }
+    }
+    let line = |command| Ok(serde_json::to_string(command)? + "\n");
+    commands.iter().map(line).collect()
 }
 
 /// Dumps a database without psql commands and settings, which depend on the server version.

@@ -76,6 +76,8 @@ pub struct Deployment {
     pub control: Control,
     /// The PostgreSQL target or checkpoint store.
     pub database: Database<'static>,
+    /// The target of the Redis sinks.
+    pub redis: redis_server::Server,
     /// The target of event sinks.
     pub receiver: event_receiver::Server,
     /// The folder with the configuration and local state.
@@ -96,6 +98,7 @@ impl Deployment {
         let mut deployment = Self {
             control: world.control().context("not simulated")?,
             database: postgres_server::database().await?,
+            redis: redis_server::Server::start(&[]).await?,
             receiver: event_receiver::Server::start().await?,
             folder: world.file("deployment").display().to_string(),
             opensearch: opensearch_sim::Server::start(opensearch_sim::Options::default()).await?,
@@ -138,6 +141,7 @@ impl Deployment {
                 .replace("$TURBOPUFFER", &self.world.turbopuffer.url())
                 .replace("$OPENSEARCH", &self.opensearch.url())
                 .replace("$POSTGRES", &self.database.url())
+                .replace("$REDIS", &self.redis.url())
                 .replace("$RECEIVER", &self.receiver.url())
                 .replace("$FOLDER", &self.folder);
             let to = Path::new(&self.folder).join(&file);
@@ -168,13 +172,25 @@ impl Deployment {
     /// # Errors
     /// When the program cannot be started.
     pub fn run(&self) -> Result<Host> {
-        let config = self.path("mz-wasm-sink.toml");
-        let command: &[&str] = if Path::new(&config).exists() {
-            &["run", &self.component, "--config", &config]
-        } else {
-            &["serve", "--config-dir", &self.folder]
+        let sink = self.single_sink();
+        let command = match &sink {
+            Some(sink) => ["run"]
+                .into_iter()
+                .chain(sink.iter().map(String::as_str))
+                .collect(),
+            None => vec!["serve", "--config-dir", &self.folder],
         };
-        self.spawn(command, "info,mz_=debug")
+        self.spawn(&command, "info,mz_=debug")
+    }
+
+    /// The arguments that name the installed sink, unless it belongs to a tenant.
+    fn single_sink(&self) -> Option<Vec<String>> {
+        let config = self.path("mz-wasm-sink.toml");
+        if Path::new(&config).exists() {
+            return Some(vec![self.component.clone(), "--config".into(), config]);
+        }
+        let arguments = fs::read_to_string(self.path("arguments")).ok()?;
+        Some(arguments.split_whitespace().map(String::from).collect())
     }
 
     /// Waits until the last statement is committed. The log is the one source of commits that all
@@ -220,13 +236,12 @@ impl Deployment {
     /// # Errors
     /// When it fails.
     pub async fn sink_command(&self, arguments: &[&str]) -> Result<String> {
-        let config = self.path("mz-wasm-sink.toml");
-        let sink: &[&str] = if Path::new(&config).exists() {
-            &[&self.component, "--config", &config]
-        } else {
-            &["--config-dir", &self.folder, "--sink", "acme/auctions"]
+        let single = self.single_sink();
+        let sink = match &single {
+            Some(sink) => sink.iter().map(String::as_str).collect(),
+            None => vec!["--config-dir", &self.folder, "--sink", "acme/auctions"],
         };
-        self.command(&[arguments, sink].concat()).await
+        self.command(&[arguments, &sink].concat()).await
     }
 
     /// Starts a command with `log` as its log filter.
@@ -235,7 +250,11 @@ impl Deployment {
     /// When the program cannot be started.
     pub fn spawn(&self, arguments: &[&str], log: &str) -> Result<Host> {
         let arguments: Vec<_> = arguments.iter().map(OsStr::new).collect();
-        let variables = [("MATERIALIZE_PASSWORD", CANARY), ("RUST_LOG", log)];
+        let variables = [
+            ("MATERIALIZE_URL", self.world.url()),
+            ("MATERIALIZE_PASSWORD", CANARY),
+            ("RUST_LOG", log),
+        ];
         Host::start_program(&self.program, &arguments, &self.world.file(""), &variables)
     }
 }

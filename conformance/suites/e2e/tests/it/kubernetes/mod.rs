@@ -5,7 +5,7 @@
 mod chart;
 mod resources;
 
-use e2e::kubernetes::Cluster;
+use e2e::kubernetes::{Cluster, namespace};
 use e2e::{Host, PATIENCE, folder};
 
 /// One test, because a control plane takes most of its time to start.
@@ -14,6 +14,17 @@ use e2e::{Host, PATIENCE, folder};
 async fn the_chart_runs_sinks_and_reports_bad_resources() {
     let cluster = Cluster::start(15).await.unwrap();
     tokio::join!(chart::check(&cluster), resources::check(&cluster));
+    released_resources_are_accepted(&cluster).await;
+}
+
+/// A dry run, because the example names servers that do not exist.
+async fn released_resources_are_accepted(cluster: &Cluster) {
+    cluster.plane.apply(&[namespace("acme")]).await.unwrap();
+    let file = e2e::release::fixtures("fee698d").join("kubernetes/resources.yaml");
+    let file = file.to_str().unwrap();
+    let apply = ["apply", "--dry-run=server", "--validate=strict", "-f", file];
+    let output = cluster.plane.kubectl(&apply).await.unwrap();
+    assert_eq!(output.matches("(server dry run)").count(), 2, "{output}");
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 //! `conformance/fixtures/releases`.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod resources;
+
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -48,6 +50,22 @@ cases! {
     example_config_of_74a59a7_loads: example_config("74a59a7");
     plan_of_74a59a7_applies: plan("74a59a7");
     stream_of_74a59a7_plays: stream("74a59a7");
+
+    readme_config_of_fee698d_resumes: turbopuffer("fee698d", "readme", &[]);
+    turbopuffer_of_fee698d_resumes: turbopuffer("fee698d", "views", &[]);
+    tenant_of_fee698d_resumes: turbopuffer("fee698d", "serve", &[]);
+    postgres_of_fee698d_resumes: views("fee698d", "postgres");
+    opensearch_of_fee698d_resumes: views("fee698d", "opensearch");
+    redis_of_fee698d_resumes: redis("fee698d");
+    redis_stream_of_fee698d_resumes: redis_stream("fee698d");
+    webhook_of_fee698d_resumes: webhook("fee698d");
+    dead_letter_table_of_fee698d_replays: postgres("fee698d", "table");
+    derived_sink_id_of_fee698d_resumes: postgres("fee698d", "derived");
+    file_checkpoint_of_fee698d_resumes: events("fee698d", "file");
+    postgres_checkpoint_of_fee698d_resumes: events("fee698d", "postgres");
+    example_config_of_fee698d_loads: example_config("fee698d");
+    plan_of_fee698d_applies: plan("fee698d");
+    stream_of_fee698d_plays: stream("fee698d");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -84,6 +102,10 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     }
     let postgres = deployment.database.connect().await.unwrap();
     postgres.batch_execute(&read("postgres.sql")).await.unwrap();
+    for line in read("redis.jsonl").lines() {
+        let command: Vec<String> = serde_json::from_str(line).unwrap();
+        deployment.redis.query::<()>(&command).await.unwrap();
+    }
     deployment
 }
 
@@ -122,8 +144,8 @@ async fn resume(deployment: &mut Deployment) -> String {
 async fn upgrade(case: &Path, component: &Path) -> String {
     let mut deployment = restore(case, component).await;
     let log = resume(&mut deployment).await;
-    // The README configures no dead letter file.
-    if !case.ends_with("turbopuffer-readme") {
+    // These do not read the view with the key violation.
+    if !case.ends_with("turbopuffer-readme") && !case.ends_with("postgres-derived") {
         let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
         assert_contains(&replay.await.unwrap(), "1 dead letter replayed");
     }
@@ -149,6 +171,44 @@ async fn turbopuffer(commit: &str, case: &str, deprecated: &[&str]) {
 async fn views(commit: &str, sink: &str) {
     let case = fixtures(commit).join(format!("{sink}-views"));
     upgrade(&case, &guest(sink).unwrap()).await;
+}
+
+async fn postgres(commit: &str, case: &str) {
+    let case = fixtures(commit).join(format!("postgres-{case}"));
+    upgrade(&case, &guest("postgres").unwrap()).await;
+}
+
+/// Upgrades the program alone, and then both the program and the component.
+async fn redis(commit: &str) {
+    let release = fixtures(commit);
+    for component in [release.join("redis.wasm"), guest("redis").unwrap()] {
+        upgrade(&release.join("redis-views"), &component).await;
+    }
+}
+
+async fn redis_stream(commit: &str) {
+    let case = fixtures(commit).join("redis_streams-events");
+    let mut deployment = restore(&case, &guest("redis-streams").unwrap()).await;
+    let length = ["XLEN", "auction_board"];
+    let before: usize = deployment.redis.query(&length).await.unwrap();
+    resume(&mut deployment).await;
+    let after: usize = deployment.redis.query(&length).await.unwrap();
+    // Five rows and two changes, and then only the three new changes.
+    assert_eq!((before, after), (7, 10));
+}
+
+async fn webhook(commit: &str) {
+    let case = fixtures(commit).join("webhook-file");
+    let mut deployment = restore(&case, &guest("webhook").unwrap()).await;
+    resume(&mut deployment).await;
+    let received = deployment.receiver.received();
+    let events = received.iter().map(|request| {
+        let event: Value = serde_json::from_slice(&request.body).unwrap();
+        format!("{} {}", event["op"], event["row"]["auction_id"]).replace('"', "")
+    });
+    let mut events: Vec<_> = events.collect();
+    events.sort();
+    assert_eq!(events, ["delete 4", "put 2", "put 3"]);
 }
 
 async fn events(commit: &str, store: &str) {

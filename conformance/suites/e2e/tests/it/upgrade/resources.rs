@@ -1,0 +1,75 @@
+//! Every custom resource that a release accepted is still valid. The Kubernetes tests also apply the
+//! release's example to a real API server.
+
+use std::fs;
+
+use e2e::kubernetes::deploy_file;
+use e2e::release::fixtures;
+use serde_json::{Value, json};
+
+/// Keywords that only describe a schema.
+const ANNOTATIONS: [&str; 3] = ["description", "title", "example"];
+
+fn schema(path: &str) -> Value {
+    let crd: Value = serde_saphyr::from_str(&fs::read_to_string(path).unwrap()).unwrap();
+    let mut versions = crd["spec"]["versions"].as_array().unwrap().iter();
+    let version =
+        versions.find(|version| version["name"] == "v1alpha1" && version["served"] == true);
+    version.unwrap()["schema"]["openAPIV3Schema"].clone()
+}
+
+/// Lists the places where `new` may refuse or prune something that `old` accepts.
+fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
+    let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else {
+        return vec![format!("{path} was removed")];
+    };
+    let contains = |list: &Value, items: &Value| {
+        let items = items.as_array().into_iter().flatten();
+        items
+            .into_iter()
+            .all(|item| list.as_array().is_some_and(|list| list.contains(item)))
+    };
+    let mut found = Vec::new();
+    for keyword in old
+        .keys()
+        .chain(new.keys().filter(|key| !old.contains_key(*key)))
+    {
+        let [old, new] = [old, new].map(|schema| schema.get(keyword).unwrap_or(&Value::Null));
+        let is_compatible = match keyword.as_str() {
+            "properties" => {
+                for (name, old) in old.as_object().into_iter().flatten() {
+                    found.extend(restrictions(&format!("{path}.{name}"), old, &new[name]));
+                }
+                true
+            }
+            "items" | "additionalProperties" if old.is_object() => {
+                found.extend(restrictions(&format!("{path}[]"), old, new));
+                true
+            }
+            "enum" => new.is_null() || (!old.is_null() && contains(new, old)),
+            "required" => contains(old, new),
+            keyword => ANNOTATIONS.contains(&keyword) || old == new,
+        };
+        if !is_compatible {
+            found.push(format!("{path}: {keyword} changed from {old} to {new}"));
+        }
+    }
+    found
+}
+
+#[test]
+fn resources_of_fee698d_stay_valid() {
+    for file in ["sinks.yaml", "sinktenants.yaml"] {
+        let old = fixtures("fee698d").join("kubernetes").join(file);
+        let old = schema(old.to_str().unwrap());
+        let new = schema(&deploy_file(&format!("chart/crds/{file}")));
+        assert_eq!(restrictions(file, &old, &new), [""; 0]);
+    }
+}
+
+#[test]
+fn a_narrower_schema_is_noticed() {
+    let old = json!({ "properties": { "a": { "enum": ["x", "y"] }, "b": { "type": "string" } } });
+    let new = json!({ "properties": { "a": { "enum": ["x"] } }, "required": ["a"] });
+    assert_eq!(restrictions("", &old, &new).len(), 3);
+}
