@@ -1,4 +1,4 @@
-# Publishes a GitHub release when the workspace's version changes.
+# Publishes a GitHub release, the image and the chart when the workspace's version changes.
 name: release
 
 on:
@@ -30,20 +30,25 @@ jobs:
           if [ -n "$BEFORE" ] && [ "$(version "$BEFORE")" = "$new" ]; then exit 0; fi
           if [ -z "$(git tag --list "v$new")" ]; then echo "tag=v$new" >> "$GITHUB_OUTPUT"; fi
 
+  test:
+    needs: version
+    if: needs.version.outputs.tag != ''
+    uses: ./.github/workflows/test.yml
+    with:
+      full: true
+
   build:
     needs: version
     if: needs.version.outputs.tag != ''
     strategy:
       matrix:
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # Links against an older glibc than the runner's, so that the program runs on older systems.
+    container: docker.io/library/rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: cargo xtask test --only packages
+      - run: apt-get update && apt-get install --yes --no-install-recommends npm python3-pip
       - run: cargo xtask dist
       - run: target/release/mz-wasm-sink demo
       - uses: actions/upload-artifact@v4
@@ -51,12 +56,50 @@ jobs:
           name: ${{ matrix.runner }}
           path: target/dist
 
+  image:
+    needs: [version, test]
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, arch: amd64 }
+          - { runner: ubuntu-24.04-arm, arch: arm64 }
+    runs-on: ${{ matrix.runner }}
+    permissions:
+      contents: read
+      packages: write
+    env:
+      TAG: ${{ needs.version.outputs.tag }}
+      ARCH: ${{ matrix.arch }}
+      TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: |
+          image="ghcr.io/${GITHUB_REPOSITORY,,}:${TAG#v}-$ARCH"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          docker build --file host/deploy/Containerfile --tag "$image" .
+          docker run --rm "$image" --version
+          docker push "$image"
+
   publish:
-    needs: [version, build]
+    needs: [version, build, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
     steps:
+      - uses: actions/checkout@v4
+      - name: Publish the multi-platform image and the chart
+        env:
+          TAG: ${{ needs.version.outputs.tag }}
+          TOKEN: ${{ github.token }}
+        run: |
+          image="ghcr.io/${GITHUB_REPOSITORY,,}" version="${TAG#v}"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          docker buildx imagetools create --tag "$image:$version" "$image:$version-amd64" "$image:$version-arm64"
+          sed -i "s|^  repository: \"\"$|  repository: $image|" host/deploy/chart/values.yaml
+          helm package host/deploy/chart --version "$version" --app-version "$version"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          helm push "mz-wasm-sink-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - uses: actions/download-artifact@v4
         with:
           path: artifacts
