@@ -60,6 +60,7 @@ pub fn all(arguments: &[String], share: &Share) -> Result<()> {
     if share.is_full {
         command.env("E2E_FULL", "1");
     }
+    command.env("E2E_ROTATION", share.rotation.to_string());
     // New projects in C and Go are built with the compilers on PATH. Tests have caches of their own,
     // where these compilers would first build their libraries again.
     let cache = process::cache()?;

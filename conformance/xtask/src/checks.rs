@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use wasmparser::{Parser, Payload};
 
-use crate::{builtins, guests, process, sim, toolchain};
+use crate::{builtins, guests, process, public_api, sim, test_targets, toolchain};
 
 /// The crate that calls the core and is built for wasm32.
 const PURITY: &str = "core-purity";
@@ -35,7 +35,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &["host/admin", "host/kit", "host/project"],
     &["host/supervisor", "conformance/servers/simulators"],
     &["host/demo", "host/devtools", "host/kubernetes"],
-    &["host/cli", "host/compat"],
+    &["host/cli", "host/compat", "host/server"],
 ];
 
 /// The same for code that runs in the sandbox.
@@ -65,6 +65,8 @@ pub fn run() -> Result<()> {
     report_long_files(&metadata)?;
     check_direction(&metadata)?;
     check_core_closure(&metadata)?;
+    test_targets::check()?;
+    public_api::check()?;
     builtins::check()?;
     sim::check()?;
     check_purity()

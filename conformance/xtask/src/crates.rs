@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use serde::Deserialize;
 
+use crate::workspace::{self, Package};
 use crate::{process, sources};
 
 /// A package, unpacked.
@@ -17,25 +17,10 @@ pub struct Unpacked {
     pub folder: PathBuf,
 }
 
-#[derive(Deserialize)]
-struct Workspace {
-    packages: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    name: String,
-    version: String,
-    /// Absent unless publishing is restricted.
-    publish: Option<Vec<String>>,
-}
-
 /// Writes the packages to `target/package`, and unpacks them in `directory`.
 pub fn unpack(directory: &Path) -> Result<Vec<Unpacked>> {
-    let mut metadata = process::cargo(&["metadata", "--no-deps", "--format-version", "1"])?;
-    let workspace: Workspace = serde_json::from_str(&process::output(&mut metadata)?)?;
-    let members = workspace.packages.into_iter();
-    let (published, private): (Vec<_>, Vec<_>) = members.partition(|it| it.publish.is_none());
+    let members = workspace::packages(&process::root()?)?.into_iter();
+    let (published, private): (Vec<_>, Vec<_>) = members.partition(Package::is_published);
     let mut command = process::cargo(&["package", "--workspace", "--no-verify"])?;
     command.args(["--allow-dirty", "--offline", "--quiet"]);
     for member in private {
@@ -45,7 +30,7 @@ pub fn unpack(directory: &Path) -> Result<Vec<Unpacked>> {
     process::run(&mut command)?;
     let archives = process::target()?.join("package");
     let mut unpacked = Vec::new();
-    for Member { name, version, .. } in published {
+    for Package { name, version, .. } in published {
         let archive = archives.join(format!("{name}-{version}.crate"));
         // Archives have a fixed modification time, which would hide changes from cargo.
         process::run(

@@ -7,9 +7,10 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::{crates, process, setup};
+use crate::{crates, guests, process, setup};
 
 const PROGRAM: &str = "mz-wasm-sink";
+const SERVER: &str = "mz-wasm-sink-server";
 
 /// What to install from.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -18,29 +19,33 @@ pub enum Source {
     Git,
     /// The packages of the working tree.
     Package,
+    /// `mz-wasm-sink-server` from the last commit.
+    Server,
 }
 
-/// Tests one source, or both. Builds in cargo's target directory, so the install time is that of a
+/// Tests one source, or all. Builds in cargo's target directory, so the install time is that of a
 /// new machine only if the directory has no release build.
 pub fn test(only: Option<Source>) -> Result<()> {
     setup::servers()?;
     match only {
         Some(source) => test_source(source),
-        None => [Source::Git, Source::Package]
+        None => [Source::Git, Source::Package, Source::Server]
             .into_iter()
             .try_for_each(test_source),
     }
 }
 
 fn test_source(source: Source) -> Result<()> {
+    let is_server = matches!(source, Source::Server);
+    let name = if is_server { SERVER } else { PROGRAM };
     let (prefix, packages) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let mut install = process::cargo(&["install", "--locked", "--root"])?;
     install.arg(prefix.path()).current_dir(&prefix);
     install.arg("--target-dir").arg(process::target()?);
     match source {
-        Source::Git => {
+        Source::Git | Source::Server => {
             let url = format!("file://{}", process::root()?.display());
-            install.args(["--git", &url, PROGRAM]);
+            install.args(["--git", &url, name]);
         }
         Source::Package => {
             workspace_of_packages(packages.path())?;
@@ -51,15 +56,19 @@ fn test_source(source: Source) -> Result<()> {
     let install_seconds = timed(&mut install)?;
     packages.close()?;
 
-    let program = prefix.path().join("bin").join(PROGRAM);
-    let demo_seconds = timed(Command::new(&program).arg("demo").current_dir(&prefix))?;
+    let program = prefix.path().join("bin").join(name);
     let megabytes = fs::metadata(&program)?.len() as f64 / 1e6;
-    println!(
-        "{source:?}: install {install_seconds:.0} s (goal 600), binary {megabytes:.1} MB (goal 45), \
-         demo {demo_seconds:.1} s (goal 10)"
-    );
+    println!("{source:?}: installed in {install_seconds:.0} s, {megabytes:.1} MB");
+    let filter = if is_server {
+        "serve::all_sinks"
+    } else {
+        let seconds = timed(Command::new(&program).arg("demo").current_dir(&prefix))?;
+        println!("{source:?}: demo in {seconds:.1} s");
+        "first_run::"
+    };
+    guests::run(&["kv-rust".into()])?;
     let mut tests = process::cargo(&["test", "--workspace", "--test", "end_to_end"])?;
-    process::run(tests.arg("first_run::").env("E2E_PROGRAM", program))
+    process::run(tests.arg(filter).env("E2E_PROGRAM", program))
 }
 
 /// Unpacks the packages into a workspace in which they stand in for their published versions.

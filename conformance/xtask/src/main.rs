@@ -23,6 +23,7 @@ mod conda;
 mod crates;
 mod debian;
 mod demo;
+mod deny;
 mod dist;
 mod fuzz;
 mod guests;
@@ -35,7 +36,9 @@ mod meilisearch;
 mod opensearch;
 mod packages;
 mod pgvector;
+mod privileged;
 mod process;
+mod public_api;
 mod released;
 mod sdks;
 mod setup;
@@ -45,8 +48,10 @@ mod slow;
 mod soak;
 mod sources;
 mod test;
+mod test_targets;
 mod toolchain;
 mod valkey;
+mod workspace;
 
 use std::fmt::Arguments as Text;
 use std::io::Write;
@@ -86,7 +91,7 @@ enum Task {
     },
     /// Install into a temporary folder, test the result, and print its size and timings.
     TestInstall {
-        /// Default: both.
+        /// Default: all.
         source: Option<install::Source>,
     },
     /// Check that the core does no I/O, and that the dependencies between crates have the right

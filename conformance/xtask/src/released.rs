@@ -5,50 +5,26 @@
 //! programs, sinks, examples and integration tests.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
 use toml::{Table, Value};
 
 use crate::process;
+use crate::workspace::{Package, packages};
 
 /// The commits of the releases whose library interfaces must keep working.
-const RELEASES: [&str; 2] = [
+const RELEASES: [&str; 3] = [
     "fee698d757fc470be4c96b8fab1bdf8f01e48eeb",
     "74a59a704986e6b3309934e09683215abdd827c0",
+    "c238115e6646401d2fbd424bf803e6e5c80c4ac1",
 ];
 
-#[derive(Deserialize)]
-struct Package {
-    name: String,
-    manifest_path: PathBuf,
-    /// The allowed registries; `None` for all.
-    publish: Option<Vec<String>>,
-    targets: Vec<Target>,
-}
-
-#[derive(Deserialize)]
-struct Target {
-    kind: Vec<String>,
-}
-
-impl Package {
-    fn has_target(&self, kinds: &[&str]) -> bool {
-        let mut all = self.targets.iter().flat_map(|target| &target.kind);
-        all.any(|kind| kinds.contains(&kind.as_str()))
-    }
-
-    fn is_published_library(&self) -> bool {
-        self.publish.is_none() && self.has_target(&["lib"])
-    }
-
-    fn folder(&self) -> Result<Value> {
-        let folder = self.manifest_path.parent().and_then(Path::to_str);
-        let folder = folder.with_context(|| format!("the path of {} is not UTF-8", self.name))?;
-        Ok(folder.into())
-    }
+fn folder_of(package: &Package) -> Result<Value> {
+    let folder = package.folder()?.to_str();
+    let folder = folder.with_context(|| format!("the path of {} is not UTF-8", package.name))?;
+    Ok(folder.into())
 }
 
 /// Checks every release, even if an earlier one fails.
@@ -65,6 +41,7 @@ pub fn check() -> Result<()> {
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());
         export(&root, commit, &folder)?;
+        upgrade(&root, release, &folder)?;
         redirect(&folder, release, &root, &libraries)?;
         let mut check = process::cargo(&["check", "--workspace", "--all-targets", "--keep-going"])?;
         check.arg("--manifest-path").arg(folder.join("Cargo.toml"));
@@ -97,18 +74,19 @@ fn require_commit(root: &Path, commit: &str) -> Result<()> {
     Ok(())
 }
 
-fn packages(workspace: &Path) -> Result<Vec<Package>> {
-    #[derive(Deserialize)]
-    struct Metadata {
-        packages: Vec<Package>,
+/// Applies the upgrade steps of the changelog, if the release has any. They are needed only where a
+/// later release has an incompatible item of the same name.
+fn upgrade(root: &Path, release: &str, folder: &Path) -> Result<()> {
+    let patch = root.join(format!(
+        "conformance/fixtures/releases/{release}/upgrade.patch"
+    ));
+    if !patch.exists() {
+        return Ok(());
     }
-    let mut command = process::cargo(&["metadata", "--no-deps", "--format-version", "1"])?;
-    command
-        .arg("--manifest-path")
-        .arg(workspace.join("Cargo.toml"));
-    let metadata: Metadata = serde_json::from_str(&process::output(&mut command)?)
-        .context("reading the output of `cargo metadata`")?;
-    Ok(metadata.packages)
+    // Otherwise git would resolve the paths in the enclosing repository.
+    let mut apply = git(folder);
+    apply.env("GIT_CEILING_DIRECTORIES", folder.parent().unwrap_or(folder));
+    process::run(apply.args(["apply", "--unidiff-zero"]).arg(patch))
 }
 
 fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {
@@ -143,16 +121,16 @@ fn redirect(folder: &Path, release: &str, root: &Path, libraries: &[Package]) ->
                 !package.is_published_library(),
                 "release {release} published the library {name}, which this workspace does not"
             );
-            members.push(package.folder()?);
+            members.push(folder_of(&package)?);
             continue;
         };
-        let dependency = Table::from_iter([("path".to_owned(), library.folder()?)]);
+        let dependency = Table::from_iter([("path".to_owned(), folder_of(library)?)]);
         table(workspace, "dependencies")?.insert(name.clone(), dependency.into());
         if package.has_target(&["bin", "example", "test"]) {
             let mut member = read(&package.manifest_path)?;
             replace_library(&mut member, name)?;
             fs::write(&package.manifest_path, member.to_string())?;
-            members.push(package.folder()?);
+            members.push(folder_of(&package)?);
         }
     }
     workspace.insert("members".to_owned(), members.into());

@@ -6,9 +6,6 @@ use anyhow::{Context, Result, bail};
 
 use crate::{debian, packages, process, toolchain};
 
-/// The rules in `.cargo/deny.toml` were written for this version.
-const CARGO_DENY: &str = "cargo-deny@0.20.2";
-
 /// The disk space that a full build needs, in GiB.
 const DISK: u64 = 12;
 
@@ -20,8 +17,7 @@ pub fn run() -> Result<()> {
     components()?;
     python()?;
     servers()?;
-    packages::install()?;
-    cargo_deny()
+    packages::install()
 }
 
 /// Checks the disk space, because a full disk causes many different and unclear errors.
@@ -113,18 +109,5 @@ pub fn servers() -> Result<()> {
         debian::install(&missing, what)?;
     }
     println!("PostgreSQL, PgBouncer, Redis, docker-registry, Prometheus, Chromium: ok");
-    Ok(())
-}
-
-fn cargo_deny() -> Result<()> {
-    if !process::succeeds(&mut process::cargo(&["deny", "--version"])?) {
-        println!("cargo-deny: installing {CARGO_DENY}, this takes a minute");
-        // This tool runs only for a second. Compiling it without optimisation saves three minutes.
-        let mut install =
-            process::cargo(&["install", "--quiet", "--debug", "--locked", CARGO_DENY])?;
-        install.env("CARGO_PROFILE_DEV_DEBUG", "0");
-        process::run(&mut install)?;
-    }
-    println!("cargo-deny: ok");
     Ok(())
 }

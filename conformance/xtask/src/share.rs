@@ -1,9 +1,18 @@
 //! How much of each open-ended test a run includes. `cargo xtask sim`, `soak` and `fuzz` run more.
 
+use std::process::Command;
+
+use crate::process;
+
+/// The number of different shares: a multiple of every step that the tests' matrices use.
+pub const ROTATIONS: u32 = 12;
+
 /// The sizes of one run, as command-line arguments.
 pub struct Share {
     /// Whether test matrices run whole. Tests read this from `E2E_FULL`.
     pub is_full: bool,
+    /// Which share of the matrices runs otherwise. Tests read this from `E2E_ROTATION`.
+    pub rotation: u32,
     /// Seeds of the simulator. Each is run twice.
     pub seeds: &'static str,
     /// The simulator injects a fault at every so many points of its sweep.
@@ -19,6 +28,7 @@ pub struct Share {
 /// For `cargo xtask test`, and so for CI.
 pub const DEFAULT: Share = Share {
     is_full: false,
+    rotation: 0,
     seeds: "400",
     sweep_step: "19",
     soak_cycles: "4",
@@ -29,6 +39,7 @@ pub const DEFAULT: Share = Share {
 /// For `cargo xtask test --full`.
 pub const FULL: Share = Share {
     is_full: true,
+    rotation: 0,
     seeds: "2000",
     sweep_step: "1",
     soak_cycles: "20",
@@ -38,3 +49,14 @@ pub const FULL: Share = Share {
 
 /// Seeds of the simulator for `--quick`.
 pub const QUICK_SEEDS: &str = "100";
+
+/// The share of the current commit, so that successive commits cover the whole matrices. It is 0
+/// outside a git checkout.
+pub fn rotation_of_commit() -> u32 {
+    let commit = process::root().ok().and_then(|root| {
+        let mut git = Command::new("git");
+        process::output(git.args(["rev-parse", "HEAD"]).current_dir(root)).ok()
+    });
+    let number = commit.and_then(|commit| u32::from_str_radix(commit.get(..7)?, 16).ok());
+    number.unwrap_or(0) % ROTATIONS
+}

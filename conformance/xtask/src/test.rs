@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    cargo_test, checks, crates, guests, install, kubernetes, linters, materialize, meilisearch,
-    opensearch, pgvector, process, released, sdks, setup, share, sim, slow, soak, valkey,
+    cargo_test, checks, crates, deny, guests, install, kubernetes, linters, materialize,
+    meilisearch, opensearch, pgvector, privileged, process, released, sdks, setup, share, sim,
+    slow, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -16,9 +17,12 @@ pub struct Options {
     /// For use between edits: format, lints, unit tests, vectors and 100 seeds of the simulator.
     #[arg(long)]
     quick: bool,
-    /// Run the long matrices, seeds and soaks whole, instead of a fixed share of them.
+    /// Run the long matrices, seeds and soaks whole, instead of a share of them.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
+    /// Which share of the matrices to run. Default: derived from the commit.
+    #[arg(long, value_name = "N", conflicts_with_all = ["quick", "full"], value_parser = clap::value_parser!(u32).range(..i64::from(share::ROTATIONS)))]
+    rotation: Option<u32>,
     /// Only these steps, with commas between them. Each builds what it needs.
     #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names(), conflicts_with = "quick")]
     only: Vec<String>,
@@ -49,7 +53,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 22] = [
+const STEPS: &[Step] = &[
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -99,10 +103,16 @@ const STEPS: [Step; 22] = [
             passed(match options.quick {
                 true => cargo_test::quick(),
                 false => guests::run(&[])
-                    .and_then(|()| cargo_test::all(&options.arguments, options.share())),
+                    .and_then(|()| cargo_test::all(&options.arguments, &options.share())),
             })
         },
         is_quick: true,
+    },
+    Step {
+        name: "privileged",
+        about: "tests that mount a file system, which needs root",
+        run: |options| Ok(privileged::test(&options.share())?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
     },
     Step {
         name: "materialize",
@@ -137,13 +147,13 @@ const STEPS: [Step; 22] = [
     Step {
         name: "kubernetes",
         about: "the Helm chart and its pods with a real control plane",
-        run: |options| with_server(kubernetes::test(options.share())?),
+        run: |options| with_server(kubernetes::test(&options.share())?),
         is_quick: false,
     },
     Step {
         name: "slow",
         about: "end-to-end tests that each compile a large component",
-        run: |options| passed(slow::test(options.share())),
+        run: |options| passed(slow::test(&options.share())),
         is_quick: false,
     },
     Step {
@@ -152,7 +162,7 @@ const STEPS: [Step; 22] = [
         run: |options| {
             passed(match options.quick {
                 true => sim::test_quickly(),
-                false => sim::test(options.share()),
+                false => sim::test(&options.share()),
             })
         },
         is_quick: true,
@@ -160,7 +170,7 @@ const STEPS: [Step; 22] = [
     Step {
         name: "soak",
         about: "real processes, killed again and again, and one instance for very many batches",
-        run: |options| passed(soak::test(options.share())),
+        run: |options| passed(soak::test(&options.share())),
         is_quick: false,
     },
     Step {
@@ -184,11 +194,7 @@ const STEPS: [Step; 22] = [
     Step {
         name: "dependencies",
         about: "licences, sources and bans of dependencies",
-        run: |_| {
-            passed(cargo(
-                &[&DENY[..], &["check", "bans", "licenses", "sources"]].concat(),
-            ))
-        },
+        run: |_| passed(deny::check(&["bans", "licenses", "sources"])),
         is_quick: false,
     },
     Step {
@@ -200,7 +206,7 @@ const STEPS: [Step; 22] = [
 ];
 
 /// The steps that run only with `--full`, or if they are named.
-const FULL_ONLY: [&str; 4] = ["install", "released", "valkey", "slow"];
+const FULL_ONLY: [&str; 3] = ["install", "valkey", "slow"];
 
 const CLIPPY: [&str; 6] = [
     "clippy",
@@ -210,8 +216,6 @@ const CLIPPY: [&str; 6] = [
     "-D",
     "warnings",
 ];
-
-const DENY: [&str; 3] = ["deny", "--config", ".cargo/deny.toml"];
 
 fn names() -> Vec<&'static str> {
     STEPS.iter().map(|step| step.name).collect()
@@ -247,6 +251,10 @@ pub fn run(options: &Options) -> Result<()> {
     let _prebuild = (includes("guests") && includes("tests"))
         .then(cargo_test::Prebuild::start)
         .transpose()?;
+    let share = options.share_flag();
+    if !options.quick {
+        println!("to repeat this share of the test matrices: cargo xtask test {share}");
+    }
     let mut done = Vec::new();
     let mut skipped = Vec::new();
     for step in options.steps() {
@@ -254,7 +262,7 @@ pub fn run(options: &Options) -> Result<()> {
         let began = Instant::now();
         let ended = (step.run)(options).with_context(|| {
             let name = step.name;
-            format!("step `{name}` failed; run it again with `cargo xtask test --only {name}`")
+            format!("step `{name}` failed; repeat it with `cargo xtask test --only {name} {share}`")
         })?;
         let time = began.elapsed();
         match ended {
@@ -276,11 +284,22 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 impl Options {
-    fn share(&self) -> &'static share::Share {
+    fn share(&self) -> share::Share {
         if self.full {
-            &share::FULL
+            return share::FULL;
+        }
+        share::Share {
+            rotation: self.rotation.unwrap_or_else(share::rotation_of_commit),
+            ..share::DEFAULT
+        }
+    }
+
+    /// The flag that repeats this run's share on any commit.
+    fn share_flag(&self) -> String {
+        if self.full {
+            "--full".into()
         } else {
-            &share::DEFAULT
+            format!("--rotation {}", self.share().rotation)
         }
     }
 
@@ -327,13 +346,12 @@ fn table(done: &[(&str, Duration)]) -> String {
 
 /// Checks for advisories. This needs the advisory database, and so the network.
 fn advisories() -> Result<Ended> {
-    let fetch = [&DENY[..], &["fetch", "db"]].concat();
-    if !process::succeeds(&mut process::cargo(&fetch)?) {
+    if !deny::fetch_advisories()? {
         return Ok(Ended::Skipped(
             "the advisory database could not be fetched (https://github.com/rustsec/advisory-db)",
         ));
     }
-    passed(cargo(&[&DENY[..], &["check", "advisories"]].concat()))
+    passed(deny::check(&["advisories"]))
 }
 
 #[cfg(test)]
@@ -359,10 +377,10 @@ mod tests {
         let mut all = names();
         all.retain(|name| *name != "materialize");
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "released", "valkey", "slow"].contains(name));
+        all.retain(|name| !["install", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
-        assert_eq!(steps("--only released"), ["released"]);
+        assert_eq!(steps("--only slow --rotation 3"), ["slow"]);
         assert_eq!(steps("--only materialize"), ["materialize"]);
         assert_eq!(steps("--only soak,format"), ["format", "soak"]);
         assert_eq!(steps("--from dependencies"), ["dependencies", "advisories"]);

@@ -1,0 +1,65 @@
+//! The packages of a workspace, from `cargo metadata`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+
+use crate::process;
+
+/// A member of the workspace.
+#[derive(Deserialize)]
+pub struct Package {
+    pub name: String,
+    pub version: String,
+    pub manifest_path: PathBuf,
+    /// The allowed registries; `None` for all.
+    publish: Option<Vec<String>>,
+    pub targets: Vec<Target>,
+}
+
+/// A library, program, example or test of a package.
+#[derive(Deserialize)]
+pub struct Target {
+    kind: Vec<String>,
+    pub test: bool,
+    pub doctest: bool,
+}
+
+impl Target {
+    pub fn is(&self, kinds: &[&str]) -> bool {
+        self.kind.iter().any(|kind| kinds.contains(&kind.as_str()))
+    }
+}
+
+impl Package {
+    pub fn has_target(&self, kinds: &[&str]) -> bool {
+        self.targets.iter().any(|target| target.is(kinds))
+    }
+
+    pub fn is_published(&self) -> bool {
+        self.publish.is_none()
+    }
+
+    pub fn is_published_library(&self) -> bool {
+        self.is_published() && self.has_target(&["lib"])
+    }
+
+    pub fn folder(&self) -> Result<&Path> {
+        let folder = self.manifest_path.parent();
+        folder.with_context(|| format!("{} has no folder", self.name))
+    }
+}
+
+/// The members of the workspace in `root`.
+pub fn packages(root: &Path) -> Result<Vec<Package>> {
+    #[derive(Deserialize)]
+    struct Metadata {
+        packages: Vec<Package>,
+    }
+    let mut command = process::cargo(&["metadata", "--no-deps", "--format-version", "1"])?;
+    command.arg("--manifest-path").arg(root.join("Cargo.toml"));
+    let metadata: Metadata = serde_json::from_str(&process::output(&mut command)?)
+        .context("reading the output of `cargo metadata`")?;
+    Ok(metadata.packages)
+}
