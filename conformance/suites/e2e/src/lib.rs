@@ -35,7 +35,7 @@ pub use host::{Ended, Host};
 pub use kv::{Kv, Stored};
 pub use late::late;
 pub use look::Look;
-pub use matrix::{is_full, share};
+pub use matrix::{every, is_full, rotation, share};
 pub use mirror::{Contents, Delivery, deliveries, mirror};
 pub use postgres::{Postgres, Seen};
 pub use programs::{cache, component, folder, guest, program, projects};
@@ -46,7 +46,7 @@ pub use refusal::{CANARY, SOON, refused, small_world};
 pub use search::Search;
 pub use target::{Committed, Target};
 pub use traffic::{Traffic, change};
-pub use world::{Table, World};
+pub use world::{Table, World, simulated};
 
 /// How long a test waits for anything. The machine may be busy with other work.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);

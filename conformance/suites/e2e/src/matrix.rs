@@ -5,8 +5,27 @@ pub fn is_full() -> bool {
     std::env::var_os("E2E_FULL").is_some()
 }
 
+/// Which share of the matrices runs. `cargo xtask test` derives it from the commit.
+///
+/// # Panics
+/// When `E2E_ROTATION` is not a number.
+pub fn rotation() -> usize {
+    std::env::var("E2E_ROTATION").map_or(0, |n| n.parse().expect("E2E_ROTATION is a number"))
+}
+
 /// Every third case, or all of them in a full run. The step is odd, so that cases which alternate
 /// between two variants keep both.
 pub fn share<I: IntoIterator>(cases: I) -> impl Iterator<Item = I::Item> {
-    cases.into_iter().step_by(if is_full() { 1 } else { 3 })
+    every(3, cases)
+}
+
+/// Every `step`th case, or all of them in a full run. A short matrix still runs one case.
+pub fn every<I: IntoIterator>(step: usize, cases: I) -> impl Iterator<Item = I::Item> {
+    let cases: Vec<_> = cases.into_iter().collect();
+    let step = if is_full() {
+        1
+    } else {
+        step.min(cases.len()).max(1)
+    };
+    cases.into_iter().skip(rotation() % step).step_by(step)
 }

@@ -40,6 +40,16 @@ pub struct Table {
     pub columns: Vec<String>,
 }
 
+tokio::task_local! {
+    static SIMULATED: ();
+}
+
+/// Starts a fixture with a simulated Materialize even if `MZ_TEST_URL` is set, for a test that needs
+/// [`World::control`].
+pub async fn simulated<T>(start: impl Future<Output = T>) -> T {
+    SIMULATED.scope((), start).await
+}
+
 impl World {
     /// Uses the Materialize at `MZ_TEST_URL` if that is set, otherwise a simulated one. The tests
     /// do not delete their tables, so use a real one that can be thrown away.
@@ -48,28 +58,19 @@ impl World {
     /// When a server cannot be started.
     pub async fn start() -> anyhow::Result<Self> {
         match std::env::var("MZ_TEST_URL") {
-            Ok(url) => Self::with(None, url).await,
-            Err(_) => Self::simulated(materialize_sim::Options::default()).await,
+            Ok(url) if SIMULATED.try_get().is_err() => Self::with(None, url).await,
+            _ => Self::simulated(materialize_sim::Options::default()).await,
         }
     }
 
-    /// For a test that needs the simulator's control. When the tests run against a real
-    /// Materialize, this prints a message and returns `None`.
+    /// A simulated Materialize with its control, even if `MZ_TEST_URL` is set.
     ///
     /// # Errors
     /// When a server cannot be started.
-    pub async fn controlled(why: &str) -> anyhow::Result<Option<(Self, Control)>> {
-        if std::env::var_os("MZ_TEST_URL").is_some() {
-            println!("skipped with MZ_TEST_URL: {why}");
-            return Ok(None);
-        }
+    pub async fn controlled() -> anyhow::Result<(Self, Control)> {
         let world = Self::simulated(materialize_sim::Options::default()).await?;
-        let control = world
-            .materialize
-            .as_ref()
-            .context("not simulated")?
-            .control();
-        Ok(Some((world, control)))
+        let control = world.control().context("not simulated")?;
+        Ok((world, control))
     }
 
     /// Always uses a simulated Materialize, even if `MZ_TEST_URL` is set.
@@ -171,6 +172,37 @@ impl World {
         }
         session.close().await;
         Ok(rows)
+    }
+
+    /// Waits until nothing subscribes to the table. No worker can write its later changes then.
+    ///
+    /// # Errors
+    /// When a subscription remains.
+    pub async fn unsubscribed(&self, table: &Table) -> anyhow::Result<()> {
+        let id = format!(
+            "SELECT id FROM mz_catalog.mz_objects WHERE name = '{}'",
+            table.name
+        );
+        let id = self.sql(&[&id]).await?.concat().pop().flatten();
+        let id = id.context("the table is not in the catalog")?;
+        let query = "SELECT referenced_object_ids FROM mz_internal.mz_subscriptions";
+        let started = std::time::Instant::now();
+        loop {
+            let lists = self.sql(&[query]).await?.concat();
+            let mut ids = lists
+                .iter()
+                .flatten()
+                .flat_map(|ids| ids.split(['{', ',', '}']));
+            if !ids.any(|subscribed| subscribed == id) {
+                return Ok(());
+            }
+            anyhow::ensure!(
+                started.elapsed() < crate::PATIENCE,
+                "{} is still read",
+                table.name
+            );
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
     }
 
     /// Creates a table that retains an hour of history. Its columns are given as

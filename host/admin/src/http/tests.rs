@@ -352,8 +352,12 @@ async fn an_action_goes_on_when_its_client_goes_away() {
     assert!(ask(100).await.is_err());
     // While it is carried out, this says so.
     assert_eq!(ask(10_000).await.unwrap().status(), StatusCode::CONFLICT);
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(ask(10_000).await.unwrap().status(), StatusCode::OK);
+    let mut status = StatusCode::CONFLICT;
+    while status == StatusCode::CONFLICT {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        status = ask(10_000).await.unwrap().status();
+    }
+    assert_eq!(status, StatusCode::OK);
     assert_eq!(world.notes.0.lock().unwrap().len(), 1);
 }
 

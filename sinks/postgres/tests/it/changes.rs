@@ -122,14 +122,11 @@ fn unique_values_change_places_between_two_rows_of_different_chunks() {
     }
 }
 
-/// With such a constraint, the rows cannot all give their values up at the same time.
+/// With such a constraint, the rows cannot all give their values up at the same time. Needs
+/// PostgreSQL 15.
 #[test]
 fn unique_values_change_places_even_if_only_one_row_may_have_null() {
     let mut world = World::open(people(), defaults(), "");
-    if world.query("SELECT current_setting('server_version_num')::int >= 150000") != ["t"] {
-        println!("skipped: this server has no NULLS NOT DISTINCT");
-        return;
-    }
     world.run("ALTER TABLE people ADD UNIQUE NULLS NOT DISTINCT (email)");
     world.start().unwrap();
     world.snapshot(&["0 + 1|Ada|a", "0 + 2|Bob|b"]).unwrap();

@@ -7,8 +7,6 @@ use turbopuffer_sim::{Fault, FaultRule, Match};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int NOT NULL"), ("v", "text")];
 
-const WHY: &str = "a real one is not broken on purpose";
-
 async fn check_with(world: &World, config: &str, more: &[&str]) -> Ended {
     let config = world.config_file(config).unwrap();
     let component = component().unwrap();
@@ -319,9 +317,7 @@ async fn what_is_wrong_around_it_is_found() {
 
 #[tokio::test]
 async fn what_a_checkpoint_means_for_a_run_is_told() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let config = world.config(&table).unwrap();
     let mut host = world.host_with(&config).unwrap();
@@ -420,9 +416,7 @@ async fn a_target_that_somebody_changed_is_found_without_a_change_to_write() {
 
 #[tokio::test]
 async fn missing_privileges_are_found() {
-    let Some((world, _)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, _) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     world
         .sql(&[

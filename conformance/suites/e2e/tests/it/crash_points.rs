@@ -6,8 +6,6 @@ use anyhow::Context;
 use e2e::{PATIENCE, Table, World, edited};
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
-const WHY: &str = "a real one is not broken on purpose";
-
 /// The number of rows in the table. Each request has [`ROWS_A_REQUEST`] of them.
 const ROWS: u32 = 9;
 
@@ -48,8 +46,8 @@ struct Crash {
 }
 
 impl Crash {
-    async fn new() -> Option<Self> {
-        let (world, control) = World::controlled(WHY).await.unwrap()?;
+    async fn new() -> Self {
+        let (world, control) = World::controlled().await.unwrap();
         let any = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
         let schema = format!("s_{}", any.name);
         let create = |side: &str| {
@@ -78,13 +76,13 @@ impl Crash {
             "[commit]",
             "[commit]\nmaintenance_interval = \"1s\"",
         );
-        Some(Self {
+        Self {
             world,
             control,
             table,
             schema,
             config,
-        })
+        }
     }
 
     /// Replaces the table with another one of the same name.
@@ -195,9 +193,7 @@ fn insert(table: &str, from: u32, value: &str) -> String {
 async fn every_request(stage: Stage, to: To, requests: u64) {
     let cases = (0..requests).flat_map(|request| [(request, true), (request, false)]);
     for (request, is_applied) in e2e::share(cases) {
-        let Some(crash) = Crash::new().await else {
-            return;
-        };
+        let crash = Crash::new().await;
         crash.kill_at(stage, to, request, is_applied).await;
         let committed = crash.world.target.committed().await.unwrap();
         crash.is_right_after(committed.map(|c| c.frontier)).await;

@@ -8,8 +8,6 @@ use turbopuffer_sim::{Fault, FaultRule, Match};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
-const WHY: &str = "a real one is not broken on purpose";
-
 /// Returns the configuration with these settings in `[source]`.
 fn source(config: &str, settings: &str) -> String {
     edited(config, "[source]\n", &format!("[source]\n{settings}\n"))
@@ -59,9 +57,7 @@ fn dead_letters(world: &World) -> Vec<Value> {
 
 #[tokio::test]
 async fn another_object_under_the_name_is_followed_only_on_demand() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let (table, schema) = swappable(&world, "k int, v text").await;
     let config = world.config(&table).unwrap();
     let mut host = world.host_with(&config).unwrap();
@@ -94,9 +90,7 @@ async fn another_object_under_the_name_is_followed_only_on_demand() {
 
 #[tokio::test]
 async fn a_worker_goes_over_to_what_was_swapped_in_when_the_old_object_is_dropped() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let (table, schema) = swappable(&world, "k int, v text").await;
     let config = source(&world.config(&table).unwrap(), "refollow = true");
     let mut host = world.host_with(&config).unwrap();
@@ -112,9 +106,7 @@ async fn a_worker_goes_over_to_what_was_swapped_in_when_the_old_object_is_droppe
 
 #[tokio::test]
 async fn columns_that_were_added_are_left_out_on_demand() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let (table, schema) = swappable(&world, "extra int, k int, v text").await;
     let config = source(&world.config(&table).unwrap(), "refollow = true");
     let mut host = world.host_with(&config).unwrap();
@@ -151,9 +143,7 @@ async fn columns_that_were_added_are_left_out_on_demand() {
 
 #[tokio::test]
 async fn what_changed_while_the_history_was_lost_is_skipped_on_demand() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let config = world.config(&table).unwrap();
@@ -200,9 +190,7 @@ async fn what_changed_while_the_history_was_lost_is_skipped_on_demand() {
 
 #[tokio::test]
 async fn a_batch_that_keeps_failing_becomes_dead_letters_on_demand() {
-    let Some((world, _)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, _) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let config = world.config(&table).unwrap();

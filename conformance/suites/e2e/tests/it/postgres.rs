@@ -101,12 +101,9 @@ async fn what_a_trigger_says_about_rows_is_in_no_log() {
 /// both at the same frontier.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_that_is_read_anew_stays_at_one_time_with_the_others() {
-    let postgres = Postgres::start().await.unwrap();
+    let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let world = &postgres.world;
-    let Some(control) = world.control() else {
-        println!("skipped with MZ_TEST_URL: a real one compacts when it likes");
-        return;
-    };
+    let control = world.control().unwrap();
     let (lost, kept) = (
         world.table(&COLUMNS).await.unwrap(),
         world.table(&COLUMNS).await.unwrap(),

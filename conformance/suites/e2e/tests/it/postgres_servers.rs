@@ -126,15 +126,13 @@ async fn a_server_without_a_free_connection_is_tried_again() {
 
 /// Only root can have a small disk.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_tried_again_until_there_is_space() {
+#[ignore = "mounts a file system: `cargo xtask test --only privileged`"]
+async fn privileged_a_full_disk_is_tried_again_until_there_is_space() {
     let options = Options {
         small_disk: Some(10 << 20),
         ..Options::default()
     };
-    let Ok(cluster) = Cluster::start(options).await else {
-        println!("skipped: only root can have a small disk");
-        return;
-    };
+    let cluster = Cluster::start(options).await.unwrap();
     let (postgres, table) = setting(&cluster).await;
     let owner = postgres.connect().await.unwrap();
     let create = format!(

@@ -82,10 +82,7 @@ async fn twenty_crashes_at_random_points_lose_and_invent_nothing() {
 
 #[tokio::test]
 async fn a_restart_resumes_at_the_frontier_without_the_snapshot() {
-    let why = "the statements of a real one are not seen";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let insert = |k: u32| format!("INSERT INTO {t} VALUES ({k}, 'v')");
@@ -181,10 +178,7 @@ async fn sigterm_commits_what_is_in_flight_and_ends_with_0() {
 
 #[tokio::test]
 async fn a_lost_connection_is_made_again_without_the_snapshot() {
-    let why = "the connections of a real one cannot be cut from here";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let mut host = world.host(&table).unwrap();

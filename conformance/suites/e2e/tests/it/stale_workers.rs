@@ -82,11 +82,9 @@ const CASES: [(Takeover, Answer); 9] = [
     (Takeover::IsReloading, Answer::WasLost),
 ];
 
-/// All cases in a full run, and otherwise each takeover with one kind of response.
+/// All cases in a full run, and otherwise a share that varies both the takeover and the response.
 fn cases() -> impl Iterator<Item = (Takeover, Answer)> {
-    CASES
-        .into_iter()
-        .step_by(if e2e::is_full() { 1 } else { 4 })
+    e2e::every(4, CASES)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,9 +96,7 @@ async fn whatever_a_replaced_worker_was_doing_readers_see_what_the_new_one_has_c
     }
     let mut failures = Vec::new();
     for (request, task) in REQUESTS.into_iter().zip(tasks) {
-        let Some(results) = task.await.unwrap() else {
-            return;
-        };
+        let results = task.await.unwrap();
         matrix += &format!("\n{:<14}", format!("{request:?}"));
         for (result, case) in results.iter().zip(cases()) {
             matrix += &format!(
@@ -118,20 +114,20 @@ async fn whatever_a_replaced_worker_was_doing_readers_see_what_the_new_one_has_c
 
 /// Tests one request with all combinations. The new worker of one case is the old worker of the
 /// next.
-async fn every_case(request: Request) -> Option<Vec<anyhow::Result<()>>> {
+async fn every_case(request: Request) -> Vec<anyhow::Result<()>> {
     let mut deployment = None;
     let mut results = Vec::new();
     for (takeover, answer) in cases() {
         let mut present = match deployment.take() {
             Some(present) => present,
-            None => Deployment::start().await.unwrap()?,
+            None => Deployment::start().await.unwrap(),
         };
         let result = present.replace_worker(request, answer, takeover).await;
         // After a failure, the state is unknown, so the deployment is not used again.
         deployment = result.is_ok().then_some(present);
         results.push(result);
     }
-    Some(results)
+    results
 }
 
 /// A sink with one table, which can be replaced with another one of the same name.
@@ -147,11 +143,8 @@ struct Deployment {
 }
 
 impl Deployment {
-    async fn start() -> anyhow::Result<Option<Self>> {
-        let why = "a real one has no schemas to swap at will";
-        let Some((world, control)) = World::controlled(why).await? else {
-            return Ok(None);
-        };
+    async fn start() -> anyhow::Result<Self> {
+        let (world, control) = World::controlled().await?;
         let any = world.table(&[("k", "int"), ("v", "text")]).await?;
         let schema = format!("s_{}", any.name);
         let table = Table {
@@ -180,7 +173,7 @@ impl Deployment {
             });
         let mut worker = world.host_with(&config)?;
         world.exact_look(&table, &mut worker).await?;
-        Ok(Some(Self {
+        Ok(Self {
             world,
             control,
             table,
@@ -188,7 +181,7 @@ impl Deployment {
             config,
             worker,
             changes: 0,
-        }))
+        })
     }
 
     /// Tests one case.

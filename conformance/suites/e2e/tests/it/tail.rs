@@ -10,8 +10,6 @@ use serde_json::Value;
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
-const WHY: &str = "a real one is not broken on purpose";
-
 /// A running `tail`. Reading its output blocks, so the servers need their own threads.
 struct Tail {
     child: Child,
@@ -217,9 +215,7 @@ async fn a_reader_that_has_seen_enough_ends_it_quietly() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_does_not_make_the_server_keep_rows() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = table(&world).await;
     control.set_max_buffered_bytes(Some(256 << 10));
     let mut tail = Tail::start(&world, &[&table.name, "--memory", "1MiB"]);
@@ -246,9 +242,7 @@ async fn a_slow_reader_does_not_make_the_server_keep_rows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_shown_is_told_with_the_next_step() {
-    let Some((world, control)) = World::controlled(WHY).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = table(&world).await;
     let t = &table.name;
     let old = world.now(&table).await.unwrap();

@@ -58,11 +58,7 @@ fn all_types(world: &World) -> (Table, usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_type_is_equal_in_postgresql_and_a_changed_value_is_found() {
-    let postgres = Postgres::start().await.unwrap();
-    if postgres.world.control().is_none() {
-        println!("skipped with MZ_TEST_URL: the recorded values are loaded into the simulator");
-        return;
-    }
+    let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let (table, rows) = all_types(&postgres.world);
     let component = guest("postgres").unwrap();
     let config = postgres.config(&[&table]).unwrap();

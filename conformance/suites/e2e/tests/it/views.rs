@@ -81,10 +81,7 @@ async fn crashes_at_random_points_leave_all_views_at_one_moment() {
 
 #[tokio::test]
 async fn all_snapshots_are_of_one_time_whatever_the_retention() {
-    let why = "the statements of a real one are not seen";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let tables: [Table; 3] = tables(&world).await;
     let all = tables.each_ref();
     for table in all {
@@ -106,10 +103,7 @@ async fn all_snapshots_are_of_one_time_whatever_the_retention() {
 
 #[tokio::test]
 async fn a_view_whose_history_is_gone_is_read_anew_while_the_others_resume() {
-    let why = "a real one compacts when it likes";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let tables: [Table; 2] = tables(&world).await;
     let all = tables.each_ref();
     let [lost, kept] = all.map(|table| table.name.clone());
@@ -147,10 +141,7 @@ async fn a_view_whose_history_is_gone_is_read_anew_while_the_others_resume() {
 
 #[tokio::test]
 async fn one_lost_connection_ends_the_streams_of_all_and_all_resume_at_the_cut() {
-    let why = "connections of a real one are not cut";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let tables: [Table; 2] = tables(&world).await;
     let all = tables.each_ref();
     let config = world.config_of(&all).unwrap();
@@ -173,10 +164,7 @@ async fn one_lost_connection_ends_the_streams_of_all_and_all_resume_at_the_cut()
 
 #[tokio::test]
 async fn a_view_with_times_of_its_own_is_refused_beside_others() {
-    let why = "a real one has no such source here";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let tables: [Table; 2] = tables(&world).await;
     control.set_own_timeline(&tables[1].name).unwrap();
     let config = world.config_of(&tables.each_ref()).unwrap();

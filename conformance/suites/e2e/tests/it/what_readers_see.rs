@@ -169,10 +169,7 @@ async fn while_a_batch_is_written_readers_can_see_some_of_its_rows_and_not_other
 
 #[tokio::test]
 async fn a_row_that_is_rejected_right_at_the_frontier_is_newer_like_any_other_change() {
-    let why = "a real one chooses the timestamps itself";
-    let Some((world, control)) = World::controlled(why).await.unwrap() else {
-        return;
-    };
+    let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let config = edited(

@@ -95,7 +95,7 @@ async fn a_paused_sink_writes_nothing_and_goes_on_from_its_last_commit() {
     is(folder, "e2e", "paused").await;
     let before = kv.stored().unwrap().unwrap();
     insert(2).await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    kv.world.unsubscribed(&table).await.unwrap();
     let after = kv.stored().unwrap().unwrap();
     assert_eq!(after.frontier, before.frontier);
     command(folder, "restart e2e")
@@ -159,7 +159,7 @@ async fn a_pause_outlasts_the_process() {
     // Its files can change meanwhile.
     directory.describe(0, "commit.interval = '1ms'").unwrap();
     directory.insert(0, 1).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    crate::serve::reloaded(&directory, &mut host).await;
     is(folder, "s0", "paused").await;
     command(folder, "resume acme/s0").await.assert_clean();
     directory.caught_up(0, &mut host).await.unwrap();
@@ -299,10 +299,15 @@ async fn a_pause_holds_in_all_processes_with_the_sink() {
     assert_eq!(standby["stuck"], Value::Null, "{standby}");
     command(folder, "pause acme/s0").await.assert_clean();
     is(folder, "s0", "paused").await;
-    let (_, _, kv) = &directory.sinks[0];
+    let listed = command(folder, "sinks --json").await.assert_clean();
+    let paused = listed
+        .lines()
+        .filter(|line| line.contains(r#""state":"paused""#));
+    assert_eq!(paused.count(), 2, "{listed}");
+    let (_, table, kv) = &directory.sinks[0];
     let before = kv.stored().unwrap().unwrap().frontier;
     directory.insert(0, 2).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    kv.world.unsubscribed(table).await.unwrap();
     assert_eq!(kv.stored().unwrap().unwrap().frontier, before);
     command(folder, "resume acme/s0").await.assert_clean();
     directory.caught_up(0, &mut second).await.unwrap();

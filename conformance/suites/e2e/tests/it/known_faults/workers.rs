@@ -192,10 +192,8 @@ async fn what_succeeds_at_once_is_sent_once_and_one_bad_row_costs_only_itself() 
 
 #[tokio::test]
 async fn an_error_that_nobody_has_seen_is_tried_again_and_ends_nothing() {
-    let (world, table, config) = small_world().await.unwrap();
-    let Some(control) = world.control() else {
-        return;
-    };
+    let (world, table, config) = e2e::simulated(small_world()).await.unwrap();
+    let control = world.control().unwrap();
     let mut host = world.host_with(&config).unwrap();
     let before = world.caught_up(&table, &mut host).await.unwrap();
     let failure = Failure::new("XX999", "the flux has left the capacitor");
@@ -209,10 +207,8 @@ async fn an_error_that_nobody_has_seen_is_tried_again_and_ends_nothing() {
 
 #[tokio::test]
 async fn a_target_that_stands_still_does_not_make_the_server_cut_off_a_slow_client() {
-    let (world, table, config) = small_world().await.unwrap();
-    let Some(control) = world.control() else {
-        return;
-    };
+    let (world, table, config) = e2e::simulated(small_world()).await.unwrap();
+    let control = world.control().unwrap();
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
     control.set_max_buffered_bytes(Some(1 << 20));

@@ -205,16 +205,14 @@ async fn settings_under_which_keys_could_collide_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_above_the_limit_is_a_dead_letter_and_a_miss() {
-    let redis = Redis::start().await.unwrap();
+    let redis = e2e::simulated(Redis::start()).await.unwrap();
     let table = filled(&redis, 2).await;
     let mut host = redis.spawn("run", &redis.config(&[&table])).unwrap();
     redis.caught_up(&table, &mut host).await.unwrap();
     let bytes = if e2e::is_full() { 100_000_000 } else { 5 << 20 };
     let row = |value: String| vec![Some("1".into()), Some(value)];
     let changes = vec![(row("v1".into()), -1), (row("x".repeat(bytes)), 1)];
-    let Some(control) = redis.world.control() else {
-        return println!("skipped with MZ_TEST_URL: it needs the simulator's control");
-    };
+    let control = redis.world.control().unwrap();
     control.apply(&table.name, changes).unwrap();
     logged(&mut host, "row-too-large").await;
     redis.committed(&table, &mut host).await.unwrap();

@@ -32,12 +32,9 @@ const ARRAYS: [(&str, u32); 11] = [
     ("jsonb", 3807),
 ];
 
-/// A table of random rows whose key is a zero or a double that needs all its digits. `None` with a real server.
-fn table(world: &World) -> Option<Table> {
-    let Some(control) = world.control() else {
-        println!("skipped with MZ_TEST_URL: the values are loaded into the simulator");
-        return None;
-    };
+/// A table of random rows whose key is a zero or a double that needs all its digits.
+fn table(world: &World) -> Table {
+    let control = world.control().unwrap();
     let seed = std::env::var_os("E2E_SEED");
     let mut random = seed.map_or(Random::seeded(1), |_| Random::new());
     let mut columns = recorded().0;
@@ -63,7 +60,7 @@ fn table(world: &World) -> Option<Table> {
         .create_table(&table.name, columns, Some(3_600_000))
         .unwrap();
     control.apply(&table.name, rows).unwrap();
-    Some(table)
+    table
 }
 
 /// Waits for the snapshot, which has all rows, and compares the target.
@@ -93,41 +90,37 @@ async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_reads_back_what_it_has_written() {
-    let postgres = Postgres::start().await.unwrap();
-    if let Some(table) = table(&postgres.world) {
-        let host = postgres.host(&[&table]).unwrap();
-        // A primary key cannot hold both zeros.
-        assert_equal(&postgres.world, &guest("postgres").unwrap(), host, 1).await;
-    }
+    let postgres = e2e::simulated(Postgres::start()).await.unwrap();
+    let table = table(&postgres.world);
+    let host = postgres.host(&[&table]).unwrap();
+    // A primary key cannot hold both zeros.
+    assert_equal(&postgres.world, &guest("postgres").unwrap(), host, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn turbopuffer_reads_back_what_it_has_written() {
-    let world = World::start().await.unwrap();
-    if let Some(table) = table(&world) {
-        let host = world.host(&table).unwrap();
-        assert_equal(&world, &guest("turbopuffer").unwrap(), host, 0).await;
-    }
+    let world = e2e::simulated(World::start()).await.unwrap();
+    let table = table(&world);
+    let host = world.host(&table).unwrap();
+    assert_equal(&world, &guest("turbopuffer").unwrap(), host, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn opensearch_reads_back_what_it_has_written() {
-    let search = Search::emulated().await.unwrap();
-    if let Some(table) = table(&search.world) {
-        let host = search.host(&table).unwrap();
-        assert_equal(&search.world, search.component(), host, 0).await;
-    }
+    let search = e2e::simulated(Search::emulated()).await.unwrap();
+    let table = table(&search.world);
+    let host = search.host(&table).unwrap();
+    assert_equal(&search.world, search.component(), host, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_reads_back_what_it_has_written() {
     for format in ["json", "hash"] {
-        let redis = Redis::start().await.unwrap();
-        if let Some(table) = table(&redis.world) {
-            let format = format!("[sink]\nviews.types.format = '{format}'\n");
-            let config = edited(&redis.config(&[&table]), "[sink]\n", &format);
-            let host = redis.spawn("run", &config).unwrap();
-            assert_equal(&redis.world, Path::new("builtin:redis"), host, 0).await;
-        }
+        let redis = e2e::simulated(Redis::start()).await.unwrap();
+        let table = table(&redis.world);
+        let format = format!("[sink]\nviews.types.format = '{format}'\n");
+        let config = edited(&redis.config(&[&table]), "[sink]\n", &format);
+        let host = redis.spawn("run", &config).unwrap();
+        assert_equal(&redis.world, Path::new("builtin:redis"), host, 0).await;
     }
 }

@@ -217,7 +217,7 @@ async fn as_superuser(sink: &Deployed, sql: &str) {
 async fn play_all(kind: Kind, own: &'static [&'static [Action]]) {
     let shared = HOST
         .iter()
-        .zip(BUILT_IN.iter().cycle())
+        .zip(BUILT_IN.iter().cycle().skip(e2e::rotation()))
         .filter(|(_, turn)| e2e::is_full() || **turn == kind);
     let (tasks, mut failed) = (tokio::task::LocalSet::new(), Vec::new());
     for actions in shared.map(|(actions, _)| actions).chain(e2e::share(own)) {

@@ -64,7 +64,8 @@ async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
     says(&mut host, "sink=acme/s0").await;
     says(&mut host, "because of what the operator grants now").await;
     touching.abort();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let (_, table, kv) = &directory.sinks[0];
+    kv.world.unsubscribed(table).await.unwrap();
     let frontier = || {
         let stored = directory.sinks[0].2.stored().unwrap();
         stored.map(|stored| stored.frontier)
@@ -89,7 +90,7 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     directory
         .write(file, &format!("{text}\n# no change"))
         .unwrap();
-    tokio::time::sleep(Duration::from_millis(800)).await;
+    super::reloaded(&directory, &mut host).await;
     directory.insert(0, 2).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     assert!(!host.output().contains("grants now"), "{}", host.output());

@@ -20,6 +20,12 @@ async fn says(host: &mut Host, text: &str) {
     }
 }
 
+/// Waits until the process has read all earlier changes to the directory, by adding an invalid file.
+pub(crate) async fn reloaded(directory: &Directory, host: &mut Host) {
+    directory.write("sinks/other/marker.toml", "=").unwrap();
+    says(host, "marker.toml").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn all_sinks_go_on_after_the_process_was_killed() {
     let directory = Directory::new(5).await.unwrap();
@@ -138,12 +144,17 @@ async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others()
         let stored = directory.sinks.iter().map(|(.., kv)| kv.stored().unwrap());
         stored.map(|stored| stored.unwrap().frontier).collect()
     };
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let unsubscribed = async || {
+        for (_, table, kv) in &directory.sinks {
+            kv.world.unsubscribed(table).await.unwrap();
+        }
+    };
+    unsubscribed().await;
     let before = frontiers();
     for sink in 0..4 {
         directory.insert(sink, 2).await.unwrap();
     }
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    unsubscribed().await;
     assert_eq!(frontiers(), before, "nothing is written any more");
 
     directory.write(file, &granted).unwrap();
