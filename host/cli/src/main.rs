@@ -39,16 +39,17 @@ enum Command {
     Demo(commands::demo::Arguments),
     /// Write a configuration for a built-in sink, show the privileges it needs, and check it.
     ///
-    /// Missing arguments are prompted for only on a terminal.
+    /// On a terminal, it prompts for missing arguments.
     Init(commands::init::Arguments),
     /// Read an object from Materialize and write its changes with a sink component.
     Run(commands::run::Arguments),
-    /// Run the sinks of many tenants, each on its own, as a directory describes them.
+    /// Run the sinks of many tenants, isolated from each other, from a configuration directory.
     Serve(commands::serve::Arguments),
-    /// Show which sinks the directory of `serve` describes. Also shows where their settings come
-    /// from, and what would change with other files.
+    /// Show the sinks in a `serve` configuration directory. Also shows where their settings come
+    /// from, and previews changes to the files.
     Plan(commands::plan::Arguments),
-    /// Put the files of a plan into the directory of `serve`, unless it has changed since.
+    /// Apply a saved plan to the `serve` configuration directory, unless the directory has changed
+    /// since.
     Apply(commands::apply::Arguments),
     /// Upload a sink to a running `serve`. It is rolled back if it fails to start.
     ///
@@ -56,75 +57,79 @@ enum Command {
     Deploy(commands::remote::DeployArguments),
     /// Remove a sink from a running `serve`. Its target, checkpoint and dead letters are kept.
     Remove(commands::remote::RemoveArguments),
-    /// Check everything that can be known before a run, and say how to fix what is wrong.
+    /// Run preflight checks, and explain how to fix any problems.
     ///
-    /// This opens the sink, as a run does. When it is opened, a sink may create what it needs in
-    /// the target; the turbopuffer sink creates nothing. The check changes nothing else.
+    /// This opens the sink, as a run does. On opening, a sink may create what it needs in the
+    /// target; the turbopuffer sink creates nothing. The check makes no other changes.
     Check(commands::check::Arguments),
-    /// Show what a sink component is and what it asks for. With a configuration, also shows what is granted.
+    /// Show a sink component's metadata and the permissions it requests. With a configuration, also
+    /// shows what is granted.
     Inspect(commands::inspect::Arguments),
-    /// Show the changes of a query or an object as JSON lines. Each line is one batch of closed
-    /// changes.
+    /// Stream the changes of a query or an object as JSON lines. Each line is one batch of changes
+    /// with complete timestamps.
     Tail(commands::tail::Arguments),
-    /// List the running sinks: their state, how far they are behind, and what is wrong.
+    /// List the running sinks with their state, lag and errors.
     Sinks(commands::remote::ListArguments),
-    /// Pause a running sink. It stops after its write in flight.
+    /// Pause a running sink. It stops after any write in flight.
     Pause(commands::remote::ActArguments),
     /// Resume a paused sink from its last commit.
     Resume(commands::remote::ActArguments),
-    /// Start a sink of a running process again, also one that has failed.
+    /// Restart a sink in a running process, including a sink that has failed.
     Restart(commands::remote::ActArguments),
     /// Show the log of a running process, or of one of its sinks.
     Logs(commands::remote::LogsArguments),
-    /// Compare the target with its views, and show what differs. The sink can keep running.
+    /// Compare the target with its views, and show the differences. The sink can keep running.
     ///
-    /// The exit code is 0 if the target is right, and 1 if something differs.
+    /// The exit code is 0 if the target matches, and 1 if it differs.
     Verify(commands::verify::Arguments),
-    /// Show how far a sink has got, how far it is behind, and how long it could be stopped. It need
-    /// not run.
+    /// Show a sink's progress, its lag, and how long it could be stopped and still resume. The sink
+    /// does not have to be running.
     Status(commands::operate::StatusArguments),
-    /// Read objects again, and replace their rows in the target. Readers see the old rows until then.
+    /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
+    /// rows until it completes.
     Resnapshot(commands::operate::ResnapshotArguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::CheckpointArguments),
-    /// Decommission a sink. Removes what it has put into its target, its checkpoint and its dead
-    /// letters. A worker that still runs stops.
+    /// Decommission a sink. Removes its data from the target, its checkpoint and its dead letters.
+    /// A running worker stops.
     Retire(commands::operate::RetireArguments),
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
     Dlq(commands::dlq::Arguments),
-    /// Create the project of a new sink: source, test, configuration and SDK.
+    /// Create a new sink project: source, test, configuration and SDK.
     New(commands::new::Arguments),
-    /// Build the component of a sink's project, with the tools of its language.
+    /// Build a sink project into a component, using its language's toolchain.
     Build(commands::build::Arguments),
-    /// Test a sink: play many scenarios with faults at each of its calls, and compare its target.
+    /// Test a sink: run scenarios with faults injected at each of its calls, and verify the target.
     ///
-    /// Nothing else is needed if the target is an emulator. The exit code is 0 if the sink keeps its
-    /// contract, and 1 if it does not.
+    /// No servers are needed if the target is an emulator. The exit code is 0 if the sink honors
+    /// its contract, and 1 if it does not.
     Test(commands::test::Arguments),
-    /// Run a sink on a simulated Materialize in which you type SQL.
+    /// Run a sink against a simulated Materialize with an interactive SQL prompt.
     ///
-    /// By default it writes to the REAL target of the configuration, under a sink id and view names of
-    /// its own, and removes its data at the end if the sink can. `--target` or `test.emulate` replaces
-    /// HTTP servers with an emulator; PostgreSQL connections are always real.
+    /// By default it writes to the REAL target of the configuration, under a separate sink id and
+    /// view names, and removes its data on exit if the sink supports that. `--target` or
+    /// `test.emulate` replaces HTTP servers with an emulator; PostgreSQL connections are always
+    /// real.
     Dev(commands::dev::Arguments),
-    /// Record the changes of an object into a file, which `test` can play. The values are replaced by
-    /// others of the same form.
+    /// Record an object's changes to a file that `test` can replay. Values are replaced with
+    /// pseudonyms of the same format.
     Record(commands::record::Arguments),
     /// Print a configuration file with every setting, its default and its meaning.
     ExampleConfig(commands::example_config::Arguments),
-    /// Print a script that completes the arguments of this program in a shell.
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
     /// Print the manual page: `mz-wasm-sink man | man -l -`.
     Man,
-    /// Compile the component on standard input: the other commands start this, with limits.
+    /// Compile the component on standard input. Other commands run this as a subprocess with
+    /// resource limits.
     #[command(hide = true)]
     Compile {
-        /// Bytes of memory that it may use.
+        /// The memory limit in bytes.
         memory: u64,
-        /// Seconds of CPU time that it may use.
+        /// The CPU time limit in seconds.
         seconds: u64,
     },
 }

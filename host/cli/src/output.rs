@@ -24,8 +24,8 @@ fn write(mut out: impl Write, text: &str) -> Result<(), Failure> {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::failed(
             "output",
             format!(
-                "cannot write to standard output: {error}; check the file or device that it goes \
-                 to"
+                "cannot write to standard output: {error}; check the file or device that it is \
+                 redirected to"
             ),
         )),
         _ => Ok(()),

@@ -45,7 +45,7 @@ pub fn watch(stop_within: Duration) -> Result<watch::Receiver<bool>, Failure> {
         ask.send_replace(true);
         tokio::task::spawn_blocking(|| {
             tracing::info!(
-                "stopping after the write in flight; send the signal again to stop at once"
+                "stopping after the write in flight; send the signal again to stop immediately"
             );
         });
         let second = tokio::time::timeout(stop_within.saturating_add(GRACE), next()).await;

@@ -18,10 +18,10 @@ use crate::traces;
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For log collectors.
+    /// JSON lines, for log collectors.
     Json,
 }
 

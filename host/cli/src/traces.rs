@@ -48,8 +48,7 @@ mod exported {
             Ok(provider) => provider,
             Err(error) => {
                 // The log begins after this.
-                let text =
-                    format!("traces cannot be exported: {error}; check OTEL_EXPORTER_OTLP_*");
+                let text = format!("cannot export traces: {error}; check OTEL_EXPORTER_OTLP_*");
                 drop(crate::output::tell(&text));
                 return None;
             }

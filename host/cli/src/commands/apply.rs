@@ -12,7 +12,7 @@ use crate::output;
 /// Arguments of `apply`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The file that `plan --out` has written.
+    /// The plan file written by `plan --out`.
     plan: PathBuf,
 }
 

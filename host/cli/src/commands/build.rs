@@ -12,10 +12,10 @@ use crate::output::{self, one_line};
 /// Arguments of `build`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The folder of the sink's project.
+    /// The sink's project directory.
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// The component to write; by default the name of the project with `.wasm`, in its folder.
+    /// The output file. Default: PROJECT_NAME.wasm in the project directory.
     #[arg(long, short)]
     out: Option<PathBuf>,
 }
@@ -29,7 +29,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let folder = folder.unwrap_or_else(|_| arguments.folder.clone());
     // The tools can be silent for half a minute. The build continues if this cannot be shown.
     let _ = output::tell(&format!(
-        "building the sink in {} (the first time can take some minutes)",
+        "building the sink in {} (the first build can take a few minutes)",
         folder.display()
     ));
     let built = mz_sink_project::build(&arguments.folder, arguments.out.as_deref())

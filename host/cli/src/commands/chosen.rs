@@ -58,13 +58,14 @@ pub struct NamedSink {
 /// Where to look for a sink.
 #[derive(Clone, clap::Args)]
 pub struct Scope {
-    /// The configuration; by default `mz-wasm-sink.toml` beside the component, or in the working directory.
+    /// The configuration file. Default: `mz-wasm-sink.toml` next to the component, or in the
+    /// working directory.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Look for the sink in this directory of `serve`.
+    /// Look up the sink in this `serve` configuration directory.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "config")]
     config_dir: Option<PathBuf>,
-    /// The name of the sink, instead of the argument.
+    /// The sink name, as an alternative to the positional argument.
     #[arg(long, value_name = "TENANT/NAME", conflicts_with = "config")]
     sink: Option<String>,
 }
@@ -90,7 +91,7 @@ impl Scope {
         endpoints: &Endpoints,
     ) -> Result<LocatedSink, Failure> {
         if endpoints.is_given() && !self.is_empty() {
-            let text = "--from describes a sink of its own; remove --config-dir and --sink";
+            let text = "--from cannot be combined with --config-dir or --sink; remove them";
             return Err(Failure::usage("arguments", text));
         }
         match endpoints.derive(argument)? {
@@ -111,7 +112,7 @@ impl Scope {
             (None, Some(_), Some(name)) => locate::by_name(&name.to_string(), directory),
             (None, Some(_), None) => Err(Failure::usage(
                 "arguments",
-                "--config-dir needs a sink; add --sink TENANT/NAME",
+                "--config-dir requires a sink; add --sink TENANT/NAME",
             )),
         }
     }

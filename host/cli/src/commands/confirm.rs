@@ -15,7 +15,7 @@ pub fn confirm(question: &str, is_sure: bool) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(
             "arguments",
-            "standard input is not a terminal, so this cannot ask for confirmation; use --yes to \
+            "cannot ask for confirmation because standard input is not a terminal; use --yes to \
              continue",
         ));
     }

@@ -15,7 +15,7 @@ const CLEAN_UP: Duration = Duration::from_secs(10);
 /// Arguments of `demo`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Grow the stream to at least this many rows.
+    /// Extend the stream to at least this many rows.
     #[arg(long)]
     rows: Option<u64>,
     /// Print the result as one JSON object.

@@ -33,16 +33,17 @@ const RECHECK: Duration = Duration::from_secs(1);
 /// Arguments of `dev`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The sink component, or the folder of a sink's project, which is built first.
+    /// The sink component, or a project directory, which is built first.
     #[arg(default_value = ".")]
     sink: PathBuf,
-    /// The configuration of the sink; by default `mz-wasm-sink.toml` beside it.
+    /// The sink's configuration file. Default: `mz-wasm-sink.toml` next to the sink.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Write to a server in memory in place of all that is granted.
+    /// Write to an in-memory emulator instead of the granted servers.
     #[arg(long, value_name = "NAME", value_parser = emulated::argument())]
     target: Option<Emulator>,
-    /// Do not ask before sending events to a real server. It only asks on a terminal.
+    /// Skip the confirmation before sending events to a real server. The prompt only appears on a
+    /// terminal.
     #[arg(long, short)]
     yes: bool,
 }
@@ -66,7 +67,7 @@ async fn interact(
     let on_failure = |error: Failure| {
         // There is no other place to report it.
         let _ = output::tell(&format!(
-            "the sink has ended: {} ({})",
+            "the sink stopped: {} ({})",
             error.text(),
             error.code()
         ));
@@ -75,7 +76,7 @@ async fn interact(
     output::print(&greeting(session.config(), &session.targets()?))?;
     // A script's standard input holds its statements, and it has chosen its configuration.
     let is_sure = is_sure || !std::io::stdin().is_terminal();
-    let question = "send the rows that you invent to the REAL server? This cannot be undone.";
+    let question = "send your test rows to the REAL server? This cannot be undone.";
     if session.sends_real_events() && !confirm(question, is_sure)? {
         return output::print("nothing was sent\n");
     }
@@ -85,7 +86,7 @@ async fn interact(
         _ = interrupted.changed() => Ok(()),
     };
     if !session.finish().await? {
-        output::print("What this session has written is still in the target.\n")?;
+        output::print("The data written by this session remains in the target.\n")?;
     }
     result?;
     output::print(&session.emulated_rows())
@@ -129,9 +130,9 @@ fn greeting(config: &Config, targets: &str) -> String {
     let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
     let name = objects[0].rsplit('.').next().unwrap_or_default();
     format!(
-        "A simulated Materialize listens on {}\n{}The sink reads {}. Type SQL, such as\n  \
-         CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  \
-         INSERT INTO {name} VALUES (1, 'tea');\nand `rows;` for what is in the target.\n",
+        "A simulated Materialize is listening on {}\n{}The sink reads {}. Type SQL, such as\n  \
+         CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  INSERT INTO \
+         {name} VALUES (1, 'tea');\nand `rows;` to show the target's contents.\n",
         config.materialize.url,
         targets,
         objects.join(", "),

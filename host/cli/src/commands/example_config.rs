@@ -11,7 +11,8 @@ use crate::output;
 /// Arguments of `example-config`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Show the settings of this sink instead of the host's: a built-in sink, a .wasm file or an oci:// image.
+    /// Show this sink's settings instead of the host's: a built-in sink, a .wasm file or an oci://
+    /// image.
     #[arg(value_parser = component::argument())]
     sink: Option<ComponentPlace>,
 }

@@ -22,13 +22,13 @@ pub struct Arguments {
     /// The built-in sink.
     #[arg(value_parser = builtin())]
     sink: &'static Builtin,
-    /// The table, source or materialized view, in the Materialize at MATERIALIZE_URL.
+    /// The table, source or materialized view to read from MATERIALIZE_URL.
     #[arg(long, value_name = "OBJECT")]
     from: Option<String>,
     /// The target: a URL, or a turbopuffer region. A password in it is not written to the file.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
-    /// The key columns, separated by commas. Default: the key that Materialize has proved.
+    /// The key columns, separated by commas. Default: the key that Materialize has proved unique.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     key: Vec<String>,
     /// The file to write.
@@ -53,7 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (sink, path) = (arguments.sink, &arguments.config);
     if path.exists() && !arguments.force {
         let text = format!(
-            "{} exists; pass --force to replace it, or --config with another name",
+            "{} already exists; pass --force to overwrite it, or --config to choose another path",
             path.display()
         );
         return Err(Failure::usage("arguments", text));
@@ -96,8 +96,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         path.display()
     );
     if to.is_none() {
-        report +=
-            &format!("The target {target} is a default and is not contacted; --to sets another.\n");
+        report += &format!(
+            "The target {target} is a default and is not contacted; use --to to set another.\n"
+        );
     }
     if let Some((variable, _)) = &scaffold.preset.credential {
         report +=
@@ -139,7 +140,7 @@ fn key(arguments: &Arguments, source: &SourceObject) -> Result<Vec<String>, Fail
         return Ok(arguments.key.clone());
     }
     let question = format!(
-        "Key columns (of {}):",
+        "Key columns (from {}):",
         one_line(&source.columns().join(", "))
     );
     let response = prompt(&question)?.unwrap_or_default();

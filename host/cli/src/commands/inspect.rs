@@ -97,8 +97,8 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
         .map(|import| {
             let name = import.split(['/', '@']).nth(1).unwrap_or(import);
             let allows = match name {
-                "changes" => "pull the rows of a batch",
-                "log" => "write log lines, limited",
+                "changes" => "read the rows of a batch",
+                "log" => "write log lines (rate-limited)",
                 "clock" => "read the time",
                 "random" => "get random bytes",
                 _ => CAPABILITIES.describe(import).unwrap_or("unknown"),

@@ -12,9 +12,9 @@ use crate::output::{self, one_line};
 /// Arguments of `new`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The folder to create; its last part is the name of the sink.
+    /// The directory to create. Its last component is the sink's name.
     name: PathBuf,
-    /// The language to write it in.
+    /// The language of the new sink.
     #[arg(long, value_parser = languages())]
     lang: Language,
 }
@@ -33,7 +33,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         .map_err(|error| Failure::usage("project", error))?;
     let next: Vec<_> = created.next.iter().map(|line| one_line(line)).collect();
     output::print(&format!(
-        "{} is a sink in {}. Next:\n\n  {}\n",
+        "Created {}, a sink in {}. Next steps:\n\n  {}\n",
         created.name,
         arguments.lang,
         next.join("\n  ")

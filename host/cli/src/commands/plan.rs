@@ -15,19 +15,19 @@ use crate::output::{self, one_line};
 /// Arguments of `plan`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The directory that `serve` reads, with `tenants`, `sinks` and perhaps `serve.toml`.
+    /// The `serve` configuration directory, with `tenants`, `sinks` and optionally `serve.toml`.
     #[arg(long)]
     config_dir: PathBuf,
-    /// Show what would change if the files of this directory were there.
+    /// Show what would change if this directory's files were applied.
     #[arg(long, value_name = "DIRECTORY")]
     from: Option<PathBuf>,
-    /// Write the plan into a file for `apply`.
+    /// Write the plan to a file for `apply`.
     #[arg(long, value_name = "FILE", requires = "from")]
     out: Option<PathBuf>,
     /// Show all settings of this sink, and where each comes from.
     #[arg(long, value_name = "TENANT/NAME", conflicts_with_all = ["from", "json"])]
     explain: Option<String>,
-    /// Print one JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
@@ -80,7 +80,7 @@ fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
                 })
                 .to_string(),
                 false => {
-                    let off = if sink.enabled { "" } else { " (switched off)" };
+                    let off = if sink.enabled { "" } else { " (disabled)" };
                     one_line(&format!(
                         "{name}: {} with {component}{off}",
                         objects.join(", ")
@@ -120,7 +120,7 @@ fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Fail
     }
     if !arguments.json {
         if comparison.plan.needs_restart() {
-            text.push_str("~ serve.toml: start `serve` again afterwards\n");
+            text.push_str("~ serve.toml: restart `serve` afterwards\n");
         }
         text.push_str(&summary(&comparison));
     }
@@ -150,10 +150,10 @@ fn finish(arguments: &Arguments, mut text: String, mistakes: &[String]) -> Resul
     output::print(&text)?;
     match mistakes.len() {
         0 => Ok(()),
-        1 => Err(Failure::failed("config", "there is 1 error; see above")),
+        1 => Err(Failure::failed("config", "found 1 error; see above")),
         n => Err(Failure::failed(
             "config",
-            format!("there are {n} errors; see above"),
+            format!("found {n} errors; see above"),
         )),
     }
 }

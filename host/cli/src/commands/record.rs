@@ -23,17 +23,17 @@ pub struct Arguments {
     /// The columns that identify a row, separated by commas.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', required = true)]
     key: Vec<String>,
-    /// The file to write; `mz-wasm-sink test --stream FILE` plays it.
+    /// The output file. Replay it with `mz-wasm-sink test --stream FILE`.
     #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
     /// How long to record after the snapshot.
     #[arg(long = "for", value_name = "DURATION", default_value = "1min", value_parser = mz_sink_config::parse_duration)]
     duration: Duration,
-    /// Keep the values. By default, each is replaced by another one of the same form.
+    /// Keep the real values. By default, each is replaced with a pseudonym of the same format.
     #[arg(long)]
     plain: bool,
-    /// The environment variable with the key of these replacements. With the same key, the same value
-    /// always becomes the same other one. By default, the key is random and forgotten.
+    /// The environment variable that holds the pseudonymization key. With the same key, a value
+    /// always maps to the same pseudonym. Default: a random key that is not stored.
     #[arg(long, value_name = "NAME", conflicts_with = "plain")]
     mask_key_env: Option<String>,
 }
@@ -60,7 +60,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         arguments.object,
         arguments.out.display(),
         match mask {
-            Some(_) => ", with other values of the same form",
+            Some(_) => ", with pseudonymized values",
             None => "",
         }
     ))
@@ -77,7 +77,7 @@ fn mask(arguments: &Arguments) -> Result<Option<Mask>, Failure> {
     };
     let key = std::env::var(name).unwrap_or_default();
     if key.is_empty() {
-        let text = format!("the environment variable {name} is not set, or empty");
+        let text = format!("the environment variable {name} is unset or empty");
         return Err(Failure::usage("arguments", text));
     }
     Ok(Some(Mask::new(key.as_bytes())))

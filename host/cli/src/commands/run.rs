@@ -19,19 +19,20 @@ use crate::{output, signals};
 /// Arguments of `run`.
 #[derive(Args)]
 pub struct Arguments {
-    /// A built-in sink, a .wasm file, oci://REGISTRY/NAME@sha256:DIGEST, or a .toml file. Default: the
-    /// component that the configuration names.
+    /// A built-in sink, a .wasm file, oci://REGISTRY/NAME@sha256:DIGEST, or a .toml file. Default:
+    /// the component named in the configuration.
     #[arg(value_name = "SINK", value_parser = component::argument())]
     component: Option<ComponentPlace>,
-    /// The configuration; by default `mz-wasm-sink.toml` beside the component, or in the working directory.
+    /// The configuration file. Default: `mz-wasm-sink.toml` next to the component, or in the
+    /// working directory.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     endpoints: Endpoints,
-    /// How to show progress, on standard error.
+    /// How to report progress on standard error.
     #[arg(long, value_enum, default_value_t)]
     progress: Style,
-    /// The format of log lines. RUST_LOG sets what is logged.
+    /// The log format. RUST_LOG sets the log level.
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
 }

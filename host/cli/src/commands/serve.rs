@@ -20,8 +20,8 @@ use crate::telemetry::{self, LogFormat};
 /// Arguments of `serve`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The directory with `tenants`, `sinks` and perhaps `serve.toml`. With --kubernetes, only
-    /// `serve.toml` is read.
+    /// The configuration directory, with `tenants`, `sinks` and optionally `serve.toml`. With
+    /// --kubernetes, only `serve.toml` is read.
     #[arg(long, required_unless_present = "kubernetes")]
     config_dir: Option<PathBuf>,
     /// Run the `Sink` resources of a Kubernetes cluster, sharing them with the other pods. Connects
@@ -31,17 +31,18 @@ pub struct Arguments {
     /// With --kubernetes: the name of this pod and of its Lease.
     #[arg(long, value_name = "NAME", requires = "kubernetes")]
     pod_name: Option<String>,
-    /// With --kubernetes: how long a pod may be silent before others take over its sinks. Default: 15s.
+    /// With --kubernetes: how long a pod may go without renewing its Lease before others take over
+    /// its sinks. Default: 15s.
     #[arg(long, value_name = "DURATION", requires = "kubernetes", value_parser = lease_duration)]
     lease_duration: Option<Duration>,
-    /// Run only a part of the sinks: `0/3`, `1/3` and `2/3` together run all of them.
+    /// Run only one shard of the sinks: `0/3`, `1/3` and `2/3` together run all of them.
     #[arg(long, value_name = "I/N", default_value_t)]
     shard: Shard,
-    /// Listen here for operators, in place of `admin.listen` in serve.toml. Processes on one machine need
-    /// different ports.
+    /// The address of the admin API, overriding `admin.listen` in serve.toml. Processes on the same
+    /// machine need different ports.
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
-    /// The format of log lines. RUST_LOG sets what is logged.
+    /// The log format. RUST_LOG sets the log level.
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
 }
@@ -49,7 +50,7 @@ pub struct Arguments {
 fn lease_duration(text: &str) -> Result<Duration, &'static str> {
     let duration = mz_sink_config::parse_duration(text)?;
     if duration.subsec_nanos() != 0 || !(4..=600).contains(&duration.as_secs()) {
-        return Err("must be whole seconds, from 4s to 10min");
+        return Err("must be a whole number of seconds from 4s to 10min");
     }
     Ok(duration)
 }
@@ -104,7 +105,7 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
     let reload = source.reload_trigger();
     tokio::spawn(async move {
         while hangup.recv().await.is_some() {
-            tracing::info!("reading the directory again");
+            tracing::info!("reloading the configuration directory");
             reload.notify_one();
         }
     });

@@ -53,7 +53,7 @@ pub fn list(schema: &Value) -> String {
     }
     match settings.len() {
         0 => text + "  none\n",
-        MOST => text + "  and maybe more: `--json` shows the schema\n",
+        MOST => text + "  and possibly more: `--json` shows the full schema\n",
         _ => text,
     }
 }

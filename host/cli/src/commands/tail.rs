@@ -25,8 +25,8 @@ use crate::telemetry::{self, LogFormat};
 #[derive(Args)]
 pub struct Arguments {
     /// A query, such as "SELECT * FROM orders WHERE total > 100", or the name of a table, source,
-    /// view or materialized view. The values of a query are texts, as Materialize writes them;
-    /// those of an object have their types.
+    /// view or materialized view. Values from a query are printed as strings in Materialize's text
+    /// format; values from an object are typed.
     #[arg(value_name = "QUERY | OBJECT")]
     of: String,
     #[command(flatten)]
@@ -35,25 +35,25 @@ pub struct Arguments {
     /// key, instead of added and removed rows.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     key: Vec<String>,
-    /// Leave out the rows that exist already.
+    /// Skip the initial snapshot of existing rows.
     #[arg(long)]
     no_snapshot: bool,
-    /// Begin at this time, in milliseconds since the epoch.
+    /// Start at this time, in milliseconds since the epoch.
     #[arg(long, value_name = "TIME")]
     as_of: Option<u64>,
-    /// End before this time, in milliseconds since the epoch.
+    /// Stop before this time, in milliseconds since the epoch.
     #[arg(long, value_name = "TIME")]
     up_to: Option<u64>,
     /// How often to print the frontier while there are no changes.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = mz_sink_config::parse_duration)]
     idle_interval: Duration,
-    /// Memory for changes that wait until standard output is read.
+    /// Memory for buffering changes until standard output is read.
     #[arg(long, value_name = "BYTES", default_value = "64MiB")]
     memory: ByteSize,
-    /// Disk space for further changes.
+    /// Disk space for changes that do not fit in memory.
     #[arg(long, value_name = "BYTES", default_value = "4GiB")]
     spill: ByteSize,
-    /// The directory for changes on disk. By default, the system's temporary directory.
+    /// The directory for spilled changes. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     spill_dir: Option<PathBuf>,
 }
@@ -64,13 +64,13 @@ pub struct Connection {
     /// The URL of Materialize: postgres://user@host:6875/database.
     #[arg(long, env = "MATERIALIZE_URL", hide_env_values = true)]
     url: Option<String>,
-    /// Take the connection from the configuration of a sink.
+    /// Use the connection settings from a sink's configuration file.
     #[arg(long, short, conflicts_with = "url")]
     config: Option<PathBuf>,
     /// The environment variable that holds the password.
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     password_env: Option<String>,
-    /// The cluster that runs the subscription; the user's default otherwise.
+    /// The cluster that runs the subscription. Default: the user's default cluster.
     #[arg(long)]
     cluster: Option<String>,
 }
@@ -142,7 +142,8 @@ impl Connection {
             return Ok((source, cluster));
         }
         let url = self.url.as_deref().ok_or_else(|| {
-            let missing = "where is Materialize? Give --url, --config, or set MATERIALIZE_URL";
+            let missing =
+                "no Materialize URL was given; pass --url or --config, or set MATERIALIZE_URL";
             Failure::usage("arguments", missing)
         })?;
         let password = self.password_env.as_ref().map(|name| {
@@ -174,7 +175,7 @@ fn show(line: &[u8]) -> io::Result<()> {
 /// `tail` cannot resume, so its advice differs from that for a sink.
 fn failure(error: SessionError) -> Failure {
     let code = error.code();
-    let SessionError::Server { class, error } = error else {
+    let SessionError::Server { class, .. } = error else {
         // The texts name settings of a sink's configuration, which `tail` does not need.
         let text = error.to_string().replace("source.object: ", "");
         return Failure::failed(code, text.replace("materialize.url", "the URL"));
@@ -184,17 +185,19 @@ fn failure(error: SessionError) -> Failure {
             "; use a later --as-of, or remove it. RETAIN HISTORY on the object keeps more \
              history"
         }
-        ErrorClass::Transient | ErrorClass::FellBehind => "; start again: `tail` cannot resume",
-        ErrorClass::ResultTooLarge => "; ask for less, or raise max_result_size in Materialize",
+        ErrorClass::Transient | ErrorClass::FellBehind => {
+            "; run the command again: `tail` cannot resume"
+        }
+        ErrorClass::ResultTooLarge => "; narrow the query, or raise max_result_size in Materialize",
         ErrorClass::StreamPoisoned => {
-            "; the query or object computes an error, which repeats until the data or the query \
+            "; the query or object produces an error, which repeats until the data or the query \
              changes"
         }
         _ => "",
     };
     let text = error
-        .to_string()
+        .cause()
         .replace("materialize.password_env", "--password-env");
     let text = text.replace("materialize.url", "the URL");
-    Failure::failed(code, format!("Materialize: {text}{advice}"))
+    Failure::failed(code, format!("{text}{advice}"))
 }

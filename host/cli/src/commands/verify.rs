@@ -30,28 +30,28 @@ pub struct Arguments {
     /// Compare only this view.
     #[arg(long, value_name = "NAME")]
     view: Option<String>,
-    /// Compare only this percentage of the keys. Each run chooses others.
+    /// Compare only this percentage of the keys. Each run takes a different sample.
     #[arg(long, value_name = "PERCENT", default_value = "100", value_parser = percent)]
     sample: f64,
-    /// Show the values of rows that differ, and not only their keys.
+    /// Show the values of differing rows, not just their keys.
     #[arg(long)]
     values: bool,
-    /// Show at most this many rows of each view that differ.
+    /// Show at most this many differing rows per view.
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     show: usize,
-    /// Write the rows that differ again, as the view has them, and compare once more. This asks first.
+    /// Rewrite the differing rows from the view, then compare again. Asks for confirmation first.
     #[arg(long)]
     repair: bool,
-    /// Say what `--repair` would write, and write nothing.
+    /// Show what `--repair` would write, without writing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// Memory for rows. More rows are kept on disk, in `buffer.dir`.
+    /// Memory for rows. Rows that do not fit are spilled to `buffer.dir`.
     #[arg(long, value_name = "BYTES", default_value = "128MiB")]
     memory: ByteSize,
 }
@@ -59,7 +59,7 @@ pub struct Arguments {
 fn percent(text: &str) -> Result<f64, String> {
     match text.trim_end_matches('%').parse() {
         Ok(percent) if percent > 0.0 && percent <= 100.0 => Ok(percent),
-        _ => Err("must be a number above 0, and at most 100".into()),
+        _ => Err("must be a number greater than 0 and at most 100".into()),
     }
 }
 
@@ -80,7 +80,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if !arguments.repair && !arguments.dry_run {
             return Err(Failure::failed(
                 "different",
-                "the target differs from its view; check who else writes to it, and use --repair to \
+                "the target differs from its view; check for other writers, and use --repair to \
                  correct it",
             ));
         }
@@ -93,7 +93,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         print(&verified, arguments)?;
         Err(Failure::failed(
             "different",
-            "the target still differs from its view; use `resnapshot` to write all rows again",
+            "the target still differs from its view; use `resnapshot` to rewrite all rows",
         ))
     })
 }
@@ -152,7 +152,7 @@ async fn show(progress: &VerifyProgress) {
             format!(", {} left", HumanDuration(left))
         });
         live.set(format!(
-            "{} rows of the views, {} rows of the target, {}/s{left}",
+            "{} view rows, {} target rows, {}/s{left}",
             HumanCount(of_views),
             HumanCount(of_targets),
             HumanCount(rate as u64),

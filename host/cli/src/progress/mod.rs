@@ -28,14 +28,14 @@ const EVENTS: Pace = (Duration::from_secs(10), Duration::from_secs(60));
 /// How progress is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Style {
-    /// Live lines on a terminal, plain lines elsewhere, events in a JSON log.
+    /// A live display on a terminal, plain lines elsewhere, and events in a JSON log.
     #[default]
     Auto,
-    /// One line every second while anything happens, otherwise one every ten seconds.
+    /// One line per second while there is activity, otherwise one every ten seconds.
     Plain,
-    /// Nothing.
+    /// No progress output.
     None,
-    /// Events in the log.
+    /// Log events.
     #[value(skip)]
     Events,
 }

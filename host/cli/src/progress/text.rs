@@ -51,15 +51,15 @@ fn reached(committed: u64, now: &ZonedDateTime) -> String {
 pub fn line(now: Snapshot, rate: u64) -> String {
     let reached = reached(now.committed, &ZonedDateTime::now());
     format!(
-        "{} committed, {}/s, {reached}{}; {}, {} read, {} held{}",
+        "{} committed, {}/s, {reached}{}; {}, {} read, {} buffered{}",
         counted(HumanCount(now.rows_committed), "row", "rows"),
         HumanCount(rate),
         match now.seen.margin_ms.filter(|_| now.is_margin_low) {
             Some(margin @ 0..) => {
                 let margin = Duration::from_secs(margin.unsigned_abs() / 1000);
-                format!(", history for {} more", humantime::format_duration(margin))
+                format!(", {} of history left", humantime::format_duration(margin))
             }
-            Some(_) => ", history already gone".into(),
+            Some(_) => ", history already lost".into(),
             None => String::new(),
         },
         counted(HumanCount(now.batches), "batch", "batches"),
@@ -98,7 +98,7 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
         rows => counted(HumanCount(rows), "change committed", "changes committed"),
     };
     let mut text = format!(
-        "{state}: {}\n  {rows}, {}/s; {commit}\n  waiting: {} in memory, {} on disk",
+        "{state}: {}\n  {rows}, {}/s; {commit}\n  buffered: {} in memory, {} on disk",
         reached(now.committed, &ZonedDateTime::now()),
         HumanCount(rate),
         HumanBytes(now.memory),
@@ -106,10 +106,7 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
     );
     if let Some(margin) = now.seen.margin_ms {
         let left = Duration::from_millis(margin.max(0).unsigned_abs());
-        text += &format!(
-            "; history for {} more",
-            duration(left, DurationStyle::Prose)
-        );
+        text += &format!("; {} of history left", duration(left, DurationStyle::Prose));
     }
     if now.retries + now.dead_letters > 0 {
         text += &format!(

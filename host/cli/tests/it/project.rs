@@ -22,7 +22,7 @@ fn new_in_the_current_folder_gives_the_project_its_name() {
     let output = run(&["new", ".", "--lang", "javascript"], &folder);
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
-    let expected = "my-sink is a sink in javascript. Next:\n\n  npm install\n";
+    let expected = "Created my-sink, a sink in javascript. Next steps:\n\n  npm install\n";
     assert!(text.starts_with(expected), "{text}");
     let manifest = std::fs::read_to_string(folder.join("package.json")).unwrap();
     assert!(manifest.contains("\"name\": \"my-sink\""), "{manifest}");

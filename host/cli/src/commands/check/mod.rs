@@ -20,7 +20,7 @@ pub struct Arguments {
     /// Do not read the objects. This skips the check that keys are unique.
     #[arg(long)]
     no_data: bool,
-    /// Do not open the sink. This skips the checks of the target and its checkpoint.
+    /// Do not open the sink. This skips the target and checkpoint checks.
     #[arg(long)]
     no_target: bool,
     /// Print one JSON object.

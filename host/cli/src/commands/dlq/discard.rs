@@ -14,7 +14,7 @@ pub struct Arguments {
     chosen: Chosen,
     #[command(flatten)]
     place: FileArguments,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
 }
@@ -36,7 +36,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     }
     let question = format!("discard {} permanently?", counted(chosen.len()));
     if !confirm(&question, arguments.yes)? {
-        return output::print("nothing was taken out\n");
+        return output::print("nothing was discarded\n");
     }
     let text = remove(&mut *store, &chosen)?;
     output::print(&format!("{text}\n"))

@@ -28,7 +28,7 @@ pub struct ListArguments {
     place: FileArguments,
     #[command(flatten)]
     filters: Filters,
-    /// Print one JSON object a line, without values.
+    /// Print one JSON object per line, without row values.
     #[arg(long)]
     json: bool,
 }
@@ -39,7 +39,7 @@ pub struct ListArguments {
 pub struct ShowArguments {
     #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
     component: Option<ComponentPlace>,
-    /// The id, or enough of its beginning.
+    /// The dead letter's id, or a unique prefix of it.
     id: String,
     #[command(flatten)]
     place: FileArguments,

@@ -32,13 +32,14 @@ enum Command {
     List(list::ListArguments),
     /// Show one row with its values.
     Show(list::ShowArguments),
-    /// Write rows to the target after their cause was fixed.
+    /// Write dead letters to the target after fixing their cause.
     ///
-    /// A sink that stores rows gets what the view has at the committed frontier. An event sink gets
-    /// the event itself, with its idempotency key. A running worker waits meanwhile. A dead letter is kept if the sink rejects it
-    /// again, or if several rows still have its key.
+    /// A sink that stores rows receives the view's row as of the committed frontier. An event sink
+    /// receives the original event, with its idempotency key. A running worker waits during the
+    /// replay. A dead letter is kept if the sink rejects it again, or if several rows still have
+    /// its key.
     Replay(replay::Arguments),
-    /// Remove dead letters, and give up their rows.
+    /// Delete dead letters without delivering their rows.
     Discard(discard::Arguments),
 }
 
@@ -58,7 +59,8 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
 /// Where the dead letters are.
 #[derive(Args)]
 struct FileArguments {
-    /// The file of dead letters; otherwise `dead_letter.path` or `dead_letter.store` of the configuration.
+    /// The dead-letter file. Default: `dead_letter.path` or `dead_letter.store` from the
+    /// configuration.
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -99,13 +101,13 @@ impl FileArguments {
 /// Which dead letters are meant.
 #[derive(Args)]
 struct Filters {
-    /// Only those of this view.
+    /// Select only dead letters of this view.
     #[arg(long, value_name = "NAME")]
     view: Option<String>,
-    /// Only those of this category.
+    /// Select only dead letters of this category.
     #[arg(long, value_name = "WORD")]
     category: Option<String>,
-    /// Only those of this deployment.
+    /// Select only dead letters with this sink id.
     #[arg(long, value_name = "ID")]
     sink_id: Option<String>,
 }
@@ -126,10 +128,10 @@ impl Filters {
 struct Chosen {
     #[arg(value_name = "SINK", help = component::HELP, value_parser = component::argument())]
     first: Option<ComponentPlace>,
-    /// Ids, or enough of their beginnings.
+    /// Dead letter ids, or unique prefixes of them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// All of them.
+    /// Select all dead letters.
     #[arg(long, conflicts_with_all = ["ids", "view", "category", "sink_id"])]
     all: bool,
     #[command(flatten)]
@@ -164,7 +166,7 @@ impl Chosen {
         if !self.all && self.ids.is_empty() && given.iter().all(|filter| filter.is_none()) {
             return Err(Failure::usage(
                 "arguments",
-                "which dead letters? Give their ids, --view, --category, --sink-id, or --all",
+                "no dead letters were selected; pass ids, --view, --category, --sink-id, or --all",
             ));
         }
         entries(letters, &filters.selection(&self.ids))
@@ -176,7 +178,8 @@ fn warn_of_cut(letters: &dyn LetterStore) {
     if letters.letters().fragment.is_some() {
         // Without a reader nothing is lost.
         drop(output::tell(
-            "the last line was cut off while it was written, and is left out: its row will be delivered again",
+            "ignoring the last line, which was only partly written; its row will be delivered \
+             again",
         ));
     }
 }

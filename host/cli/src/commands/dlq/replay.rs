@@ -20,10 +20,10 @@ pub struct Arguments {
     scope: Scope,
     #[command(flatten)]
     endpoints: Endpoints,
-    /// Read what would be written, and write nothing.
+    /// Show what would be written, without writing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
 }
@@ -46,7 +46,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         return output::print("no dead letters\n");
     }
     let question = format!(
-        "write {} into the target of {:?}? A running worker waits meanwhile.",
+        "write {} to the target of {:?}? A running worker waits during the replay.",
         counted(chosen.len()),
         config.sink_id
     );

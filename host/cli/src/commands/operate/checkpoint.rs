@@ -24,36 +24,36 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Show how far the sink has got, and with which objects.
+    /// Show the sink's committed frontier and source objects.
     Show {
         #[command(flatten)]
         sink: ChosenSink,
-        /// Print the JSON object that is stored.
+        /// Print the stored JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Print the stored text as it is, even if it is damaged.
+    /// Print the stored checkpoint verbatim, even if it is corrupt.
     Export {
         #[command(flatten)]
         sink: ChosenSink,
     },
-    /// Go on from a text that was exported before. The sink repeats the changes since then.
+    /// Resume from a previously exported checkpoint. The sink redelivers the changes since then.
     Import {
         #[command(flatten)]
         sink: NamedSink,
-        /// The file with the text; `-` is standard input.
+        /// The file with the exported checkpoint, or `-` for standard input.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
-        /// Do not ask.
+        /// Skip the confirmation prompt.
         #[arg(long, short)]
         yes: bool,
     },
-    /// Forget how far the sink has got, for example if the stored text is damaged. The sink goes on
+    /// Discard the sink's progress, for example if the checkpoint is corrupt. The sink restarts
     /// with a snapshot of every view, which replaces the rows in the target.
     Reset {
         #[command(flatten)]
         sink: ChosenSink,
-        /// Do not ask.
+        /// Skip the confirmation prompt.
         #[arg(long, short)]
         yes: bool,
     },
@@ -104,7 +104,7 @@ async fn stored(sink: &ChosenSink) -> Result<(Deployment, String), Failure> {
 
 fn shown(found: &Checkpoint) -> String {
     let writer = match (found.is_held(), found.is_released()) {
-        (true, _) => "a command that is at work, or was interrupted",
+        (true, _) => "a command that is still running or was interrupted",
         (_, true) => "a command",
         _ => "a worker",
     };
@@ -127,7 +127,7 @@ fn of_view(view: &ViewIdentity) -> String {
         text += &format!(", key {}", view.key.join(", "));
     }
     if view.needs_snapshot {
-        text += ", waits for a new snapshot";
+        text += ", waiting for a new snapshot";
     }
     one_line(&text)
 }
@@ -147,8 +147,8 @@ fn read(from: &Path) -> Result<String, Failure> {
 }
 
 fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> {
-    let question = "resume from this checkpoint? The sink repeats the changes since then, and the \
-                    target is right again when it has caught up.";
+    let question = "resume from this checkpoint? The sink redelivers the changes since then, and \
+                    the target is consistent again once it has caught up.";
     if !confirm(question, is_sure)? {
         return output::print("nothing was changed\n");
     }
@@ -179,7 +179,7 @@ fn reset(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
         let deployment = super::load(sink).await?;
         let about = checkpoint_ops::snapshot_effect(&deployment);
         let question = format!(
-            "forget how far the sink has got? It begins with a snapshot of every view. {about}"
+            "discard the sink's progress? It restarts with a snapshot of every view. {about}"
         );
         if !confirm(&question, is_sure)? {
             return Ok("nothing was changed\n".to_owned());
@@ -195,7 +195,7 @@ fn reset(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
             ))
         };
         checkpoint_ops::update(&deployment, decide).await?;
-        Ok(format!("the sink begins again with a snapshot. {about}\n"))
+        Ok(format!("the sink restarts with a snapshot. {about}\n"))
     })?;
     output::print(&text)
 }

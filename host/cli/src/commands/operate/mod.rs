@@ -31,7 +31,7 @@ async fn load(sink: &ChosenSink) -> Result<Deployment, Failure> {
 /// A frontier as a time, with the number that Materialize uses.
 fn time(frontier: Frontier) -> String {
     match frontier {
-        CLOSED => "the end: nothing can change any more".into(),
+        CLOSED => "the end of the stream: no further changes are possible".into(),
         _ => format!("{} ({frontier})", output::time(frontier)),
     }
 }

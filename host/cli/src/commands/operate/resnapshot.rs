@@ -15,13 +15,14 @@ use crate::telemetry::{self, LogFormat};
 pub struct Arguments {
     #[command(flatten)]
     sink: ChosenSink,
-    /// Only this view. Can be repeated.
+    /// Resnapshot only this view. Can be repeated.
     #[arg(long, value_name = "NAME")]
     view: Vec<String>,
-    /// Accept that the sink now reads another Materialize environment, whose rows replace the target's.
+    /// Accept that the sink now reads a different Materialize environment, whose rows replace the
+    /// target's.
     #[arg(long, conflicts_with = "view")]
     accept_environment: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
 }

@@ -15,10 +15,10 @@ use crate::telemetry::{self, LogFormat};
 pub struct Arguments {
     #[command(flatten)]
     sink: ChosenSink,
-    /// Remove the checkpoint, and leave the rows in the target.
+    /// Remove the checkpoint, but leave the rows in the target.
     #[arg(long)]
     keep_data: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
 }
@@ -62,13 +62,16 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         found.extend(has_ledger.then(|| format!("the ledger in {}", ledger.location())));
         if found.is_empty() {
             let id = &deployment.config.sink_id;
-            return output::print(&format!("there is nothing of the sink `{id}`\n"));
+            return output::print(&format!("found nothing to remove for the sink `{id}`\n"));
         }
         let list: Vec<_> = found
             .iter()
             .map(|thing| format!("  {}\n", one_line(thing)))
             .collect();
-        output::print(&format!("this belongs to the sink:\n{}", list.concat()))?;
+        output::print(&format!(
+            "the following belongs to the sink:\n{}",
+            list.concat()
+        ))?;
         if !confirm("remove all of it?", arguments.yes)? {
             return output::print("nothing was removed\n");
         }
@@ -83,12 +86,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         if let Some(path) = letters {
             std::fs::remove_file(path).map_err(|error| {
-                let text = format!("{}: {error}; remove it yourself", path.display());
+                let text = format!("{}: {error}; remove it manually", path.display());
                 Failure::failed("dead-letter", text)
             })?;
         }
         output::print(
-            "removed. Remove the configuration, too: with it, the sink would begin anew\n",
+            "removed. Also remove the configuration, or the sink will start again from scratch\n",
         )
     })
 }
@@ -116,6 +119,6 @@ async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure>
 fn unable() -> Failure {
     Failure::usage(
         "component",
-        "this sink cannot remove what it has written: stop it, and remove that yourself",
+        "this sink cannot remove its data from the target; stop it, and remove the data manually",
     )
 }

@@ -33,10 +33,10 @@ pub struct Arguments {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// Count the rows in the target, which reads all of them.
+    /// Count the rows in the target. This reads every row.
     #[arg(long)]
     rows: bool,
-    /// Look again every two seconds, until it is interrupted.
+    /// Refresh every two seconds until interrupted.
     #[arg(long, short)]
     watch: bool,
 }
@@ -221,7 +221,7 @@ impl Status {
             match self.is_same_component {
                 true => one_line(&found.component),
                 false => format!(
-                    "{} (differs from the given one)",
+                    "{} (differs from the configured one)",
                     one_line(&found.component)
                 ),
             },
@@ -236,9 +236,9 @@ impl Status {
             rows.push(("rows", one_line(&format!("{count} in {view}"))));
         }
         let letters = match self.letters.as_deref() {
-            None => "not kept: dead_letter.path is not set".into(),
+            None => "not stored: dead_letter.path is not set".into(),
             Some([.., last]) => format!(
-                "{}, the last one because of {}: {}",
+                "{}, most recently because of {}: {}",
                 self.letters.as_ref().map_or(0, Vec::len),
                 last.category,
                 last.message
@@ -274,7 +274,8 @@ impl Status {
             None => "not needed".into(),
             Some(..0) if self.resyncs => "lost: the next start resyncs".into(),
             Some(..0) => {
-                "LOST: the next start needs a new snapshot; if it stalls, run `resnapshot`".into()
+                "LOST: the next start needs a new snapshot; if it stops instead, run `resnapshot`"
+                    .into()
             }
             Some(margin) => {
                 let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));

@@ -23,7 +23,7 @@ const PAUSE_WAIT: Duration = Duration::from_secs(25);
 pub struct Arguments {
     /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Default: ./mz-wasm-sink.toml.
     sink: Option<String>,
-    /// The configuration of the sink, instead of the argument.
+    /// The sink's configuration file, as an alternative to the positional argument.
     #[arg(long, short, value_name = "FILE", conflicts_with = "sink")]
     config: Option<PathBuf>,
     #[command(flatten)]

@@ -35,7 +35,7 @@ impl Process {
     /// When the system refuses.
     pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            let text = format!("{url} is not a URL; write it as http://127.0.0.1:6880");
+            let text = format!("{url} is not a URL; use the form http://127.0.0.1:6880");
             return Err(Failure::usage("arguments", text));
         }
         let mut tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
@@ -94,13 +94,13 @@ impl Process {
         let response = request.send().await.map_err(|error| {
             let causes = causes(&error.without_url());
             let advice = if causes.contains("certificate") {
-                "check its certificate, and trust a private one with --ca-file"
+                "check its certificate, or trust a private CA with --ca-file"
             } else if causes.contains("invalid HTTP version") {
-                "if it uses TLS, write https://"
+                "if it uses TLS, use https://"
             } else {
-                "check that the process runs, and its address"
+                "check the address, and that the process is running"
             };
-            let text = format!("{} does not answer: {causes}; {advice}", self.place);
+            let text = format!("{} does not respond: {causes}; {advice}", self.place);
             Failure::failed("unreachable", text)
         })?;
         if response.status().is_success() {
@@ -109,7 +109,7 @@ impl Process {
         let status = response.status();
         Err(match response.json::<Problem>().await {
             Ok(problem) => Failure::failed(&one_line(&problem.code), one_line(&problem.detail)),
-            Err(_) => Failure::failed("http", format!("{} answered {status}", self.place)),
+            Err(_) => Failure::failed("http", format!("{} responded with {status}", self.place)),
         })
     }
 
@@ -122,7 +122,7 @@ impl Process {
         let response = self.send(request).await?;
         response.json().await.map_err(|error| {
             let text = format!(
-                "{} answered something else than expected: {error}; is it another version?",
+                "{} sent an unexpected response: {error}; check that it runs the same version",
                 self.place
             );
             Failure::failed("http", text)

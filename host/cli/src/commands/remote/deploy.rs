@@ -20,15 +20,15 @@ use crate::output::{self, one_line};
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// A .wasm file, a built-in sink or oci://REGISTRY/NAME@sha256:DIGEST. Without it, the configuration
-    /// names a built-in sink or an image, or the sink keeps its component.
+    /// A .wasm file, a built-in sink or oci://REGISTRY/NAME@sha256:DIGEST. Default: the built-in
+    /// sink or image named in the configuration, or else the sink's current component.
     #[arg(value_name = "COMPONENT", value_parser = component::argument())]
     component: Option<ComponentPlace>,
-    /// The sink's settings, without those that the operator sets for the tenant.
+    /// The sink's configuration file, without the settings that the operator sets for the tenant.
     #[arg(long, short, value_name = "FILE", default_value = load::CONFIG_FILE)]
     config: PathBuf,
-    /// The sink's name; operators write TENANT/NAME. Default: the name of the configuration file, or of
-    /// the component if that is mz-wasm-sink.toml.
+    /// The sink's name; operators use TENANT/NAME. Default: the name of the configuration file, or
+    /// of the component if that is mz-wasm-sink.toml.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub struct Arguments {
 /// Arguments of `remove`.
 #[derive(clap::Args)]
 pub struct RemoveArguments {
-    /// The sink's name; operators write TENANT/NAME.
+    /// The sink's name; operators use TENANT/NAME.
     name: String,
     #[command(flatten)]
     server: Server,
@@ -73,13 +73,13 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
         match &arguments.component {
             Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
                 let max_bytes = sink.max_component_bytes.unwrap_or(u64::MAX - 1);
-                let bytes = read(path, max_bytes, "`limits.component.size` of the tenant")?;
+                let bytes = read(path, max_bytes, "the tenant's `limits.component.size`")?;
                 body["component"] = STANDARD.encode(bytes).into();
             }
             Some(reference) => body["reference"] = reference.to_string().into(),
             None => {}
         }
-        let progress = format!("deploying {}, and waiting for its first commit", sink.name);
+        let progress = format!("deploying {} and waiting for its first commit", sink.name);
         drop(output::tell(&progress));
         let sent = sink.send(sink.request(Method::PUT).json(&body)).await;
         sent.map_err(|failure| match failure.code() {
@@ -132,12 +132,14 @@ impl Server {
     async fn sink(&self, name: &str) -> Result<RemoteSink, Failure> {
         let usage = |text: &str| Failure::usage("arguments", text);
         if self.place.is_plaintext() {
-            let text = "the token would cross the network unencrypted; use an https:// address, \
-                        which needs `tls` in serve.toml";
+            let text = "refusing to send the token over an unencrypted connection; use an \
+                        https:// address, which requires `tls` in serve.toml";
             return Err(Failure::usage("tls-required", text));
         }
         let Ok([process]) = <[Process; 1]>::try_from(self.place.processes()?) else {
-            return Err(usage("name the process with --server URL or --socket PATH"));
+            return Err(usage(
+                "no process was specified; pass --server URL or --socket PATH",
+            ));
         };
         let token: TokenInfo = process.get("/api/v1/token").await?;
         // A refusal during a long upload could be lost with the connection.
@@ -152,7 +154,7 @@ impl Server {
             }
             (Some(full), _) => full,
             (None, Some(tenant)) => (tenant.as_str(), name),
-            (None, None) => return Err(usage("as an operator, name the sink as TENANT/NAME")),
+            (None, None) => return Err(usage("operators must specify the sink as TENANT/NAME")),
         };
         let is_valid = |it: &str| {
             !it.is_empty()
@@ -161,7 +163,7 @@ impl Server {
                     .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
         };
         if !is_valid(tenant) || !is_valid(sink) {
-            let text = format!("{name:?} is not a sink's name, which has only A-Z a-z 0-9 _ -");
+            let text = format!("{name:?} is not a valid sink name; use only A-Z a-z 0-9 _ -");
             return Err(usage(&text));
         }
         Ok(RemoteSink {
@@ -205,7 +207,7 @@ fn read(path: &Path, max_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
         .map_err(|error| unusable(error.to_string()))?;
     if bytes.len() as u64 > max_bytes {
         return Err(unusable(format!(
-            "it exceeds the {max_bytes} bytes of {limit}"
+            "it exceeds the {max_bytes} bytes allowed by {limit}"
         )));
     }
     Ok(bytes)

@@ -19,7 +19,7 @@ const NAME: usize = 32;
 pub struct Arguments {
     #[command(flatten)]
     place: ProcessArguments,
-    /// Print one JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }

@@ -12,17 +12,18 @@ use crate::output::{self, one_line};
 /// Arguments of `logs`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Without it, the whole log of the process.
+    /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Default: the log of the
+    /// whole process.
     sink: Option<String>,
     #[command(flatten)]
     place: ProcessArguments,
-    /// Go on with new lines as they come.
+    /// Keep printing new lines as they are logged.
     #[arg(long, short)]
     follow: bool,
-    /// How many earlier lines come first.
+    /// The number of earlier lines to print first.
     #[arg(long, short = 'n', default_value_t = 100)]
     lines: usize,
-    /// Print one JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
@@ -56,7 +57,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 Ok(Some(piece)) => piece,
                 Ok(None) => return Ok(()),
                 Err(_) => {
-                    drop(output::tell("the process has ended"));
+                    drop(output::tell("the process has exited"));
                     return Ok(());
                 }
             };
@@ -75,7 +76,7 @@ fn one(mut processes: Vec<Process>) -> Result<Process, Failure> {
         (None, _) => Err(Failure::usage("arguments", "no process is running")),
         _ => Err(Failure::usage(
             "arguments",
-            "several processes are running; name a sink, or give --socket or --url",
+            "several processes are running; name a sink, or pass --socket or --url",
         )),
     }
 }

@@ -29,11 +29,11 @@ const STANDING_BY: &str = "standing-by";
 /// Which processes are asked.
 #[derive(Args)]
 pub struct ProcessArguments {
-    /// The address of a process, such as http://127.0.0.1:6880. Without it, all processes of your user
-    /// on this machine are asked.
+    /// The address of a process, such as http://127.0.0.1:6880. Default: all of your user's
+    /// processes on this machine.
     #[arg(long, visible_alias = "server", env = "MZ_WASM_SINK_URL")]
     url: Option<String>,
-    /// The environment variable that has the token for this address.
+    /// The environment variable that holds the token for this address.
     #[arg(
         long,
         value_name = "VARIABLE",
@@ -41,10 +41,10 @@ pub struct ProcessArguments {
         requires = "url"
     )]
     token_env: String,
-    /// A PEM file with the certificate or authority to trust for an https:// address.
+    /// A PEM file with the certificate or CA to trust for an https:// address.
     #[arg(long, value_name = "FILE", env = "MZ_WASM_SINK_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// The socket of a process, if it is not in the usual place. It overrides the address.
+    /// The socket of a process, if it is not in the default location. Overrides the address.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
@@ -73,7 +73,7 @@ impl ProcessArguments {
             let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
             if token.is_some() && self.is_plaintext() {
                 drop(output::tell(
-                    "warning: the token crosses the network unencrypted; use https://",
+                    "warning: the token is sent unencrypted; use https://",
                 ));
             }
             return Ok(vec![Process::at(url, token, self.ca_file.as_deref())?]);
@@ -115,13 +115,15 @@ impl ProcessArguments {
         let Some((_, first)) = found.first() else {
             return Err(Failure::usage(
                 "unknown-sink",
-                format!("no sink {wanted} is running; `mz-wasm-sink sinks` shows those that are"),
+                format!(
+                    "no sink {wanted} is running; `mz-wasm-sink sinks` lists the running sinks"
+                ),
             ));
         };
         if found.iter().any(|(_, status)| name(status) != name(first)) {
             return Err(Failure::usage(
                 "arguments",
-                format!("several sinks are called {wanted}; write TENANT/NAME"),
+                format!("several sinks are named {wanted}; use TENANT/NAME"),
             ));
         }
         Ok(found)

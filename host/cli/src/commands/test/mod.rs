@@ -18,23 +18,24 @@ use crate::output;
 /// Arguments of `test`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The sink component, or the folder of a sink's project, which is built first.
+    /// The sink component, or a project directory, which is built first.
     #[arg(default_value = ".")]
     sink: PathBuf,
-    /// The configuration of the sink; by default `mz-wasm-sink.toml` beside it. Nothing is read from
-    /// Materialize.
+    /// The sink's configuration file. Default: `mz-wasm-sink.toml` next to the sink. Nothing is
+    /// read from Materialize.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Write to a server in memory in place of all that is granted.
+    /// Write to an in-memory emulator instead of the granted servers.
     #[arg(long, value_name = "NAME", value_parser = emulated::argument())]
     target: Option<Emulator>,
-    /// Only these: a scenario, one with a fault, or one run, such as `changes/lost@7`.
+    /// Run only this scenario, a scenario with one fault, or a single run, such as
+    /// `changes/lost@7`.
     #[arg(long, value_name = "ID")]
     only: Vec<Selection>,
-    /// Also the scenarios in this directory.
+    /// Also run the scenarios in this directory.
     #[arg(long, value_name = "DIRECTORY")]
     scenarios: Option<PathBuf>,
-    /// Only this recorded stream, in place of scenarios; `record` writes one.
+    /// Run this recorded stream instead of the scenarios. Create one with `record`.
     #[arg(long, value_name = "FILE", conflicts_with = "scenarios")]
     stream: Option<PathBuf>,
     /// Inject faults at no more than this many calls of a scenario.
@@ -46,7 +47,7 @@ pub struct Arguments {
     /// The seed of the first random scenario.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Runs at the same time; by default twice the number of processors.
+    /// The number of concurrent runs. Default: twice the number of processors.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Stop at the first failure.
@@ -58,10 +59,10 @@ pub struct Arguments {
     /// Also write the results to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Build and test again whenever a file of the project changes.
+    /// Rebuild and retest whenever a file in the project changes.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
-    /// List the scenarios, and run none.
+    /// List the scenarios without running them.
     #[arg(long)]
     list: bool,
 }
@@ -101,7 +102,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             // Without a reader, the next result is lost, too.
             let _ = output::tell(&format!("error[{}]: {}", error.code(), error.text()));
         }
-        let _ = output::tell("waiting for a change of the project; Ctrl-C ends this");
+        let _ = output::tell("waiting for changes to the project; press Ctrl-C to exit");
     })
 }
 
@@ -138,7 +139,7 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
         })
     })?;
     if tests.is_empty() {
-        let text = "these arguments leave no test; `mz-wasm-sink test --list` shows the scenarios";
+        let text = "no tests match these arguments; `mz-wasm-sink test --list` shows the scenarios";
         return Err(Failure::usage("arguments", text));
     }
     if let Some(path) = &arguments.junit {

@@ -171,7 +171,11 @@ fn left_behind(leftovers: &[Leftover]) -> String {
         let _ = writeln!(text, "  {}", one_line(view));
     }
     if views.len() > LEFTOVERS {
-        let _ = writeln!(text, "  ({} more; --json has all)", views.len() - LEFTOVERS);
+        let _ = writeln!(
+            text,
+            "  ({} more; use --json to see all)",
+            views.len() - LEFTOVERS
+        );
     }
     text + "  hint: `test` removes them if the sink exports `retirement`, or with `test.clean`\n"
 }
@@ -201,16 +205,25 @@ fn explained(command: &str, finding: &Finding) -> String {
     }
     let hidden = lines.count().saturating_sub(SCENARIO);
     if hidden > 0 {
-        add("    ", &format!("({hidden} more; --json has all lines)"));
+        add(
+            "    ",
+            &format!("({hidden} more; use --json to see all lines)"),
+        );
     }
-    add("", "  this happened:");
+    add("", "  trace:");
     let hidden = finding.trace.len().saturating_sub(TRACE);
     if hidden > 0 {
-        add("    ", &format!("({hidden} earlier; --json has all lines)"));
+        add(
+            "    ",
+            &format!("({hidden} earlier; use --json to see all lines)"),
+        );
     }
     for line in &finding.trace[hidden..] {
         add("    ", line);
     }
-    add("", &format!("  again: {command} --only {}", finding.id));
+    add(
+        "",
+        &format!("  to reproduce: {command} --only {}", finding.id),
+    );
     text
 }

@@ -24,7 +24,7 @@ pub(super) async fn repair(
         _ => format!("{count} rows"),
     };
     let question = format!(
-        "write {} again? A running worker waits meanwhile.",
+        "rewrite {}? A running worker waits during the repair.",
         counted(wrong.len())
     );
     if !is_rehearsal && !confirm(&question, is_sure)? {
@@ -32,9 +32,9 @@ pub(super) async fn repair(
     }
     let Repaired { written, left } = verify::repair(deployment, wrong, is_rehearsal).await?;
     let what = match is_rehearsal {
-        true => "would be written again",
-        false if written == 1 => "was written again",
-        false => "were written again",
+        true => "would be rewritten",
+        false if written == 1 => "was rewritten",
+        false => "were rewritten",
     };
     let mut text = format!("{} {what}\n", counted(written));
     for (why, count) in &left {

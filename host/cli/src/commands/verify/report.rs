@@ -29,8 +29,8 @@ pub(super) fn text(verified: &[Verified], most: usize, with_values: bool) -> Str
 fn summary(view: &Verified) -> String {
     let counts = &view.counts;
     let verdict = match counts.is_right() {
-        true if counts.rejected > 0 => "is right apart from dead letters",
-        true => "is right",
+        true if counts.rejected > 0 => "matches except for dead letters",
+        true => "matches",
         false => "DIFFERS",
     };
     let mut parts = vec![counted(
@@ -41,7 +41,7 @@ fn summary(view: &Verified) -> String {
     for (count, one, many, what) in [
         (counts.missing, "is", "are", "missing in the target"),
         (counts.extra, "is", "are", "only in the target"),
-        (counts.different, "has", "have", "other values there"),
+        (counts.different, "has", "have", "different values"),
         (
             counts.rejected,
             "differs",
@@ -80,7 +80,7 @@ fn line(form: &Form, difference: &Difference, with_values: bool) -> String {
     }
     let names = differing(form, difference);
     if !names.is_empty() {
-        line += &format!(": other values in {}", one_line(&names.join(", ")));
+        line += &format!(": different values in {}", one_line(&names.join(", ")));
     }
     line.push('\n');
     if with_values && form.has_key() {
@@ -98,9 +98,9 @@ fn line(form: &Form, difference: &Difference, with_values: bool) -> String {
 fn kind(difference: &Difference) -> (&'static str, &'static str) {
     match (difference.fault, &difference.target) {
         (Fault::Missing, None) => ("missing in the target:", "missing"),
-        (Fault::Missing, Some(_)) => ("not often enough in the target:", "missing"),
+        (Fault::Missing, Some(_)) => ("too few copies in the target:", "missing"),
         (Fault::Extra, _) if difference.view.is_none() => ("only in the target:", "extra"),
-        (Fault::Extra, _) => ("too often in the target:", "extra"),
+        (Fault::Extra, _) => ("too many copies in the target:", "extra"),
         (Fault::Different, _) => ("different:", "different"),
     }
 }
