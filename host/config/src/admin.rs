@@ -34,7 +34,7 @@ pub struct ServerTls {
     pub key_file: PathBuf,
 }
 
-/// Where a token comes from. Exactly one is set.
+/// The source of a token. Set exactly one field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct TokenSource {
@@ -53,7 +53,7 @@ impl TokenSource {
         match (&self.env, &self.file) {
             (Some(name), None) => secrets::from_env(name, env(name).as_ref()),
             (None, Some(file)) => secrets::from_file(file),
-            _ => Err("give either env or file".into()),
+            _ => Err("set exactly one of env and file".into()),
         }
     }
 

@@ -32,7 +32,10 @@ fn wrong(field: &str, message: impl Into<String>) -> Result<(), Wrong> {
 pub(super) fn check(file: &File) -> Result<(), Wrong> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
     if !(1..=SINK_ID_LENGTH).contains(&file.sink_id.len()) || !file.sink_id.chars().all(allowed) {
-        return wrong("sink_id", "must be 1 to 128 of A-Z a-z 0-9 _ . -");
+        return wrong(
+            "sink_id",
+            "must be 1 to 128 characters from A-Z a-z 0-9 _ . -",
+        );
     }
     if file.materialize.url.is_empty() {
         return wrong(
@@ -41,7 +44,7 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
         );
     }
     if file.materialize.password_env.is_some() && file.materialize.password_file.is_some() {
-        let message = "is given as well as password_env; keep one of them";
+        let message = "conflicts with password_env; keep one of them";
         return wrong("materialize.password_file", message);
     }
     check_source(&file.source.clone().into())?;
@@ -65,7 +68,7 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
     if let Some(store) = &file.dead_letter.store {
         let name = &store.connection;
         if file.dead_letter.path.is_some() {
-            let message = "is given as well as dead_letter.path; keep one of them";
+            let message = "conflicts with dead_letter.path; keep one of them";
             return wrong("dead_letter.store", message.to_owned());
         }
         if !file.postgres.contains_key(name) {
@@ -141,12 +144,12 @@ fn check_hosts(field: &str, hosts: &[String], file: &File) -> Result<(), Wrong> 
         if granted.is_empty() {
             granted = "\"https://api.example.com\"".into();
         }
-        let message = format!("is missing; add the hosts that may get it: hosts = [{granted}]");
+        let message = format!("is missing; add the hosts that may receive it: hosts = [{granted}]");
         return wrong(field, message);
     }
     if let Some(at) = hosts.iter().position(|host| !is_granted(host, file)) {
-        let message = "is not at a host in grants.http, and the sink can reach only those; add it \
-                       there, or remove it here";
+        let message = "is not covered by grants.http, so the sink cannot reach it; add it there, \
+                       or remove it here";
         return wrong(&format!("{field}[{at}]"), message);
     }
     Ok(())
@@ -154,7 +157,7 @@ fn check_hosts(field: &str, hosts: &[String], file: &File) -> Result<(), Wrong> 
 
 fn check_source(source: &Source) -> Result<(), Wrong> {
     if source.object.is_some() && !source.views.is_empty() {
-        let message = "are given as well as source.object; keep one of them";
+        let message = "conflicts with source.object; keep one of them";
         return wrong("source.views", message);
     }
     if source.object.is_none() && source.views.is_empty() {
@@ -164,7 +167,7 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
     }
     if source.object.is_none() && !(source.key.is_empty() && source.name.is_none()) {
         let field = if source.key.is_empty() { "name" } else { "key" };
-        let message = "belongs to source.object; write it into each entry of [[source.views]]";
+        let message = "applies only to source.object; move it into each entry of [[source.views]]";
         return wrong(&format!("source.{field}"), message);
     }
     if source.views.len() > MOST_VIEWS {
@@ -192,7 +195,7 @@ fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
     match view.key.iter().position(|name| !seen.insert(name)) {
         Some(at) => wrong(
             &format!("{place}.key[{at}]"),
-            "names a column a second time; remove it",
+            "repeats a column; remove the duplicate",
         ),
         None => Ok(()),
     }
@@ -204,7 +207,7 @@ fn check_amounts(file: &File) -> Result<(), Wrong> {
         ("buffer.memory", file.buffer.memory),
     ] {
         if value == 0 {
-            return wrong(field, "must be more than 0");
+            return wrong(field, "must be greater than 0");
         }
     }
     for (field, value) in [
@@ -213,7 +216,7 @@ fn check_amounts(file: &File) -> Result<(), Wrong> {
         ("retry.reset_after", file.retry.reset_after),
     ] {
         if value == Duration::ZERO {
-            return wrong(field, "must be more than 0s");
+            return wrong(field, "must be greater than 0s");
         }
     }
     // Calls without a pause would leave no time for commits.
@@ -236,8 +239,8 @@ fn check_amounts(file: &File) -> Result<(), Wrong> {
 fn check_commit(file: &File) -> Result<(), Wrong> {
     let Commit { max_bytes, .. } = file.commit;
     if max_bytes > file.buffer.memory.saturating_add(file.buffer.spill) {
-        let message = "is more than buffer.memory and buffer.spill hold together; lower it or \
-                       raise one of them";
+        let message =
+            "exceeds buffer.memory and buffer.spill combined; lower it or raise one of them";
         return wrong("commit.max_bytes", message);
     }
     Ok(())
@@ -248,8 +251,8 @@ fn check_digest(file: &File) -> Result<(), Wrong> {
         return Ok(());
     };
     if !registry::is_digest(digest) {
-        let message = "must be sha256: and 64 hex digits in lower case, as `mz-wasm-sink \
-                       inspect` shows it";
+        let message = "must be sha256: followed by 64 lowercase hex digits, as shown by \
+                       `mz-wasm-sink inspect`";
         return wrong("component.digest", message);
     }
     Ok(())

@@ -6,12 +6,12 @@ use mz_sink_core::catalog::split_name;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// What the operator says about checkpoints.
+/// Checkpoint settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Checkpoint {
-    /// `file:PATH`, `postgres:NAME` or `materialize:SCHEMA.TABLE`. Without it, the sink keeps its
-    /// checkpoint.
+    /// `file:PATH`, `postgres:NAME` or `materialize:SCHEMA.TABLE`. If unset, the sink stores its
+    /// own checkpoint.
     #[schemars(with = "Option<String>")]
     pub store: Option<CheckpointStore>,
     /// Whether a sink that keeps its own checkpoint may leave the place unused.
@@ -53,7 +53,7 @@ impl TryFrom<String> for CheckpointStore {
                 Ok(Self::Postgres(text))
             }
             _ => Err(
-                "not a place for a checkpoint; write \"file:PATH\" or \"postgres:NAME\", or \
+                "not a valid checkpoint store; use \"file:PATH\", \"postgres:NAME\" or \
                  \"materialize:SCHEMA.TABLE\"",
             ),
         }

@@ -81,7 +81,7 @@ impl ComponentSection {
         let directory = path.parent().unwrap_or(Path::new(""));
         Ok(match (&self.file, &self.image) {
             (Some(_), Some(_)) => {
-                return Err("is given as well as component.file; keep one of them".into());
+                return Err("conflicts with component.file; keep one of them".into());
             }
             (Some(file), None) => {
                 let builtin = Builtin::resolve_in(directory, file);
@@ -106,24 +106,23 @@ impl From<ComponentSection> for Component {
     }
 }
 
-/// What a component may be made of, and what compiling it may take. All of it is known before the
-/// component runs. `limits.md` beside this file has a row for each setting.
+/// Limits on a component's structure and compilation. They are checked before the component runs.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct ComponentLimits {
-    /// Bytes of the file.
+    /// Size of the file, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub size: u64,
-    /// How long it may take to fetch the component from a registry.
+    /// Timeout for fetching the component from a registry.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub fetch_timeout: Duration,
-    /// Levels of components and modules nested in each other.
+    /// Nesting depth of components and modules.
     pub nesting: u64,
     /// Core modules.
     pub modules: u64,
-    /// Functions with code.
+    /// Functions with a body.
     pub functions: u64,
     /// Types.
     pub types: u64,
@@ -135,7 +134,7 @@ pub struct ComponentLimits {
     pub definitions: u64,
     /// Instances of modules and components.
     pub instances: u64,
-    /// Bytes that the host keeps for all instances, beside memories and tables.
+    /// Host memory for all instances in bytes, excluding linear memories and tables.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub instance_size: u64,
@@ -143,7 +142,7 @@ pub struct ComponentLimits {
     pub memories: u64,
     /// Tables of all instances.
     pub tables: u64,
-    /// Elements of all tables, at the start and after they grow.
+    /// Elements of all tables, initially and after growth.
     pub table_elements: u64,
     /// Memory of the compiler process, in bytes.
     #[serde(deserialize_with = "bytes")]
@@ -203,11 +202,11 @@ impl ComponentLimits {
             ("compiled_size", self.compiled_size),
         ] {
             if value == 0 {
-                return wrong(setting, "must be more than 0");
+                return wrong(setting, "must be greater than 0");
             }
         }
         if self.fetch_timeout.is_zero() {
-            return wrong("fetch_timeout", "must be more than 0s");
+            return wrong("fetch_timeout", "must be greater than 0s");
         }
         if self.compile_memory < LEAST_COMPILE_MEMORY {
             return wrong("compile_memory", "must be at least 64MiB");

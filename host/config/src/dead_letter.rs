@@ -23,7 +23,7 @@ impl TryFrom<String> for DeadLetterStore {
             Some(name) if !name.is_empty() => Ok(Self {
                 connection: name.into(),
             }),
-            _ => Err("not a store for dead letters; write \"postgres:NAME\""),
+            _ => Err("not a valid dead-letter store; use \"postgres:NAME\""),
         }
     }
 }
@@ -47,11 +47,11 @@ impl From<DeadLetterSection> for DeadLetter {
     }
 }
 
-/// Where the dead letters of a tenant's sinks are kept.
+/// Where the dead letters of a tenant's sinks are stored.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct TenantDeadLetter {
-    /// `postgres:NAME`: a table, over that connection.
+    /// `postgres:NAME`: a table, accessed through that connection.
     #[schemars(with = "Option<String>")]
     pub store: Option<DeadLetterStore>,
 }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 pub enum ConfigError {
     /// The file cannot be read.
     #[error(
-        "cannot read the configuration {}: {source}; name it with --config, create it with `mz-wasm-sink init`, or start from the output of `mz-wasm-sink example-config`",
+        "cannot read the configuration {}: {source}; specify it with --config, create it with \
+         `mz-wasm-sink init`, or start from the output of `mz-wasm-sink example-config`",
         file.display()
     )]
     Read {
@@ -17,7 +18,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// It is not TOML.
-    #[error("{}:{line}: not valid TOML: {message}", file.display())]
+    #[error("{}:{line}: invalid TOML: {message}", file.display())]
     Syntax {
         /// The configuration.
         file: PathBuf,
@@ -63,9 +64,7 @@ pub enum ConfigError {
         wrong: Vec<String>,
     },
     /// The schema that the sink came with cannot be used.
-    #[error(
-        "the sink's configuration schema is not usable: {0}; it must be corrected in the sink's code"
-    )]
+    #[error("the sink's configuration schema is invalid: {0}; fix it in the sink's code")]
     Schema(
         /// Why.
         String,

@@ -136,7 +136,7 @@ impl Expander<'_> {
         if is_for_sink(field) {
             let is_whole = first.after.is_empty() && matches!(first.before, "" | "$");
             let is_free_text = !is_whole && !field.ends_with("url") && !field.contains(".headers.");
-            return is_free_text.then_some("inside a longer string of the sink");
+            return is_free_text.then_some("inside a longer string in [sink]");
         }
         let path = self.folder.join(text.strip_prefix("file:").unwrap_or(text));
         path.exists()
@@ -160,8 +160,8 @@ impl Expander<'_> {
             if !is_for_sink(field) && found.source == text && takes_name(field) {
                 // Expanding it would put the credential into errors about an unknown name.
                 return Err(issue(&format!(
-                    "takes a name, not a value; write {name:?} without ${{...}} in password_env, \
-                     or in env under [secrets.NAME]"
+                    "takes a name, not a value; use {name:?} without ${{...}} in password_env, or \
+                     in env under [secrets.NAME]"
                 )));
             }
             if is_for_sink(field) && (is_credential(name) || is_credential(field)) {
@@ -176,7 +176,7 @@ impl Expander<'_> {
             let value = value.as_deref().or(found.default);
             if value.is_none() {
                 let unset = issue(&format!(
-                    "the environment variable {name} is not set; set it, give a default with \
+                    "the environment variable {name} is not set; set it, provide a default with \
                      ${{{name}:-default}}, or write $${{{name}}} for the literal text"
                 ));
                 if self.is_strict || is_in_origin(field, text, found.after) {

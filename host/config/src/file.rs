@@ -73,7 +73,7 @@ pub(super) struct File {
     pub(super) test: Test,
 }
 
-/// How Materialize is reached.
+/// The connection to Materialize.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Materialize {
@@ -81,9 +81,9 @@ pub struct Materialize {
     pub url: String,
     /// The environment variable that holds the password.
     pub password_env: Option<String>,
-    /// The file that holds the password. It is read again for every connection.
+    /// The file that holds the password. It is reread for every connection.
     pub password_file: Option<PathBuf>,
-    /// The cluster that runs the subscription; the user's default otherwise.
+    /// The cluster that runs the subscription. Default: the user's default cluster.
     pub cluster: Option<String>,
 }
 
@@ -105,7 +105,7 @@ pub enum WriteFailure {
     /// Stop.
     #[default]
     Stall,
-    /// Put the batch into the dead-letter log, and continue after it.
+    /// Record the batch as dead letters, and continue with the next one.
     Skip,
 }
 
@@ -113,20 +113,20 @@ pub enum WriteFailure {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Commit {
-    /// Shortest time between two commits; zero commits whenever a timestamp is complete.
+    /// Minimum time between commits. Zero commits whenever a timestamp is complete.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub interval: Duration,
-    /// Time between two commits while nothing changes: each of them only stores the new frontier.
+    /// Time between commits while nothing changes. These commits only advance the frontier.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub idle_interval: Duration,
-    /// Largest size of a commit, in bytes. A timestamp is never split, so a single one may be
+    /// Maximum size of a commit, in bytes. A timestamp is never split, so a single one may be
     /// larger.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub max_bytes: u64,
-    /// Shortest time between two maintenance calls, if the sink has maintenance.
+    /// Minimum time between maintenance calls, if the sink implements maintenance.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub maintenance_interval: Duration,
@@ -171,18 +171,18 @@ impl Default for Buffer {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Retry {
-    /// Largest number of retries in a row.
+    /// Maximum number of consecutive retries.
     pub attempts: u32,
-    /// Longest wait before the first retry.
+    /// Maximum backoff before the first retry.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub min_backoff: Duration,
-    /// Longest wait before any retry.
+    /// Maximum backoff before any retry.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub max_backoff: Duration,
-    /// A commit without rows resets the count of retries only if the last failure was at least this
-    /// long ago.
+    /// A commit without rows resets the retry count only if the last failure was at least this long
+    /// ago.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub reset_after: Duration,

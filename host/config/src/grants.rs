@@ -28,7 +28,7 @@ pub struct Grants {
     pub(super) http_private: Vec<String>,
 }
 
-/// `[grants]` as it is written.
+/// What the sink may access.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct GrantsSection {
@@ -70,8 +70,8 @@ impl Grants {
         secrets: &BTreeMap<String, SecretSource>,
     ) -> Result<(), (String, String)> {
         if !self.http_private.is_empty() {
-            let message = "belongs to each server now; write it as [grants] http = [{ url = \
-                           \"https://...\", private = [...] }]";
+            let message = "is now set per server; use [grants] http = [{ url = \"https://...\", \
+                           private = [...] }]";
             return Err(("grants.http_private".into(), message.into()));
         }
         let Some(proxy) = &self.proxy else {
@@ -80,7 +80,7 @@ impl Grants {
         let checked = match (&proxy.username, &proxy.password_secret) {
             (None, None) => Ok(()),
             (Some(_), Some(name)) => check_of_host(name, secrets),
-            _ => Err("goes together with username; set both or neither".into()),
+            _ => Err("must be set together with username; set both or neither".into()),
         };
         checked.map_err(|message| ("grants.proxy.password_secret".into(), message))
     }
@@ -96,7 +96,7 @@ pub struct Proxy {
     pub username: Option<String>,
     /// The secret that holds the user's password.
     pub password_secret: Option<String>,
-    /// Hosts that are reached directly, with their subdomains.
+    /// Hosts that bypass the proxy, including their subdomains.
     #[serde(default)]
     pub bypass: Vec<String>,
 }
@@ -140,7 +140,7 @@ pub struct GrantTls {
     pub client_key_file: Option<PathBuf>,
 }
 
-/// An entry of `grants.http` as it is written.
+/// An entry of `grants.http`.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 #[schemars(description = "A URL, or a table with a url.", extend("type" = ["string", "object"]))]

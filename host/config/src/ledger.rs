@@ -16,10 +16,10 @@ use crate::values::bytes;
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 #[non_exhaustive]
 pub struct LedgerSettings {
-    /// `postgres:NAME`: tables, over that connection.
+    /// `postgres:NAME`: tables, accessed through that connection.
     #[schemars(with = "Option<String>")]
     pub store: Option<LedgerStore>,
-    /// The largest size of a sink's ledger.
+    /// The maximum size of a sink's ledger.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub max_size: u64,
@@ -52,7 +52,7 @@ impl TryFrom<String> for LedgerStore {
         match value.split_once(':') {
             Some(("file", path)) if !path.is_empty() => Ok(Self::File(path.into())),
             Some(("postgres", name)) if !name.is_empty() => Ok(Self::Postgres(name.into())),
-            _ => Err("not a ledger store; write \"file:PATH\" or \"postgres:NAME\""),
+            _ => Err("not a valid ledger store; use \"file:PATH\" or \"postgres:NAME\""),
         }
     }
 }

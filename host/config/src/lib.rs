@@ -229,7 +229,7 @@ impl Config {
         };
         check::check(&file).map_err(|(field, message)| wrong(field, message))?;
         let sink = values::object("sink", &file.sink).map_err(|field| {
-            let message = "nan and inf cannot be given to a sink; write a number or a string";
+            let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
             wrong(field, message.into())
         })?;
         let named = file
@@ -282,7 +282,7 @@ impl Config {
     /// When one of them cannot be given to a sink.
     pub fn for_test(mut self) -> Result<Self, ConfigError> {
         let settings = values::object("test.sink", &self.test.sink).map_err(|field| {
-            let message = "nan and inf cannot be given to a sink; write a number or a string";
+            let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
             self.wrong(&field, message)
         })?;
         if let Value::Object(sink) = &mut self.sink {
@@ -450,8 +450,8 @@ impl Config {
         match registry::find(&self.registries, image) {
             None if !self.registries.is_empty() => {
                 let message = format!(
-                    "none of them has {image}; add one with its url, or remove all of them to take \
-                     components from everywhere"
+                    "no entry matches {image}; add one with its url, or remove all entries to \
+                     allow any registry"
                 );
                 Err(self.wrong("registries", message))
             }
@@ -513,9 +513,7 @@ impl Config {
     pub fn refused_url(&self, message: impl ToString) -> ConfigError {
         let message = message.to_string();
         self.refused(if self.url_from_environment {
-            format!(
-                "materialize.url is taken from MATERIALIZE_URL, which cannot be used: {message}"
-            )
+            format!("materialize.url is taken from MATERIALIZE_URL, which is invalid: {message}")
         } else {
             message
         })

@@ -21,76 +21,75 @@ const MOST_TRANSACTIONS: usize = 100;
 /// Most handles: each takes some bytes in the host.
 const MOST_HANDLES: usize = 10_000_000;
 
-/// What a sink may use while it runs, and how long. `limits.md` beside this file has a row for
-/// each setting.
+/// Resource and time limits for a running sink.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Limits {
-    /// Bytes of memory of the sink: its linear memories and tables.
+    /// The sink's memory in bytes: its linear memories and tables.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub memory: u64,
-    /// Bytes of the sink's memory above which it gets a new instance before its next write.
+    /// If the sink's memory exceeds this many bytes, it gets a new instance before its next write.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub renew_above: u64,
-    /// Bytes of the host's memory for the sink: requests, responses, and rows in transit.
+    /// Host memory for the sink in bytes: requests, responses, and rows in transit.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub host_memory: u64,
-    /// CPU time of one call, in the sink's code and in the host's code for it.
+    /// CPU time per call, including the host's work on behalf of the sink.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub cpu_timeout: Duration,
-    /// How long a call may take without new rows.
+    /// Timeout for a call that reads no new rows.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub idle_timeout: Duration,
-    /// How long one call may take.
+    /// Timeout for one call.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub call_timeout: Duration,
-    /// How long the host waits for the sink to finish after a request to stop.
+    /// How long the host waits for the sink to finish after a stop request.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub stop_within: Duration,
-    /// How long an HTTP exchange may take.
+    /// Timeout for an HTTP exchange.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub http_timeout: Duration,
-    /// How fast the sink may use HTTP.
+    /// Rate limits for the sink's HTTP traffic.
     pub http_rate: HttpRate,
-    /// HTTP exchanges at the same time. Further ones wait.
+    /// Concurrent HTTP exchanges. Additional ones are queued.
     pub http_in_flight: usize,
-    /// HTTP exchanges that the sink has started and not waited for.
+    /// HTTP exchanges that the sink has started but not awaited.
     pub http_exchanges: usize,
-    /// Bytes of one request body.
+    /// Size of a request body, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub http_request: u64,
-    /// Bytes of one response body.
+    /// Size of a response body, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub http_response: u64,
-    /// Bytes of the URL and the headers of one request, and of the headers of one response.
+    /// Size of a request's URL and headers, or of a response's headers, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub http_headers: u64,
-    /// PostgreSQL transactions at the same time.
+    /// Concurrent PostgreSQL transactions.
     pub postgres_transactions: usize,
-    /// Bytes of the result of one statement.
+    /// Size of one statement's result, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub postgres_result: u64,
-    /// Handles that the sink has not dropped.
+    /// Open resource handles.
     pub handles: usize,
-    /// Random bytes that one call may take.
+    /// Random bytes per call.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub random: u64,
-    /// Log lines of the sink per second.
+    /// Log lines per second.
     pub log_lines_per_second: u32,
-    /// Bytes of log text of the sink per day.
+    /// Bytes of log output per day.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub log_per_day: u64,
@@ -100,13 +99,13 @@ pub struct Limits {
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub reject_bytes: u64,
-    /// Rows that the sink may reject until the program ends.
+    /// Rows that the sink may reject over the lifetime of the process.
     pub reject_rows_in_all: u64,
-    /// Bytes of the file of dead letters, or of the sink's rows in their table.
+    /// Size of the dead-letter file, or of the sink's rows in the dead-letter table, in bytes.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub dead_letter_file: u64,
-    /// What the component may be made of.
+    /// Limits on the component's structure and compilation.
     pub component: ComponentLimits,
 }
 
@@ -155,7 +154,7 @@ impl Limits {
             ("postgres_result", self.postgres_result),
         ] {
             if value == 0 {
-                return wrong(setting, "must be more than 0".into());
+                return wrong(setting, "must be greater than 0".into());
             }
         }
         for (setting, value) in [
@@ -165,7 +164,7 @@ impl Limits {
             ("http_timeout", self.http_timeout),
         ] {
             if value.is_zero() {
-                return wrong(setting, "must be more than 0s".into());
+                return wrong(setting, "must be greater than 0s".into());
             }
         }
         for (setting, value, most) in [
@@ -193,22 +192,22 @@ impl Limits {
         warn(
             self.memory.saturating_add(self.host_memory) > machine,
             format!(
-                "limits.memory and limits.host_memory allow more than the {} MiB that this machine \
-                 has: the system may end the process first; lower one of them",
+                "limits.memory and limits.host_memory exceed this machine's {} MiB of memory, so \
+                 the system may kill the process before a limit applies; lower one of them",
                 machine / MIB
             ),
         );
         warn(
             self.component.compile_memory > machine,
             format!(
-                "limits.component.compile_memory allows more than the {} MiB that this machine \
-                 has: the system may end the process first; lower it",
+                "limits.component.compile_memory exceeds this machine's {} MiB of memory, so the \
+                 system may kill the process before the limit applies; lower it",
                 machine / MIB
             ),
         );
         warn(
             self.renew_above >= self.memory,
-            "limits.renew_above is not below limits.memory: a sink that never gives memory back is \
+            "limits.renew_above is not below limits.memory: a sink that never releases memory is \
              stopped before it can get a new instance; lower it"
                 .into(),
         );
@@ -216,14 +215,14 @@ impl Limits {
             // The body is in the host twice for a moment: as the sink hands it over, and as it is
             // sent.
             self.http_request > self.host_memory / 2,
-            "limits.http_request is more than half of limits.host_memory: such a request is \
-             refused; raise limits.host_memory"
+            "limits.http_request is more than half of limits.host_memory: a request of that size \
+             is refused; raise limits.host_memory"
                 .into(),
         );
         warn(
             self.idle_timeout <= self.http_timeout,
-            "limits.idle_timeout is not above limits.http_timeout: one slow answer ends the whole \
-             call; raise it"
+            "limits.idle_timeout is not above limits.http_timeout: one slow response aborts the \
+             whole call; raise it"
                 .into(),
         );
         warn(

@@ -173,7 +173,7 @@ pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (S
         {
             (
                 path,
-                "does not belong in this file; use password_env or password_file".into(),
+                "is not allowed in this file; use password_env or password_file".into(),
             )
         }
         None => (path, without_values(message)),

@@ -12,25 +12,25 @@ use super::parse::Issue;
 use super::secrets::{SecretSource, check_of_host};
 use super::values::duration;
 
-/// A connection, under the name that the sink uses for it.
+/// A PostgreSQL connection, under the name that the sink uses for it.
 #[derive(Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct PostgresConnection {
     /// A PostgreSQL URL.
     pub url: Option<String>,
-    /// The secret that holds the URL instead.
+    /// The secret that holds the URL, as an alternative to `url`.
     pub url_secret: Option<String>,
     /// The secret that holds the password, if it is not in the URL.
     pub password_secret: Option<String>,
-    /// How long the server may take for one statement, or for one piece of a COPY.
+    /// Timeout for one statement, or for one chunk of a COPY.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub statement_timeout: Duration,
-    /// How long a statement may wait for a lock.
+    /// Timeout for acquiring a lock.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub lock_timeout: Duration,
-    /// How long a transaction may wait for its next statement.
+    /// How long a transaction may be idle between statements.
     #[serde(deserialize_with = "duration")]
     #[schemars(with = "String")]
     pub idle_timeout: Duration,
@@ -81,7 +81,7 @@ impl PostgresConnection {
                 return Err(("url", message.into()));
             }
             (Some(_), Some(_)) => {
-                let message = "is given as well as url; keep one of them";
+                let message = "conflicts with url; keep one of them";
                 return Err(("url_secret", message.into()));
             }
             _ => {}
@@ -150,7 +150,7 @@ pub(super) fn desugar_passwords(file: &mut DeTable) -> Result<(), Issue> {
                 .insert(key("password_secret"), reference)
                 .is_some()
             {
-                return wrong("keep one of password_env, password_file and password_secret");
+                return wrong("set only one of password_env, password_file and password_secret");
             }
             let source = DeValue::Table(DeTable::from_iter([(key(origin), value)]));
             added.push((key(&secret), Spanned::new(span, source)));

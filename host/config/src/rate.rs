@@ -8,17 +8,17 @@ use serde::de::{Deserializer, Error};
 
 use super::values::bytes;
 
-/// What is allowed per second. Without a number, there is no limit.
+/// Rate limits per second. An unset field means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct HttpRate {
     /// Requests.
     pub requests_per_second: Option<NonZeroU32>,
-    /// Bytes in the bodies of requests.
+    /// Bytes of request bodies.
     #[serde(deserialize_with = "some_bytes")]
     #[schemars(with = "Option<String>")]
     pub sent_per_second: Option<NonZeroU32>,
-    /// Bytes in the bodies of answers, as the server sends them.
+    /// Bytes of response bodies, as sent by the server.
     #[serde(deserialize_with = "some_bytes")]
     #[schemars(with = "Option<String>")]
     pub received_per_second: Option<NonZeroU32>,

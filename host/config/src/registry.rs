@@ -64,20 +64,20 @@ impl Image {
     pub fn parse(text: &str) -> Result<Self, String> {
         let name = text.strip_prefix(SCHEME).ok_or("must begin with oci://")?;
         let (name, digest) = name.split_once('@').ok_or(
-            "has no digest, and a name or tag alone can lead to another component tomorrow; add \
-             @sha256: and the digest that the registry shows",
+            "has no digest, and a name or tag alone can later resolve to a different component; \
+             add @sha256: and the digest that the registry shows",
         )?;
         if !is_digest(digest) {
-            return Err("must end with @sha256: and 64 hex digits in lower case".into());
+            return Err("must end with @sha256: and 64 lowercase hex digits".into());
         }
         // A tag before the digest is only for people.
         let (before, last) = name
             .rsplit_once('/')
-            .ok_or("has no name after the registry")?;
+            .ok_or("has no repository name after the registry")?;
         let last = last.split_once(':').map_or(last, |(last, _tag)| last);
         let (registry, repository) = split(&format!("{before}/{last}"))?;
         match repository.is_empty() {
-            true => Err("has no name after the registry".into()),
+            true => Err("has no repository name after the registry".into()),
             false => Ok(Self {
                 registry,
                 repository,
@@ -112,8 +112,7 @@ fn split(place: &str) -> Result<(String, String), String> {
     };
     if !url.is_ok_and(|url| is_host(&url)) {
         return Err(format!(
-            "must have the host of a registry after {SCHEME}, in lower case, with its port if that \
-             is not 443"
+            "must have a lowercase registry host after {SCHEME}, with its port unless that is 443"
         ));
     }
     let is_usual = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
@@ -124,7 +123,9 @@ fn split(place: &str) -> Result<(String, String), String> {
     };
     match name.is_empty() || name.split('/').all(is_part) {
         true => Ok((host.to_owned(), name.to_owned())),
-        false => Err("has a name with other characters than a-z 0-9 . _ - between slashes".into()),
+        false => {
+            Err("has an invalid repository name; use only a-z 0-9 . _ - between slashes".into())
+        }
     }
 }
 
@@ -135,21 +136,21 @@ pub(super) fn is_digest(text: &str) -> bool {
     digits.len() == 64 && digits.chars().all(is_hex)
 }
 
-/// A registry, or a part of one, from which components may come.
+/// A registry, or a part of one, from which components may be fetched.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Registry {
-    /// How the names of its components begin, such as `oci://ghcr.io/acme`.
+    /// The prefix of its image names, such as `oci://ghcr.io/acme`.
     pub url: String,
-    /// The user.
+    /// The user name.
     pub username: Option<String>,
-    /// The secret that holds the password or the token of the user.
+    /// The secret that holds the user's password or token.
     pub password_secret: Option<String>,
-    /// A file with a public key (PEM). Only what this key has signed is used.
+    /// A public key file (PEM). Only components signed with this key are run.
     pub public_key: Option<PathBuf>,
-    /// A file with certificate authorities (PEM) that are trusted beside those of the system.
+    /// A file with CA certificates (PEM) to trust in addition to the system's.
     pub certificates: Option<PathBuf>,
-    /// Private address ranges to which the registry may lead.
+    /// Private address ranges that the registry may resolve or redirect to.
     #[serde(default)]
     pub private: Vec<String>,
 }
@@ -181,11 +182,11 @@ impl Registry {
         match (&self.username, &self.password_secret) {
             (Some(_), None) => Err((
                 "password_secret",
-                "is missing; add it beside username".into(),
+                "is missing; it is required with username".into(),
             )),
             (None, Some(_)) => Err((
                 "username",
-                "is missing; add it beside password_secret".into(),
+                "is missing; it is required with password_secret".into(),
             )),
             (_, None) => Ok(()),
             (_, Some(name)) => {
@@ -254,24 +255,36 @@ mod tests {
         for (name, says) in [
             (
                 "oci://ghcr.io/acme/orders:latest".to_owned(),
-                "another component tomorrow; add @sha256:",
+                "a different component; add @sha256:",
             ),
             (
                 "oci://ghcr.io/acme/orders@sha256:0a".to_owned(),
-                "64 hex digits",
+                "64 lowercase hex digits",
             ),
-            (with("oci://ghcr.io").replace("0a", "0A"), "64 hex digits"),
-            (with("oci://ghcr.io"), "no name after the registry"),
-            (with("oci://ghcr.io/"), "no name after the registry"),
-            (with("oci:///a"), "host of a registry"),
-            (with("oci://GHCR.io/a"), "in lower case"),
-            (with("oci://ghcr.io:443/a"), "if that is not 443"),
-            (with("oci://user:password@ghcr.io/a"), "64 hex digits"),
-            (with("oci://ghcr.io?/a"), "host of a registry"),
-            (with("oci://ghcr.io/a/../b"), "other characters"),
-            (with("oci://ghcr.io/a//b"), "other characters"),
-            (with("oci://ghcr.io/A"), "other characters"),
-            (with("oci://ghcr.io/a%2fb"), "other characters"),
+            (
+                with("oci://ghcr.io").replace("0a", "0A"),
+                "64 lowercase hex digits",
+            ),
+            (
+                with("oci://ghcr.io"),
+                "no repository name after the registry",
+            ),
+            (
+                with("oci://ghcr.io/"),
+                "no repository name after the registry",
+            ),
+            (with("oci:///a"), "registry host"),
+            (with("oci://GHCR.io/a"), "a lowercase registry host"),
+            (with("oci://ghcr.io:443/a"), "unless that is 443"),
+            (
+                with("oci://user:password@ghcr.io/a"),
+                "64 lowercase hex digits",
+            ),
+            (with("oci://ghcr.io?/a"), "registry host"),
+            (with("oci://ghcr.io/a/../b"), "invalid repository name"),
+            (with("oci://ghcr.io/a//b"), "invalid repository name"),
+            (with("oci://ghcr.io/A"), "invalid repository name"),
+            (with("oci://ghcr.io/a%2fb"), "invalid repository name"),
         ] {
             let error = Image::parse(&name).unwrap_err();
             assert!(error.contains(says), "{name}: {error}");

@@ -53,12 +53,12 @@ pub(super) fn validator(schema_json: &str, config: &Value) -> Result<Validator, 
     let unusable = |reason: String| ConfigError::Schema(short(&reason));
     if schema_json.len() > SIZE {
         return Err(unusable(format!(
-            "it has {} bytes, more than {SIZE}",
+            "it has {} bytes, and the limit is {SIZE}",
             schema_json.len()
         )));
     }
     let schema: Value = serde_json::from_str(schema_json)
-        .map_err(|error| unusable(format!("not JSON: {error}")))?;
+        .map_err(|error| unusable(format!("invalid JSON: {error}")))?;
     effort::check(&schema, config).map_err(unusable)?;
     let patterns = PatternOptions::fancy_regex()
         .backtrack_limit(BACKTRACKS)

@@ -29,8 +29,8 @@ const BOM: char = '\u{feff}';
 /// Pause between two checks whether a command has ended after it closed its output.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Where a secret comes from, and how the sink can send it over HTTP. Exactly one of `env`, `file`
-/// and `command` is set.
+/// The source of a secret, and how the sink may send it over HTTP. Set exactly one of `env`, `file`
+/// and `command`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SecretSource {
@@ -38,13 +38,13 @@ pub struct SecretSource {
     pub env: Option<String>,
     /// A file.
     pub file: Option<PathBuf>,
-    /// A program and its arguments, which writes the secret to standard output.
+    /// A program that prints the secret to standard output, and its arguments.
     pub command: Option<Vec<String>>,
-    /// The hosts that may get it. A secret without them never leaves the host as it is.
+    /// The hosts that may receive the secret. Without any, its value never leaves the host.
     pub hosts: Option<Vec<String>>,
-    /// The only header that may have it. Default: `authorization`.
+    /// The only header that may carry it. Default: `authorization`.
     pub header: Option<String>,
-    /// The whole value of this header, with `{}` in the place of the secret. Default: `Bearer {}`.
+    /// The full header value, with `{}` as a placeholder for the secret. Default: `Bearer {}`.
     pub template: Option<String>,
 }
 
@@ -101,8 +101,8 @@ pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, Str
     match value.map(|value| value.trim_start_matches(BOM)) {
         Some(value) if !value.is_empty() => Ok(value.into()),
         _ if !may_be_variable(name) => Err(
-            "there is no environment variable of this name, which is not shown because it may be the \
-             secret itself; write the name of a variable that has the secret"
+            "there is no environment variable of this name (not shown, because it may be the \
+             secret itself); use the name of a variable that holds the secret"
                 .into(),
         ),
         Some(_) => Err(format!("the environment variable {name} is empty; set it")),
@@ -139,10 +139,10 @@ pub fn from_file(path: &Path) -> Result<String, String> {
         .and_then(read)
         .map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => format!("{shown} is not UTF-8; save it as UTF-8"),
-            _ => format!("cannot read {shown}: {error}; check the path and its mode"),
+            _ => format!("cannot read {shown}: {error}; check the path and its permissions"),
         })?
         .ok_or_else(|| {
-            format!("{shown} has more than {LONGEST} bytes; name a file that holds only the secret")
+            format!("{shown} is larger than {LONGEST} bytes; use a file that holds only the secret")
         })?;
     trimmed(text).ok_or_else(|| format!("{shown} is empty; write the secret into it"))
 }
@@ -182,7 +182,7 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
     let Some((written, status)) = ended else {
         stop(&mut child);
         return Err(format!(
-            "{program} did not end within {limit:?}; it must write the secret and end"
+            "{program} did not exit within {limit:?}; it must print the secret and exit"
         ));
     };
     if !status.success()
@@ -195,13 +195,13 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
     }
     match written {
         _ if !status.success() => Err(format!(
-            "{program} failed ({status}); what it wrote to standard error is hidden, since it \
-             may hold secrets: run the command by hand, as the same user, to see why"
+            "{program} failed ({status}), and its standard error is hidden because it may contain \
+             secrets; run the command manually, as the same user, to see why"
         )),
         Ok(text) => trimmed(text.flatten().unwrap_or_default())
             .ok_or_else(|| format!("{program} wrote nothing; it must write the secret")),
         Err(_) => Err(format!(
-            "{program} wrote something that is not UTF-8 text; it must write the secret"
+            "{program} wrote output that is not UTF-8; it must write the secret"
         )),
     }
 }
@@ -235,8 +235,8 @@ impl SecretSource {
         ];
         match origins.iter().filter(|given| **given).count() {
             1 => Ok(()),
-            0 => Err("where it comes from is missing; add env, file or command".into()),
-            _ => Err("it comes from several places; keep one of env, file and command".into()),
+            0 => Err("has no source; add env, file or command".into()),
+            _ => Err("has more than one source; keep one of env, file and command".into()),
         }
     }
 
@@ -329,8 +329,8 @@ mod tests {
     fn a_command_that_fails_does_not_give_what_it_wrote() {
         let script = "echo s3cret; echo s3cret >&2; exit 3";
         let error = run(script, COMMAND_LIMIT).unwrap_err();
-        assert!(error.starts_with("sh failed (exit status: 3); "), "{error}");
-        assert!(error.contains("by hand") && !error.contains("s3cret"));
+        assert!(error.starts_with("sh failed (exit status: 3), "), "{error}");
+        assert!(error.contains("manually") && !error.contains("s3cret"));
     }
 
     #[test]
@@ -345,7 +345,7 @@ mod tests {
     fn a_command_that_does_not_end_is_stopped() {
         for script in ["exec sleep 600", "exec sleep 600 >&-"] {
             let error = run(script, Duration::from_millis(50)).unwrap_err();
-            assert!(error.contains("did not end within 50ms"), "{error}");
+            assert!(error.contains("did not exit within 50ms"), "{error}");
         }
     }
 
@@ -355,7 +355,7 @@ mod tests {
         let file = folder.path().join("child");
         let script = format!("sleep 600 & echo $! > {}; wait", file.display());
         let error = run(&script, Duration::from_millis(500)).unwrap_err();
-        assert!(error.contains("did not end within"), "{error}");
+        assert!(error.contains("did not exit within"), "{error}");
         let child: i32 = std::fs::read_to_string(file)
             .unwrap()
             .trim()

@@ -69,9 +69,9 @@ impl Parser {
         let here = self.here();
         if self.wrong.is_none() {
             let why = if here.depth > DEPTH {
-                "tables are nested too deep"
+                "tables are nested too deeply"
             } else if here.name > NAME {
-                "the names around this value are too long"
+                "the key path to this value is too long"
             } else {
                 return;
             };
@@ -121,9 +121,9 @@ mod tests {
             format!("[sink]\nfirst = 1\n{}", "a.".repeat(60_000)),
         ] {
             let (_, why) = check(&text).unwrap_err();
-            assert_eq!(why, "tables are nested too deep");
+            assert_eq!(why, "tables are nested too deeply");
         }
         let (at, why) = check(&format!("[sink.{}]\na = 1", "b".repeat(64_000))).unwrap_err();
-        assert_eq!((at, why), (6, "the names around this value are too long"));
+        assert_eq!((at, why), (6, "the key path to this value is too long"));
     }
 }

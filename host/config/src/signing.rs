@@ -53,7 +53,7 @@ enum Type {
     AwsV4,
 }
 
-/// A rule as it is written, with the settings of all types.
+/// A request signing rule. Which settings apply depends on its type.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(crate) struct Written {
@@ -77,7 +77,7 @@ impl TryFrom<Written> for SigningRule {
     fn try_from(mut written: Written) -> Result<Self, String> {
         let need = |name: &str, value: &mut Option<String>| {
             let value = value.take();
-            value.ok_or_else(|| format!("{name} is missing, and this type needs it; add it"))
+            value.ok_or_else(|| format!("{name} is required for this type; add it"))
         };
         let scheme = match written.of {
             Type::StandardWebhooks => SigningScheme::StandardWebhooks,
@@ -105,7 +105,7 @@ impl TryFrom<Written> for SigningRule {
             ("service", written.service),
         ];
         if let Some((name, _)) = left.iter().find(|(_, value)| value.is_some()) {
-            return Err(format!("{name} belongs to another type; remove it"));
+            return Err(format!("{name} does not apply to this type; remove it"));
         }
         Ok(Self {
             secret: written.secret,

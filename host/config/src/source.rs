@@ -58,22 +58,22 @@ impl Source {
     }
 }
 
-/// One of several objects.
+/// One of several objects that are read together.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SourceView {
-    /// As [`Source::object`].
+    /// A table, source or materialized view.
     pub object: String,
-    /// As [`Source::name`].
+    /// The name that the sink sees. Default: the object's own name.
     #[serde(default)]
     pub name: Option<String>,
-    /// As [`Source::key`].
+    /// The columns that identify a row.
     #[serde(default, deserialize_with = "columns")]
     #[schemars(with = "Columns")]
     pub key: Vec<String>,
 }
 
-/// What to do when the history since the last commit is gone.
+/// What to do when the history since the last commit is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HistoryLoss {
@@ -82,7 +82,7 @@ pub enum HistoryLoss {
     Stall,
     /// Take a new snapshot of the object.
     Resnapshot,
-    /// Continue from now, without the changes that are gone.
+    /// Continue from now, skipping the lost changes.
     SkipToNow,
 }
 
@@ -97,7 +97,7 @@ enum HistoryLossSetting {
     Stall,
     /// Take a new snapshot of the object.
     Resnapshot,
-    /// Continue from now, without the changes that are gone.
+    /// Continue from now, skipping the lost changes.
     SkipToNow,
 }
 
@@ -105,7 +105,7 @@ enum HistoryLossSetting {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyViolation {
-    /// Leave the key out, and put it into the dead-letter log.
+    /// Omit the key from the target, and record it as a dead letter.
     #[default]
     Reject,
     /// Stop.
@@ -119,7 +119,7 @@ pub enum NewColumns {
     /// Stop.
     #[default]
     Stop,
-    /// Leave them out.
+    /// Ignore the new columns.
     Ignore,
 }
 
@@ -134,9 +134,9 @@ pub(crate) struct SourceSection {
     #[serde(deserialize_with = "columns")]
     #[schemars(with = "Columns")]
     key: Vec<String>,
-    /// Several objects that are read together, instead of `object`.
+    /// Several objects to read together, as an alternative to `object`.
     views: Vec<SourceView>,
-    /// How changes are expressed. Default: as the sink asks for them.
+    /// How changes are represented. Default: the envelope that the sink requests.
     #[schemars(schema_with = "variants::<Envelope>")]
     envelope: Option<Envelope>,
     /// The sink stops before this time, in milliseconds since the epoch.
@@ -145,13 +145,13 @@ pub(crate) struct SourceSection {
     #[schemars(with = "Option<String>")]
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
-    /// What to do when the history since the last commit is gone.
+    /// What to do when the history since the last commit is lost.
     on_history_loss: Option<HistoryLossSetting>,
-    /// How to treat a key that Materialize has not proved.
+    /// How to treat a key that Materialize has not proved unique.
     #[schemars(schema_with = "variants::<KeyCheck>")]
     key_check: KeyCheck,
     on_key_violation: KeyViolation,
-    /// What to do when a view computes an error.
+    /// What to do when a view produces an error.
     #[schemars(schema_with = "variants::<OnViewError>")]
     on_view_error: OnViewError,
     /// What to do when the columns of an object change.

@@ -133,10 +133,10 @@ fn limits_that_are_hardly_meant_are_told_by_name() {
     const MACHINE: u64 = 8 << 30;
     assert_eq!(Limits::default().warnings(MACHINE), [""; 0]);
     for (text, says) in [
-        ("memory = '8GiB'", "more than the 8192 MiB"),
+        ("memory = '8GiB'", "exceed this machine's 8192 MiB"),
         (
             "component.compile_memory = '9GiB'",
-            "limits.component.compile_memory allows more",
+            "limits.component.compile_memory exceeds",
         ),
         ("renew_above = '1GiB'", "limits.renew_above is not below"),
         ("host_memory = '100MiB'", "raise limits.host_memory"),
@@ -155,7 +155,7 @@ fn limits_that_are_hardly_meant_are_told_by_name() {
 #[test]
 fn an_error_names_the_file_the_line_the_field_and_the_fix() {
     for (text, says) in [
-        ("sink_id = ", "my.toml:1: not valid TOML"),
+        ("sink_id = ", "my.toml:1: invalid TOML"),
         ("", "my.toml:1: sink_id: is missing; add it"),
         ("sink_id = 's'", "source: is missing"),
         (
@@ -164,15 +164,15 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}source.views = [{{ object = 't' }}]"),
-            "source.views: are given as well as source.object",
+            "source.views: conflicts with source.object",
         ),
         (
             &VIEWS.replace("key = ['a']", "key = ['a', 'a']"),
-            "source.views[0].key[1]: names a column a second time",
+            "source.views[0].key[1]: repeats a column",
         ),
         (
             &format!("{VIEWS}source.key = ['a']"),
-            "source.key: belongs to source.object; write it into each",
+            "source.key: applies only to source.object; move it into each",
         ),
         (
             &VIEWS.replace("object = 't'", "object = ''"),
@@ -200,7 +200,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}commit.interval = '5'"),
-            "commit.interval: not a duration",
+            "commit.interval: not a valid duration",
         ),
         (
             &format!("{LEAST}commit.maintenance_interval = '0s'"),
@@ -208,11 +208,11 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}commit.max_bytes = 'x'"),
-            "commit.max_bytes: not a size",
+            "commit.max_bytes: not a valid size",
         ),
         (
             &format!("{LEAST}buffer.memory = '0B'"),
-            "buffer.memory: must be more than 0",
+            "buffer.memory: must be greater than 0",
         ),
         (
             &format!("{LEAST}retry.max_backoff = '1ms'"),
@@ -220,7 +220,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}source.key = ['a', 'b', 'a']"),
-            "source.key[2]: names a column a second time",
+            "source.key[2]: repeats a column",
         ),
         (
             &format!("{LEAST}retry.attempts = 0"),
@@ -232,23 +232,23 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}limits.memory = '0B'"),
-            "limits.memory: must be more than 0",
+            "limits.memory: must be greater than 0",
         ),
         (
             &format!("{LEAST}limits.memory = '512'"),
-            "my.toml:4: limits.memory: not a size; write a number with a unit",
+            "my.toml:4: limits.memory: not a valid size; use a number with a unit",
         ),
         (
             &format!("{LEAST}limits.host_memory = '-1MiB'"),
-            "my.toml:4: limits.host_memory: not a size",
+            "my.toml:4: limits.host_memory: not a valid size",
         ),
         (
             &format!("{LEAST}limits.cpu_timeout = '0s'"),
-            "limits.cpu_timeout: must be more than 0s",
+            "limits.cpu_timeout: must be greater than 0s",
         ),
         (
             &format!("{LEAST}limits.call_timeout = '99999999999999999999s'"),
-            "my.toml:4: limits.call_timeout: not a duration",
+            "my.toml:4: limits.call_timeout: not a valid duration",
         ),
         (
             &format!("{LEAST}limits.reject_rows = -1"),
@@ -268,36 +268,33 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}commit.max_bytes = '2GiB'\nbuffer.spill = '1GiB'"),
-            "commit.max_bytes: is more than buffer.memory and buffer.spill",
+            "commit.max_bytes: exceeds buffer.memory and buffer.spill",
         ),
         (
             &format!(
                 "{LEAST}grants.http = ['https://a']\nsecrets.s = {{ env = 'E', hosts = ['https://a/v2/', 'https://b'] }}"
             ),
-            "secrets.s.hosts[1]: is not at a host in grants.http",
+            "secrets.s.hosts[1]: is not covered by grants.http",
         ),
         (
             &format!(
                 "{LEAST}grants.http = ['https://u:p@a/v1', 'http://b:1']\nsecrets.s = {{ env = 'E', header = 'x' }}"
             ),
-            "secrets.s.hosts: is missing; add the hosts that may get it: hosts = \
+            "secrets.s.hosts: is missing; add the hosts that may receive it: hosts = \
              [\"https://a\", \"http://b:1\"]",
         ),
         (
             &format!("{LEAST}secrets.s = {{ env = 'E', hosts = [] }}"),
-            "secrets.s.hosts: is missing; add the hosts that may get it: hosts = [\"https://",
+            "secrets.s.hosts: is missing; add the hosts that may receive it: hosts = [\"https://",
         ),
         (
             &format!("{LEAST}component.digest = 'x'"),
             "component.digest: must be sha256:",
         ),
-        (
-            &format!("{LEAST}[secrets.a]"),
-            "secrets.a: where it comes from is missing",
-        ),
+        (&format!("{LEAST}[secrets.a]"), "secrets.a: has no source"),
         (
             &format!("{LEAST}[secrets.a]\nenv='x'\nfile='y'"),
-            "secrets.a: it comes from several",
+            "secrets.a: has more than one source",
         ),
         (&format!("{LEAST}sink.a = [1.0, nan]"), "sink.a[1]: nan"),
         (
@@ -306,7 +303,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}[postgres.a]\nurl='x'\nurl_secret='y'"),
-            "postgres.a.url_secret: is given as well as url",
+            "postgres.a.url_secret: conflicts with url",
         ),
         (
             &format!("{LEAST}[postgres.a]\nurl='x'\npassword_secret='y'"),
@@ -318,7 +315,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}[registries.a]\nurl='oci://h'\nusername='u'"),
-            "registries.a.password_secret: is missing; add it beside username",
+            "registries.a.password_secret: is missing; it is required with username",
         ),
         (
             &format!("{LEAST}[registries.a]\nurl='oci://h'\nusername='u'\npassword_secret='p'"),
@@ -337,11 +334,11 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         (
             &format!("{LEAST}materialize.password_env = 'x'\nmaterialize.password_file = 'y'"),
-            "materialize.password_file: is given as well",
+            "materialize.password_file: conflicts with",
         ),
         (
             &format!("{LEAST}checkpoint.store = '/var/orders'"),
-            "my.toml:4: checkpoint.store: not a place for a checkpoint; write \"file:PATH\"",
+            "my.toml:4: checkpoint.store: not a valid checkpoint store; use \"file:PATH\"",
         ),
         (
             &format!("{LEAST}checkpoint.store = 'postgres:main'"),

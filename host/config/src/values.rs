@@ -21,9 +21,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     {
         return Err(r#"the unit "M" could mean minutes or months; write "min" or "months""#);
     }
-    humantime::parse_duration(&text.trim().to_lowercase()).map_err(
-        |_| "not a duration; write a number with a unit (ms, s, min, h or days), such as \"10s\"",
-    )
+    humantime::parse_duration(&text.trim().to_lowercase()).map_err(|_| {
+        "not a valid duration; use a number with a unit (ms, s, min, h or days), such as \
+             \"10s\""
+    })
 }
 
 /// A string, or the text of another value, so that a bare number gets the advice about units.
@@ -77,7 +78,7 @@ pub fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error
     let has_unit = text.trim_end().ends_with(|c: char| c.is_ascii_alphabetic());
     let size: Option<bytesize::ByteSize> = text.parse().ok().filter(|_| has_unit);
     let size = size.ok_or_else(|| {
-        Error::custom(r#"not a size; write a number with a unit, such as "64MiB" or "4GiB""#)
+        Error::custom(r#"not a valid size; use a number with a unit, such as "64MiB" or "4GiB""#)
     })?;
     if size.as_u64() > LARGEST {
         return Err(Error::custom("must be at most 1PiB"));

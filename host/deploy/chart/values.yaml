@@ -8,10 +8,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# null leaves the number to `kubectl scale` or an autoscaler.
+# null leaves the replica count to `kubectl scale` or an autoscaler.
 replicas: 2
 
-# How long a pod may be silent before others take over its sinks.
+# How long a pod may go without renewing its Lease before others take over its sinks.
 leaseDurationSeconds: 15
 
 # The settings of serve.toml, for each pod.

@@ -7,7 +7,7 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.tenant }}/{{ $labels.sink }} does not deliver: {{ $labels.reason }}"
+          summary: "{{ $labels.tenant }}/{{ $labels.sink }} is not delivering: {{ $labels.reason }}"
           runbook: host/docs/operations.md#mzsinkstuck
       - alert: MzSinkHistoryEnds
         expr: mz_sink_history_left_seconds < 1800 and on (tenant, sink) (mz_sink_state{state=~"paused|restarting|failed"} == 1 or mz_sink_stuck == 1)

@@ -67,7 +67,7 @@ impl Survey {
                         }
                         // It would change what the references below it mean.
                         ("$id" | "id", Value::String(_)) if !is_root => {
-                            return Err(format!("`{keyword}` is only supported at the top"));
+                            return Err(format!("`{keyword}` is only supported at the top level"));
                         }
                         ("pattern", Value::String(_)) => self.patterns += 1,
                         ("patternProperties", Value::Object(patterns)) => {
@@ -105,7 +105,7 @@ impl<'a> Count<'a> {
         let pair: Pair = (schema, value);
         match self.counted.get(&pair) {
             Some(Some(steps)) => return Ok(*steps),
-            Some(None) => return Err("it refers to itself without end".to_owned()),
+            Some(None) => return Err("it has a reference cycle".to_owned()),
             None => self.counted.insert(pair, None),
         };
         let mut sum = 1;
@@ -115,7 +115,7 @@ impl<'a> Count<'a> {
             let more = match (keyword.as_str(), given) {
                 ("$ref", Value::String(target)) => {
                     let target = self.root.pointer(&pointer(target));
-                    let target = target.ok_or("a reference leads nowhere")?;
+                    let target = target.ok_or("a reference cannot be resolved")?;
                     self.steps(target, value, depth + 1)?
                 }
                 ("allOf" | "anyOf" | "oneOf", Value::Array(schemas)) => {
@@ -189,7 +189,7 @@ impl<'a> Count<'a> {
 fn enough(steps: u64) -> Result<u64, String> {
     if steps > STEPS {
         return Err(format!(
-            "checking the settings against it takes more than {STEPS} steps"
+            "validating the settings against it takes more than {STEPS} steps"
         ));
     }
     Ok(steps)
@@ -258,7 +258,7 @@ mod tests {
         let tree = json!({ "properties": { "left": { "$ref": "#" }, "right": { "$ref": "#" } } });
         check(&tree, &json!({ "left": { "left": {} }, "right": {} })).unwrap();
         let endless = json!({ "anyOf": [{ "type": "null" }, { "$ref": "#" }] });
-        assert!(refused(&endless, &json!({})).contains("itself"));
+        assert!(refused(&endless, &json!({})).contains("reference cycle"));
     }
 
     #[test]
@@ -266,7 +266,7 @@ mod tests {
         for (schema, says) in [
             (json!({ "$ref": "http://127.0.0.1:1/a.json" }), "`#/`"),
             (json!({ "$ref": "other.json#/a" }), "`#/`"),
-            (json!({ "$ref": "#/$defs/none" }), "nowhere"),
+            (json!({ "$ref": "#/$defs/none" }), "cannot be resolved"),
             (json!({ "$dynamicRef": "#a" }), "`$dynamicRef`"),
             (json!({ "properties": { "a": { "$id": "b" } } }), "`$id`"),
         ] {

@@ -66,7 +66,7 @@ impl Folder {
     /// The directory itself.
     pub fn open(path: &Path) -> Result<Self, ConfigError> {
         let root = fs::canonicalize(path).map_err(|error| {
-            let text = format!("{error}; name the directory with --config-dir");
+            let text = format!("{error}; specify the directory with --config-dir");
             refused(path, text)
         })?;
         Ok(Self {
@@ -84,7 +84,7 @@ impl Folder {
                 path: path.clone(),
                 root: self.root.clone(),
             })
-            .ok_or_else(|| refused(&path, "is not a folder; create one"))
+            .ok_or_else(|| refused(&path, "is not a directory; create one"))
     }
 
     /// A file that may be missing.
@@ -166,7 +166,8 @@ impl Folder {
         let found =
             fs::canonicalize(path).map_err(|e| refused(path, format!("cannot be found: {e}")))?;
         if !found.starts_with(&self.root) {
-            let text = "is a link to something outside of its folder; put the file itself there";
+            let text = "is a symbolic link that points outside its directory; replace it with the file \
+                 itself";
             return Err(refused(path, text));
         }
         Ok(found)
@@ -177,8 +178,8 @@ impl Folder {
             refused(
                 path,
                 match error.kind() {
-                    ErrorKind::InvalidData => "is not UTF-8; write it as plain text".to_owned(),
-                    _ => format!("cannot be read: {error}; check who may read it"),
+                    ErrorKind::InvalidData => "is not UTF-8; save it as plain text".to_owned(),
+                    _ => format!("cannot be read: {error}; check its permissions"),
                 },
             )
         };
@@ -221,7 +222,7 @@ fn check_name(name: &str, path: &Path) -> Result<(), ConfigError> {
     if (1..=NAME).contains(&name.len()) && name.chars().all(is_allowed) {
         return Ok(());
     }
-    let text = format!("the name must be 1 to {NAME} of A-Z a-z 0-9 _ -; rename it");
+    let text = format!("the name must be 1 to {NAME} characters from A-Z a-z 0-9 _ -; rename it");
     Err(refused(path, text))
 }
 
@@ -229,7 +230,7 @@ fn check_length(length: u64, path: &Path) -> Result<(), ConfigError> {
     if length > LONGEST {
         return Err(refused(
             path,
-            format!("has more than {LONGEST} bytes; make it shorter"),
+            format!("is larger than {LONGEST} bytes; shorten it"),
         ));
     }
     Ok(())

@@ -110,7 +110,7 @@ impl Listing {
         let tenant = match self.tenants.get(&name.tenant) {
             Some(None) => return Ok(running.clone()),
             Some(Some(tenant)) if !self.excess.contains(name) => tenant,
-            _ => return Err(own.refused("the operator does not grant the tenant this sink")),
+            _ => return Err(own.refused("the operator has not granted this sink to the tenant")),
         };
         if tenant.0.digest == running.grants {
             return Ok(running.clone());

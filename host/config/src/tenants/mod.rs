@@ -188,7 +188,7 @@ fn tenant_of<'a>(
         Some(Some((tenant, _))) if before >= tenant.sinks => Err(refused(
             path,
             format!(
-                "the tenant may have {}; remove one, or have the operator raise `sinks` in \
+                "the tenant is limited to {}; remove one, or have the operator raise `sinks` in \
              {of_tenant}",
                 counted(tenant.sinks, "sink", "sinks")
             ),

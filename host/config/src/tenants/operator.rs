@@ -105,71 +105,73 @@ impl Serve {
     }
 }
 
-/// `tenants/TENANT.toml`: what the sinks of a tenant may reach and use. The limits are those of each
-/// sink.
+/// `tenants/TENANT.toml`: the grants and limits of a tenant's sinks. The limits apply to each sink.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Tenant {
     #[serde(rename = "version")]
     #[schemars(skip)]
     _version: Option<i64>,
-    /// The number of sinks.
+    /// The maximum number of sinks.
     #[serde(default = "sinks")]
     pub sinks: usize,
-    /// When the processor is busy, a tenant with a share of 2 gets twice the time of one with 1.
+    /// The tenant's CPU weight. Under contention, a share of 2 gets twice the CPU time of a share
+    /// of 1.
     #[serde(default = "share")]
     pub share: NonZeroU32,
-    /// Connections to Materialize at the same time, for all sinks together. Default: ten for each
-    /// sink that the tenant may have.
+    /// Maximum concurrent connections to Materialize, across all of the tenant's sinks. Default:
+    /// ten per allowed sink.
     #[serde(default)]
     pub sessions: Option<NonZeroUsize>,
-    /// How fast all sinks together may use HTTP.
+    /// HTTP rate limits across all of the tenant's sinks.
     #[serde(default)]
     pub http_rate: HttpRate,
-    /// The objects that may be read: full names, in which `*` stands for any part.
+    /// The objects that the tenant may read, as fully qualified names in which `*` matches any
+    /// part.
     pub objects: Vec<String>,
-    /// How Materialize is reached.
+    /// The connection to Materialize.
     pub materialize: Materialize,
-    /// What can be reached over HTTP.
+    /// What the sinks may access over HTTP.
     #[serde(default)]
     #[schemars(with = "crate::grants::GrantsSection")]
     pub grants: Grants,
-    /// The settings of further capabilities, such as `redis`.
+    /// Settings for additional capabilities, such as `redis`.
     #[serde(default)]
     #[schemars(with = "AnyTable")]
     pub(super) capabilities: CapabilitySections,
-    /// Where secrets come from, by name.
+    /// Secret sources, by name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSource>,
-    /// How the host signs requests, by name.
+    /// Request signing rules, by name.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, crate::signing::Written>")]
     pub signing: BTreeMap<String, SigningRule>,
     /// The PostgreSQL connections, by name.
     #[serde(default)]
     pub postgres: BTreeMap<String, PostgresConnection>,
-    /// The registries from which components may come, by name.
+    /// The registries from which components may be fetched, by name.
     #[serde(default)]
     pub registries: BTreeMap<String, Registry>,
-    /// Where the checkpoints are of sinks that keep none. Default: a file in the folder of each.
+    /// The checkpoint store for sinks that do not store their own. Default: a file in each sink's
+    /// directory.
     #[serde(default)]
     pub checkpoint: Checkpoint,
-    /// Where dead letters are kept.
+    /// Where dead letters are stored.
     #[serde(default)]
     pub(super) dead_letter: TenantDeadLetter,
-    /// Where the ledgers of delivered rows are kept. Default: a file in the folder of each sink.
+    /// Where the ledgers of delivered rows are stored. Default: a file in each sink's directory.
     #[serde(default)]
     pub(super) ledger: LedgerSettings,
-    /// Where changes wait until their timestamp is complete.
+    /// The buffer for changes whose timestamp is not yet complete.
     #[serde(default)]
     pub buffer: TenantBuffer,
-    /// With this token, the tenant can look at its sinks.
+    /// A token that lets the tenant view its sinks.
     #[serde(default)]
     pub status_token: Option<TokenSource>,
-    /// With this token, it can also deploy, remove, pause, resume and restart them.
+    /// A token that also lets the tenant deploy, remove, pause, resume and restart its sinks.
     #[serde(default)]
     pub deploy_token: Option<TokenSource>,
-    /// The limits of the sandbox.
+    /// The sandbox limits.
     #[serde(default)]
     pub limits: Limits,
     /// Changes with everything that a running sink depends on, and not with comments.
@@ -190,15 +192,15 @@ fn share() -> NonZeroU32 {
     NonZeroU32::MIN
 }
 
-/// Where the changes of each sink wait.
+/// Each sink's buffer for changes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct TenantBuffer {
-    /// Bytes in memory; the rest goes to disk.
+    /// Bytes to buffer in memory. The rest is spilled to disk.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub memory: u64,
-    /// Bytes on disk at most.
+    /// Maximum bytes to spill to disk.
     #[serde(deserialize_with = "bytes")]
     #[schemars(with = "String")]
     pub spill: u64,
@@ -243,14 +245,14 @@ impl Tenant {
         tenant.digest = digest(&file.text);
         if let Some(CheckpointStore::File(_)) = tenant.checkpoint.store {
             return Err(file.refused(
-                "checkpoint.store would be one file for all sinks; remove it, and each sink has a \
-                 file of its own",
+                "checkpoint.store would be one file shared by all sinks; remove it to give each \
+                 sink its own file",
             ));
         }
         if let Some(LedgerStore::File(_)) = tenant.ledger.store {
             return Err(file.refused(
-                "ledger.store would be one file for all sinks; remove it, and each sink has a file \
-                 of its own",
+                "ledger.store would be one file shared by all sinks; remove it to give each sink \
+                 its own file",
             ));
         }
         tenant.fits_places(file)?;
@@ -284,8 +286,8 @@ impl Tenant {
         ] {
             if value > most {
                 return Err(file.refused(format!(
-                    "limits.component.{setting}: can be at most {most} in `serve`, because it keeps \
-                     places of that size for components"
+                    "limits.component.{setting}: can be at most {most} in `serve`, which \
+                     preallocates component slots of that size"
                 )));
             }
         }

@@ -35,24 +35,24 @@ impl<'de> Deserialize<'de> for OfOperator {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         IgnoredAny::deserialize(deserializer)?;
         Err(D::Error::custom(
-            "only the operator can set this, in the file of the tenant; remove it",
+            "only the operator can set this, in the tenant's file; remove it",
         ))
     }
 }
 
-/// The file of a sink.
+/// A sink's configuration file.
 #[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct SinkFile {
     #[serde(rename = "version")]
     #[schemars(skip)]
     _version: Option<i64>,
-    /// Whether it runs.
+    /// Whether the sink runs.
     #[serde(default = "yes")]
     enabled: bool,
     #[serde(default)]
     component: ComponentFile,
-    /// What is read.
+    /// What the sink reads.
     source: SourceSection,
     #[serde(default)]
     commit: Commit,
@@ -127,9 +127,9 @@ fn yes() -> bool {
 #[derive(Debug, Default, serde::Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 struct ComponentFile {
-    /// The file, in the folder of the tenant, or a built-in sink. Default: the name of the sink with `.wasm`.
+    /// A file in the tenant's directory, or a built-in sink. Default: the sink's name with `.wasm`.
     file: Option<PathBuf>,
-    /// The name in a registry: `oci://REGISTRY/NAME@sha256:DIGEST`.
+    /// An image reference: `oci://REGISTRY/NAME@sha256:DIGEST`.
     image: Option<String>,
     /// The digest that the component must have: `sha256:` and 64 hex digits.
     digest: Option<String>,
@@ -287,8 +287,8 @@ impl SinkFile {
             line: parse::line_of(&own.text, field),
             field: field.into(),
             message: format!(
-                "{} is not among the objects of the tenant ({}); give a full name, \
-                 database.schema.object, or ask the operator",
+                "{} is not among the tenant's objects ({}); use a fully qualified name \
+                 (database.schema.object), or ask the operator",
                 view.object,
                 tenant.objects.join(", ")
             ),
@@ -304,7 +304,7 @@ impl SinkFile {
             message,
         };
         if self.component.file.is_some() {
-            let message = "is given as well as component.file; keep one of them";
+            let message = "conflicts with component.file; keep one of them";
             return Err(wrong(message.into()));
         }
         let image = Image::parse(name).map_err(wrong)?;
@@ -314,10 +314,10 @@ impl SinkFile {
                 let granted = tenant.registries.values();
                 let granted: Vec<_> = granted.map(|registry| registry.url.as_str()).collect();
                 Err(wrong(format!(
-                    "is not in a registry of the tenant ({}); take it from there, or ask the \
+                    "is not in one of the tenant's registries ({}); use one of them, or ask the \
                      operator",
                     match granted.is_empty() {
-                        true => "there is none".to_owned(),
+                        true => "none are configured".to_owned(),
                         false => granted.join(", "),
                     }
                 )))
@@ -349,12 +349,12 @@ impl SinkFile {
         })?;
         let is_inside = fs::canonicalize(folder).is_ok_and(|folder| found.starts_with(folder));
         if !is_inside || !about.is_file() {
-            let text = "must be a file in the folder of the tenant; put the component there";
+            let text = "must be a file in the tenant's directory; put the component there";
             return Err(wrong(text.into()));
         }
         if about.len() > most {
             return Err(wrong(format!(
-                "has {} bytes, and `limits.component.size` allows {most}",
+                "has {} bytes, but `limits.component.size` allows {most}",
                 about.len()
             )));
         }

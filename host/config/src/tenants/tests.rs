@@ -137,11 +137,11 @@ fn a_tenant_cannot_widen_what_is_granted() {
         ("component.file = '../other/x.wasm'", "is missing"),
         (
             "component.file = '../../tenants/acme.toml'",
-            "must be a file in the folder of the tenant",
+            "must be a file in the tenant's directory",
         ),
         (
             "component.file = '/dev/zero'",
-            "must be a file in the folder of the tenant",
+            "must be a file in the tenant's directory",
         ),
         (
             "component.image = 'oci://ghcr.io/acme/a:1'",
@@ -149,14 +149,15 @@ fn a_tenant_cannot_widen_what_is_granted() {
         ),
         (
             "component = { image = 'oci://h/a@sha256:0', file = 'a.wasm' }",
-            "component.image: is given as well as component.file",
+            "component.image: conflicts with component.file",
         ),
     ] {
         let error = refusal(TENANT, &format!("{SINK}{setting}\n"));
         assert!(error.contains(says), "{error}");
     }
     let error = refusal(TENANT, "\nsource.object = 'materialize.other.orders'");
-    let says = "orders.toml:2: source.object: materialize.other.orders is not among the objects";
+    let says =
+        "orders.toml:2: source.object: materialize.other.orders is not among the tenant's objects";
     assert!(error.contains(says), "{error}");
 }
 
@@ -167,9 +168,12 @@ fn a_component_comes_from_a_registry_that_the_operator_grants() {
         "{TENANT}registries.a = {{ url = 'oci://ghcr.io/acme', public_key = 'acme.pub' }}\n"
     );
     let wants = |name: &str| format!("{SINK}component.image = '{}'\n", image(name));
-    for (tenant, says) in [(TENANT, "there is none"), (&granted, "oci://ghcr.io/acme")] {
+    for (tenant, says) in [
+        (TENANT, "none are configured"),
+        (&granted, "oci://ghcr.io/acme"),
+    ] {
         let error = refusal(tenant, &wants("ghcr.io/other/orders"));
-        let says = format!("component.image: is not in a registry of the tenant ({says})");
+        let says = format!("component.image: is not in one of the tenant's registries ({says})");
         assert!(error.contains(&says), "{error}");
     }
     let files = [
@@ -220,7 +224,7 @@ fn a_mistake_is_told_for_its_own_file_and_other_sinks_are_not_disturbed() {
         listing.sinks.values().filter(|sink| sink.is_ok()).count(),
         1
     );
-    assert!(told("acme/half").contains("half.toml:1: not valid TOML"));
+    assert!(told("acme/half").contains("half.toml:1: invalid TOML"));
     assert!(told("broken/a").contains("tenants/broken.toml has an error"));
     assert!(told("nobody/a").contains("there is no tenant nobody"));
     let problems: Vec<_> = listing.problems.iter().map(ToString::to_string).collect();
@@ -232,13 +236,16 @@ fn a_mistake_is_told_for_its_own_file_and_other_sinks_are_not_disturbed() {
     }
     assert_eq!(problems.len(), 2);
     // They are there, so a sink that runs is not removed.
-    assert!(told("acme/long").contains("has more than"));
-    assert!(told("acme/out").contains("is a link to something outside"));
+    assert!(told("acme/long").contains("is larger than"));
+    assert!(told("acme/out").contains("is a symbolic link that points outside"));
 
     let few = format!("sinks = 0\n{TENANT}");
     files[0].1 = &few;
     let error = refusal(&few, SINK);
-    assert!(error.contains("the tenant may have 0 sinks"), "{error}");
+    assert!(
+        error.contains("the tenant is limited to 0 sinks"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -252,7 +259,10 @@ fn the_operator_decides_where_checkpoints_are() {
         list(directory(&files).path())
     };
     let told = tenants(&shared).problems.remove(0).to_string();
-    assert!(told.contains("one file for all sinks; remove it"), "{told}");
+    assert!(
+        told.contains("one file shared by all sinks; remove it"),
+        "{told}"
+    );
 
     let table =
         format!("{TENANT}checkpoint.store = 'postgres:a'\npostgres.a.url = 'postgres://h'\n");
@@ -367,7 +377,7 @@ fn deprecated_settings_are_refused_in_tenant_files() {
         ("secrets.a.env = 'A'", "secrets.a.hosts: is missing"),
         (
             "grants.http_private = ['10.0.0.0/8']",
-            "grants.http_private: belongs to each server",
+            "grants.http_private: is now set per server",
         ),
     ] {
         let error = tenant_error(&format!("{TENANT}grants.http = ['https://h']\n{setting}"));

@@ -64,14 +64,14 @@ fn a_signing_rule_has_what_its_type_needs_and_nothing_else() {
     }
     for (rule, says) in [
         ("type = 'rsa'", "signing.r.type: unknown variant"),
-        ("type = 'hmac-sha256'", "signing.r: header is missing"),
+        ("type = 'hmac-sha256'", "signing.r: header is required"),
         (
             "type = 'aws-v4', region = 'r'",
-            "signing.r: access_key_secret is missing",
+            "signing.r: access_key_secret is required",
         ),
         (
             "type = 'standard-webhooks', region = 'r'",
-            "signing.r: region belongs to another type",
+            "signing.r: region does not apply to this type",
         ),
         (
             "type = 'standard-webhooks', key = 'r'",
@@ -89,7 +89,7 @@ fn a_signing_rule_has_what_its_type_needs_and_nothing_else() {
         (
             "type = 'standard-webhooks' }\nq = { type = 'standard-webhooks', secret = 'i', hosts = \
              ['https://x']",
-            "signing.q.hosts[0]: is not at a host in grants.http",
+            "signing.q.hosts[0]: is not covered by grants.http",
         ),
         (
             "type = 'standard-webhooks' }\nq = { type = 'standard-webhooks', secret = 'i', hosts = []",

@@ -119,7 +119,7 @@ fn errors_name_the_setting_and_the_fix() {
         ("buffer.memory = 64", "64MiB"),
         (
             "postgres.a = { url = 'u', password_env = 'A', password_file = 'a' }",
-            "keep one",
+            "set only one",
         ),
         (
             "postgres.a = { url = 'u', password_env = 1 }",
