@@ -112,7 +112,7 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
             Finding::ok(
                 "retention",
                 &name,
-                format!("keeps {kept:?}, {needed:?} are needed"),
+                format!("retains {kept:?}, but {needed:?} is needed"),
             )
         }
         Err(error) if config.allow_short_retention => {
@@ -153,7 +153,7 @@ pub fn view(
         .collect();
     let finding = (!nullable.is_empty()).then(|| {
         let text = format!(
-            "{} can be NULL; a sink may refuse such rows: choose columns that are never NULL, or \
+            "{} can be NULL; a sink may reject such rows: choose columns that are never NULL, or \
              filter them out in a view",
             nullable.join(", ")
         );
@@ -203,8 +203,8 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
             "key",
             &name,
             Level::Error,
-            "several rows have the same key, so the target cannot hold all of \
-             them; choose other columns in source.key, or make it unique",
+            "several rows have the same key, so the target cannot hold all of them; choose \
+             different columns in source.key, or make the key unique",
         ),
     }
 }
@@ -227,7 +227,7 @@ pub fn checkpoint_with(
 ) -> (Vec<Finding>, Option<Frontier>) {
     let bad = |level, text: &dyn ToString| Finding::bad("checkpoint", "", level, text.to_string());
     let Some(stored) = stored else {
-        let text = "there is none: a run begins with a snapshot";
+        let text = "none yet: a run begins with a snapshot";
         let mut findings = vec![Finding::ok("checkpoint", "", text)];
         findings.extend(over(config, seen));
         return (findings, None);
@@ -239,8 +239,8 @@ pub fn checkpoint_with(
     let mut findings = Vec::new();
     if found.component != config.component_digest {
         let text = format!(
-            "another component wrote the checkpoint ({}); pin component.digest if you did not \
-             change the component on purpose",
+            "a different component wrote the checkpoint ({}); pin component.digest if you did not \
+             intend to change the component",
             found.component
         );
         findings.push(bad(Level::Warning, &text));
@@ -280,8 +280,8 @@ pub fn checkpoint_with(
         ),
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
             let text = format!(
-                "committed up to {frontier}, and source.up_to is before that: a run ends at once; \
-                 choose a later time, or remove it"
+                "committed up to {frontier}, and source.up_to is before that: a run ends \
+                 immediately; choose a later time, or remove it"
             );
             bad(Level::Warning, &text)
         }
@@ -329,7 +329,7 @@ fn one_view(
             Some(Change::Added) => "it was added to the sink".into(),
             Some(Change::SnapshotAsked) => "a snapshot was requested or interrupted".into(),
             Some(Change::Followed { difference, .. }) => format!("it has changed ({difference})"),
-            _ => "it is another object than the checkpoint was written for".into(),
+            _ => "it is not the object that the checkpoint was written for".into(),
         };
         let text = format!("{reason}, so a run takes a new snapshot of it");
         return (told(Level::Warning, &text), false);
@@ -381,7 +381,7 @@ fn one_view(
             for change in &reconciled.changes {
                 text += match change {
                     Change::Replaced { .. } => "; a replacement was applied to it",
-                    Change::NewColumns { .. } => "; added columns are left out",
+                    Change::NewColumns { .. } => "; added columns are ignored",
                     Change::Followed { .. } => {
                         "; it has changed, and events continue without a snapshot"
                     }
@@ -397,7 +397,7 @@ fn one_view(
         None => (
             told(
                 Level::Warning,
-                &"it was not possible to find out how far its history reaches back",
+                &"cannot determine how far back its history reaches",
             ),
             true,
         ),

@@ -82,19 +82,20 @@ pub struct ViewIdentity {
 pub enum CheckpointError {
     /// Larger than a checkpoint can be.
     #[error(
-        "the stored checkpoint has {0} bytes; at most {MAX_BYTES} are possible, so this program \
-         did not write it"
+        "the stored checkpoint has {0} bytes, more than the maximum of {MAX_BYTES}, so this \
+         program did not write it"
     )]
     TooLong(usize),
     /// Cut, edited by hand, or written by something else.
     #[error(
-        "the stored checkpoint cannot be read ({0}); `mz-wasm-sink checkpoint import` restores it, and `mz-wasm-sink checkpoint reset` starts again with a snapshot"
+        "the stored checkpoint cannot be read ({0}); restore it with `mz-wasm-sink checkpoint \
+         import`, or start over from a snapshot with `mz-wasm-sink checkpoint reset`"
     )]
     Unreadable(String),
     /// Written by a later version.
     #[error(
-        "the stored checkpoint has format {found}; this version reads up to {FORMAT}: run the \
-         version that wrote it, or a newer one"
+        "the stored checkpoint has format {found}, but this version reads only up to {FORMAT}; \
+         run the version that wrote it, or a newer one"
     )]
     NewerFormat {
         /// In the text.
@@ -102,7 +103,8 @@ pub enum CheckpointError {
     },
     /// Two deployments share one place.
     #[error(
-        "the stored checkpoint belongs to sink id {found:?}, not {expected:?}: give this deployment its own place in the target, or its former sink id"
+        "the stored checkpoint belongs to sink id {found:?}, not {expected:?}; give this \
+         deployment its own location in the target, or restore its previous sink id"
     )]
     OtherSink {
         /// In the text.
@@ -231,7 +233,7 @@ impl Checkpoint {
         // Ignoring them would turn off the checks of the environment and of the settings.
         if Annotations::parse(&checkpoint.nonce).is_err() {
             return Err(CheckpointError::Unreadable(
-                "the annotations in its nonce are damaged".into(),
+                "the annotations in its nonce are corrupt".into(),
             ));
         }
         if checkpoint.views.is_empty() {

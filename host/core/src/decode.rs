@@ -44,7 +44,7 @@ pub enum DecodeError {
     #[error("the SUBSCRIBE result has two columns named {0:?}; rename one in the object")]
     DuplicateColumn(String),
     /// A row with another number of values than there are columns.
-    #[error("a row has {found} values where the result has {expected} columns")]
+    #[error("a row has {found} values, but the result has {expected} columns")]
     WrongWidth {
         /// Columns.
         expected: usize,
@@ -52,7 +52,7 @@ pub enum DecodeError {
         found: usize,
     },
     /// NULL where the protocol has a value, such as in `mz_timestamp`.
-    #[error("column {0:?} is NULL where it may not be")]
+    #[error("column {0:?} is unexpectedly NULL")]
     UnexpectedNull(String),
     /// A value that is not of its column's type.
     #[error("column {column:?} holds a value that is not a valid {ty}")]
@@ -63,10 +63,10 @@ pub enum DecodeError {
         ty: String,
     },
     /// An `mz_state` that this version does not know.
-    #[error("mz_state is {0:?}, which this version does not know")]
+    #[error("mz_state has the unknown value {0:?}")]
     UnknownState(String),
     /// A change of multiplicity zero.
-    #[error("mz_diff is 0: a change that changes nothing")]
+    #[error("mz_diff is 0, which is not a valid change")]
     ZeroDiff,
 }
 

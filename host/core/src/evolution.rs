@@ -165,7 +165,7 @@ impl SchemaPolicy {
     ) -> Result<String, CatalogError> {
         match error {
             CatalogError::Replaced { .. } if self.follows() => {
-                Ok("another object has the name".into())
+                Ok("a different object now has the name".into())
             }
             CatalogError::SchemaMismatch { object, difference } => {
                 let is_narrowed = then.columns.iter().any(|(name, from)| {

@@ -62,11 +62,12 @@ pub struct LiveConfig {
 #[non_exhaustive]
 pub enum LiveError {
     /// The stream broke a rule.
-    #[error("the change stream cannot be trusted: {0}")]
+    #[error("the change stream is invalid: {0}")]
     Stream(#[from] StreamError),
     /// The output is read more slowly than changes arrive, or one timestamp is too large.
     #[error(
-        "more than {limit} bytes of changes wait to be shown: read standard output faster, ask for less, or raise --spill"
+        "more than {limit} bytes of changes are waiting to be printed; read standard output \
+         faster, narrow the query, or raise --spill"
     )]
     TooSlow {
         /// The limit on disk, in bytes.

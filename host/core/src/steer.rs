@@ -11,7 +11,7 @@ use crate::types::{Envelope, Frontier};
 #[non_exhaustive]
 pub enum SteerError {
     /// The next start takes a snapshot in any case.
-    #[error("nothing is committed in the target yet, so the sink takes a snapshot in any case")]
+    #[error("nothing is committed in the target yet, so the sink takes a snapshot anyway")]
     NothingCommitted,
     /// Not one of the checkpoint.
     #[error("there is no view {name:?}; the views are: {views}")]
@@ -33,8 +33,8 @@ pub enum SteerError {
     },
     /// Changes would be lost.
     #[error(
-        "the given checkpoint has the frontier {given}, and the target has everything below \
-         {committed} only: what is between them would never be written"
+        "the given checkpoint has the frontier {given}, but the target is only committed up to \
+         {committed}, so the changes in between would never be written"
     )]
     Ahead {
         /// Of the checkpoint.

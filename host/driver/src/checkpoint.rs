@@ -185,7 +185,7 @@ impl<S: ReadBack, C: CheckpointStore> ReadBack for Checkpointed<S, C> {
 
 fn no_checkpoint() -> SinkError {
     SinkError::Store(
-        "the sink keeps no checkpoint, so each start would send everything again; set \
+        "the sink stores no checkpoint, so each start would resend everything; set \
          checkpoint.store, for example to \"file:sink.checkpoint\""
             .into(),
     )
@@ -193,7 +193,7 @@ fn no_checkpoint() -> SinkError {
 
 fn two_checkpoints() -> SinkError {
     SinkError::Store(
-        "the sink keeps a checkpoint of its own, and two could contradict each other; remove \
+        "the sink stores its own checkpoint, and a second one could contradict it; remove \
          checkpoint.store"
             .into(),
     )

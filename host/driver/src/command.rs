@@ -23,13 +23,12 @@ pub enum CommandFailure {
     Session(#[from] SessionError),
     /// Another writer came first.
     #[error(
-        "a worker has committed in between, or another command is at work: nothing was written; try again"
+        "nothing was written, because a worker committed concurrently or another command is \
+         running; try again"
     )]
     Overtaken,
     /// It is not known whether it was written.
-    #[error(
-        "it is not known whether this was written: {0}. Try again: writing it twice does no harm"
-    )]
+    #[error("the outcome of the write is unknown: {0}. Try again: repeating the write is safe")]
     Unknown(SessionError),
 }
 
@@ -166,7 +165,7 @@ impl BatchRows for Rows {
                 let at = (row - first) as usize;
                 let view = &self.views[chunk.view as usize];
                 let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                tracing::warn!(view = %view.name, category, "a row is refused again: {message}");
+                tracing::warn!(view = %view.name, category, "a row was rejected again: {message}");
                 let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
                 refused.insert(row, refusal);
                 // It is in the file already.

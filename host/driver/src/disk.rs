@@ -73,7 +73,8 @@ impl<T: Send + 'static> Disk<T> {
             .is_err()
         {
             tracing::warn!(
-                "the disk did not finish within `limits.stop_within`; the program ends without waiting for it"
+                "disk I/O did not finish within `limits.stop_within`; exiting without waiting for \
+                 it"
             );
         }
     }

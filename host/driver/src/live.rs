@@ -33,7 +33,8 @@ pub enum LiveFailure {
     Live(#[from] LiveError),
     /// Changes could not be kept on disk.
     #[error(
-        "changes could not be kept on disk: {0}; free some space, or choose another folder with --spill-dir"
+        "changes could not be spilled to disk: {0}; free some disk space, or choose another \
+         directory with --spill-dir"
     )]
     Spill(io::Error),
     /// A line could not be written.
@@ -125,12 +126,12 @@ pub async fn tail<S: Source>(
                 (Some(Err(error)), _) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
                 (Some(Err(error)), _) => return Err(LiveFailure::Output(error)),
                 (answer, _) => {
-                    let text = format!("the output was lost: {answer:?}");
+                    let text = format!("the output task stopped: {answer:?}");
                     return Err(LiveFailure::Output(io::Error::other(text)));
                 }
             },
             done = disk.done() => {
-                let lost = || Err(io::Error::other("the disk was lost"));
+                let lost = || Err(io::Error::other("the disk task stopped"));
                 done.unwrap_or_else(lost).map_err(LiveFailure::Spill)?;
             }
             report = source::next_report(&mut sources, &mut turn, |_| has_room), if !has_ended => {
@@ -146,7 +147,7 @@ pub async fn tail<S: Source>(
                         return Err(LiveFailure::Server(server_error(Phase::Fetch, error)));
                     }
                     _ => {
-                        let text = io::Error::other("the source was lost");
+                        let text = io::Error::other("the source task stopped");
                         return Err(LiveFailure::Output(text));
                     }
                 }

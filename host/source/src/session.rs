@@ -73,7 +73,7 @@ impl Session {
             .await
             .map_err(|_| {
                 not_connected(format!(
-                    "{} gave no answer to a statement within {ANSWER_LIMIT:?}; check that the \
+                    "{} did not respond to a statement within {ANSWER_LIMIT:?}; check that the \
                      cluster has replicas and is not overloaded",
                     self.target
                 ))

@@ -8,19 +8,20 @@ use std::time::Duration;
 pub enum CatalogError {
     /// A name with more than three parts, or none.
     #[error(
-        "source.object: {0:?} is not a name of the form database.schema.object (quote parts that hold dots: \"my.db\".public.t)"
+        "source.object: {0:?} is not a name of the form database.schema.object (quote parts that \
+         contain dots: \"my.db\".public.t)"
     )]
     BadName(String),
     /// No such object.
     #[error(
-        "source.object: there is no object {0:?} in Materialize, or this user may not see it; check the name and the database in materialize.url"
+        "source.object: there is no object {0:?} in Materialize, or it is not visible to this \
+         user; check the name and the database in materialize.url"
     )]
     Unknown(String),
     /// An object that was there before.
     #[error(
-        "{0} is no longer there: it was dropped or renamed; create it again and set \
-         source.refollow = true, to read it again into the same target, or use a new sink_id with \
-         an empty target"
+        "{0} no longer exists: it was dropped or renamed; create it again and set source.refollow \
+         = true to read it into the same target, or use a new sink_id with an empty target"
     )]
     Dropped(String),
     /// An object that a following sink waits for.
@@ -32,7 +33,8 @@ pub enum CatalogError {
     Awaited(String),
     /// A short name that several objects have.
     #[error(
-        "source.object: {name:?} is the name of several objects ({found}); write it as database.schema.object, or put its schema on the role's search_path"
+        "source.object: {name:?} matches several objects ({found}); qualify it as \
+         database.schema.object, or put its schema on the role's search_path"
     )]
     Ambiguous {
         /// Configured.
@@ -42,7 +44,8 @@ pub enum CatalogError {
     },
     /// Not something with a history that a resume can use.
     #[error(
-        "source.object: {name} is a {kind}, and only a table, a source or a materialized view keeps the history that a restart resumes from; {remedy}"
+        "source.object: {name} is a {kind}, and only a table, a source or a materialized view \
+         retains the history needed to resume after a restart; {remedy}"
     )]
     NotDurable {
         /// The object.
@@ -64,7 +67,9 @@ pub enum CatalogError {
     },
     /// The upsert envelope without a key.
     #[error(
-        "source.key is missing: the sink wants the upsert envelope, which needs the columns that identify a row of {object}, and Materialize has proved no key; they are among {columns}"
+        "source.key is missing: the sink uses the upsert envelope, which requires a key, and \
+         Materialize has proved no key for {object}; choose the columns that identify a row from \
+         {columns}"
     )]
     NoKey {
         /// The object.
@@ -100,7 +105,8 @@ pub enum CatalogError {
     },
     /// An answer without the columns that were asked for.
     #[error(
-        "the catalog answered {0} in an unexpected shape; this Materialize version may not be supported"
+        "the catalog returned {0} in an unexpected format; this Materialize version may not be \
+         supported"
     )]
     Shape(&'static str),
     /// Other columns than the checkpoint was written for.
@@ -126,8 +132,9 @@ pub enum CatalogError {
     },
     /// The sink does not declare `mz:schema-changes`.
     #[error(
-        "the columns of {object} have changed ({difference}), and this component does not declare that \
-         it follows schema changes; upgrade it, or make its target fit and run `mz-wasm-sink resnapshot`"
+        "the columns of {object} have changed ({difference}), and this component does not declare \
+         that it follows schema changes; upgrade it, or migrate its target and run `mz-wasm-sink \
+         resnapshot`"
     )]
     CannotFollow {
         /// The object.
@@ -148,10 +155,10 @@ pub enum CatalogError {
     },
     /// Another object has the name now.
     #[error(
-        "{object} is another object than the checkpoint was written for (its storage changed from \
-         {from} to {to}): it was swapped or recreated; set source.refollow = true to read it again \
-         into the same target, run `mz-wasm-sink resnapshot` to do so once, or use a new sink_id with an \
-         empty target"
+        "{object} is not the object that the checkpoint was written for (its storage changed from \
+         {from} to {to}): it was swapped or recreated; set source.refollow = true to read it \
+         again into the same target, run `mz-wasm-sink resnapshot` to do so once, or use a new \
+         sink_id with an empty target"
     )]
     Replaced {
         /// The object.
@@ -177,14 +184,11 @@ pub enum CatalogError {
     /// Times that cannot be compared with those of the other views.
     #[error(
         "{0} gets its timestamps from a source with ENVELOPE MATERIALIZE, so it cannot be read \
-         together with other objects; give it a sink of its own"
+         together with other objects; give it its own sink"
     )]
     OwnTimeline(String),
     /// Two views with one name.
-    #[error(
-        "two objects have the name {0:?} for the sink; give one of them another name in \
-         source.views"
-    )]
+    #[error("two objects have the same name {0:?} in the sink; rename one of them in source.views")]
     SameName(String),
     /// The checkpoint is of other views.
     #[error(
@@ -212,7 +216,8 @@ pub enum CatalogError {
     },
     /// A cluster that is not there.
     #[error(
-        "materialize.cluster: there is no cluster {name:?}; name one that is there ({known}), or create it"
+        "materialize.cluster: there is no cluster {name:?}; use an existing one ({known}), or \
+         create it"
     )]
     NoCluster {
         /// That of the session.
@@ -238,7 +243,8 @@ pub enum CatalogError {
     /// An object whose time does not advance, so that events of a new snapshot cannot be told from
     /// earlier ones.
     #[error(
-        "{object} stands still at {frontier}: another snapshot for events has to wait until it advances"
+        "the frontier of {object} is not advancing from {frontier}: another snapshot for an event \
+         sink has to wait until it advances"
     )]
     StandsStill {
         /// The object.
@@ -252,16 +258,17 @@ pub enum CatalogError {
     /// An object that was complete has changes again.
     #[error(
         "the checkpoint says that {0} is complete and never changes again, but it has changed: it \
-         is another object; to continue from its current contents, run `mz-wasm-sink resnapshot`"
+         is a different object; to continue from its current contents, run `mz-wasm-sink \
+         resnapshot`"
     )]
     GoesOn(String),
     /// The checkpoint was written from another Materialize environment.
     #[doc(hidden)]
     #[error(
-        "this sink's target was written from the Materialize environment {then}, but materialize.url \
-         (or MATERIALIZE_URL) leads to {now}; nothing was changed. Correct the URL or the target. To \
-         replace the target's rows with those of this environment, run `mz-wasm-sink resnapshot \
-         --accept-environment`"
+        "this sink's target was written from the Materialize environment {then}, but \
+         materialize.url (or MATERIALIZE_URL) points to {now}; nothing was changed. Correct the \
+         URL or the target. To replace the target's rows with those of this environment, run \
+         `mz-wasm-sink resnapshot --accept-environment`"
     )]
     OtherEnvironment {
         /// In the checkpoint.

@@ -202,9 +202,9 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
         return Err(CatalogError::SchemaMismatch {
             object: now.object.clone(),
             difference: if gone == new {
-                "their order".into()
+                "their order changed".into()
             } else {
-                format!("{gone} before, {new} now")
+                format!("was {gone}, is now {new}")
             },
         });
     }

@@ -153,7 +153,7 @@ impl BatchLookUp {
             "view" if self.allows_views => None,
             "view" => Some(("plain view", "create a materialized view of it")),
             "index" => Some(("index", "name the object that the index is on")),
-            other => Some((other, "name one of those")),
+            other => Some((other, "use one of those")),
         };
         if let Some((kind, remedy)) = refusal {
             return Err(CatalogError::NotDurable {

@@ -13,7 +13,7 @@ const CHECKSUM_BYTES: usize = 8;
 
 /// A stored page or manifest cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the ledger is damaged")]
+#[error("the ledger is corrupt")]
 pub struct Corrupt;
 
 /// Encodes entries that arrive in key order.

@@ -11,7 +11,7 @@ pub enum StreamError {
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// A change at a time that had been closed.
-    #[error("a change at {time} came after the frontier had reached {frontier}")]
+    #[error("a change at {time} arrived after the frontier had reached {frontier}")]
     BelowFrontier {
         /// Of the change.
         time: Timestamp,
@@ -19,7 +19,7 @@ pub enum StreamError {
         frontier: Frontier,
     },
     /// A progress row below an earlier one.
-    #[error("the frontier went back from {from} to {to}")]
+    #[error("the frontier regressed from {from} to {to}")]
     FrontierWentBack {
         /// The earlier frontier.
         from: Frontier,
@@ -27,7 +27,7 @@ pub enum StreamError {
         to: Frontier,
     },
     /// Changes come in time order between two progress rows.
-    #[error("a change at {time} came after one at {after}")]
+    #[error("a change at {time} arrived after one at {after}")]
     OutOfOrder {
         /// Of the change.
         time: Timestamp,
@@ -35,7 +35,7 @@ pub enum StreamError {
         after: Timestamp,
     },
     /// The stream does not start at the AS OF that was asked for.
-    #[error("the stream starts at {found} where AS OF {expected} was asked for")]
+    #[error("the stream starts at {found}, but AS OF {expected} was requested")]
     WrongStart {
         /// Asked for.
         expected: Timestamp,
@@ -43,10 +43,10 @@ pub enum StreamError {
         found: Timestamp,
     },
     /// A change before the first progress row.
-    #[error("a change came before the first progress row")]
+    #[error("a change arrived before the first progress row")]
     NoStart,
     /// The end before anything was closed.
-    #[error("the stream ended before anything of it was closed")]
+    #[error("the stream ended before any timestamp was complete")]
     EndedBeforeStart,
     /// A row at a known time that cannot be decoded.
     #[error("at timestamp {time}, {error}")]
@@ -60,7 +60,7 @@ pub enum StreamError {
     #[error("the view was refreshed while its snapshot started")]
     Refreshed,
     /// The slices of a snapshot do not add up to the server's own count.
-    #[error("its snapshot has {found} rows where {expected} were counted")]
+    #[error("its snapshot has {found} rows, but {expected} were counted")]
     WrongCount {
         /// Counted.
         expected: u64,

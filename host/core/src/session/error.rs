@@ -20,8 +20,8 @@ pub struct FailedCall {
 
 fn retries(count: u32) -> String {
     match count {
-        1 => "The only retry has".into(),
-        _ => format!("All {count} retries in a row have"),
+        1 => "The only retry".into(),
+        _ => format!("All {count} consecutive retries"),
     }
 }
 
@@ -37,7 +37,7 @@ impl std::fmt::Display for FailedCall {
 #[non_exhaustive]
 pub enum SessionError {
     /// Materialize has reported an error, or the connection has failed.
-    #[error("Materialize: {error}{}", advice(*.class))]
+    #[error("{}: {error}{}", summary(*.class), advice(*.class))]
     Server {
         /// What it means.
         class: ErrorClass,
@@ -45,14 +45,15 @@ pub enum SessionError {
         error: ServerError,
     },
     /// Materialize did not answer at the first attempt.
-    #[error("Materialize cannot be reached: {0}; start again when it can be reached")]
+    #[error("Materialize is unreachable: {0}; start the sink again once it is reachable")]
     Unreachable(ServerError),
     /// The object cannot be subscribed to, or is not the same any more.
     #[error(transparent)]
     Catalog(#[from] CatalogError),
     /// The stream broke a rule.
     #[error(
-        "the change stream of {object} cannot be trusted: {error}; nothing of it was committed. This is a fault in the server or in this program: please report it"
+        "the change stream of {object} is invalid: {error}; none of the invalid data was \
+         committed. This is a bug in the server or in this program: please report it"
     )]
     Stream {
         /// The object.
@@ -68,12 +69,16 @@ pub enum SessionError {
     CheckpointStore(String),
     /// The checkpoint has disappeared while a worker was running.
     #[error(
-        "the checkpoint of this sink has disappeared from the target while it was running; somebody deleted it or retired the sink. If the sink is still needed, start it again for a new snapshot, or restore the checkpoint"
+        "this sink's checkpoint disappeared from the target while it was running: it was deleted, \
+         or the sink was retired. If the sink is still needed, start it again for a new snapshot, \
+         or restore the checkpoint"
     )]
     CheckpointLost,
     /// The checkpoint is from the past.
     #[error(
-        "the target holds a checkpoint (epoch {found}) older than what this worker (epoch {epoch}) has committed: the target was restored from a backup, or reads stale data. Restart to continue from what it holds"
+        "the target holds a checkpoint (epoch {found}) older than what this worker (epoch \
+         {epoch}) has committed: the target was restored from a backup, or serves stale reads. \
+         Restart to continue from the target's checkpoint"
     )]
     CheckpointWentBack {
         /// In the target.
@@ -83,7 +88,9 @@ pub enum SessionError {
     },
     /// Another worker of the same deployment has taken over.
     #[error(
-        "fenced: another worker with this sink_id has taken over with epoch {found} (ours was {epoch}). Run one worker for each sink_id, or give this one its own. If there is no other worker, the target was restored from a backup: start this one again"
+        "fenced: another worker with this sink_id has taken over with epoch {found} (ours was \
+         {epoch}). Run one worker per sink_id, or give this one its own id. If there is no other \
+         worker, the target was restored from a backup: start this one again"
     )]
     Fenced {
         /// In the target.
@@ -98,13 +105,13 @@ pub enum SessionError {
     #[error("the sink reported a permanent error in {0}")]
     SinkPermanent(FailedCall),
     /// It is not known what the sink did.
-    #[error("the result is not known after an error in {0}")]
+    #[error("the outcome is unknown after an error in {0}")]
     SinkUnknown(FailedCall),
     /// The component trapped or broke the contract.
     #[error("the component failed in {0}")]
     SinkTrapped(FailedCall),
     /// The component met a limit that the operator set.
-    #[error("the component met a limit in {0}")]
+    #[error("the component exceeded a limit in {0}")]
     SinkLimit(FailedCall),
     /// All retries have failed.
     #[error("{last}. {} failed: {}", retries(*.tries), standing(*.committed))]
@@ -118,12 +125,15 @@ pub enum SessionError {
     },
     /// `open` or `checkpoint` answered `conflict`, which only `write` may.
     #[error(
-        "the component answered `conflict` to {0}, which only `write` may do: report this to its author"
+        "the component returned `conflict` from {0}, which only `write` may do; report this to \
+         its author"
     )]
     SinkConfused(&'static str),
     /// One timestamp, or one range between two progress rows, is larger than what may be held.
     #[error(
-        "more than {limit} bytes of changes belong together (one timestamp, or a range that the server sends as one), which is the limit of buffer.spill; they are never split between commits: raise buffer.spill"
+        "an indivisible group of changes (one timestamp, or a range that the server sends as one) \
+         exceeds the {limit} bytes of buffer.spill and cannot be split between commits; raise \
+         buffer.spill"
     )]
     TimestampTooLarge {
         /// The limit in bytes.
@@ -131,19 +141,21 @@ pub enum SessionError {
     },
     /// Changes could not be kept on disk.
     #[error(
-        "changes could not be spilled to disk: {0}; check that the folder exists, is writable and \
-         has free space, or set buffer.dir to another folder"
+        "changes could not be spilled to disk: {0}; check that the directory exists, is writable \
+         and has free space, or set buffer.dir to another directory"
     )]
     Spill(String),
     /// Rows that must not be lost could not be kept.
     #[error(
-        "the dead-letter log cannot be written: {0}; nothing was committed past the rows that belong there. Free some space, or set dead_letter.path to another file"
+        "the dead-letter log cannot be written: {0}; nothing was committed past the rejected \
+         rows. Free some disk space, or set dead_letter.path to another file"
     )]
     DeadLetter(String),
     /// Several rows have one key, and the operator wants to decide.
     #[error(
-        "{object} has several rows with the same key at {time}, and on_key_violation is \"stall\"; \
-         make the key unique or choose other columns in source.key, and run `mz-wasm-sink resnapshot`"
+        "{object} has several rows with the same key at {time}, and on_key_violation is \
+         \"stall\"; make the key unique or choose different columns in source.key, and run \
+         `mz-wasm-sink resnapshot`"
     )]
     KeyViolation {
         /// The object.
@@ -160,7 +172,7 @@ pub enum SessionError {
     #[error("{0} was refreshed while its snapshot started")]
     Refreshed(String),
     /// A streamed snapshot has fewer rows than were announced to the sink.
-    #[error("{0} has duplicate keys, so its snapshot starts again and counts them first")]
+    #[error("{0} has duplicate keys, so its snapshot restarts and counts them first")]
     Recount(String),
     /// An event sink has a gap, and nothing to compute the difference from.
     #[doc(hidden)]
@@ -171,8 +183,8 @@ pub enum SessionError {
          \"skip-to-now\" and source.hold_limit = \"15m\" to continue without the changes in between",
         match .cause {
             GapCause::HistoryLost => "has lost its history since the last commit",
-            GapCause::Swap => "is another object now",
-            GapCause::ViewError => "computed an error",
+            GapCause::Swap => "was replaced by a different object",
+            GapCause::ViewError => "produced an error",
             GapCause::Interrupted => "has an unfinished resync",
         }
     )]
@@ -189,10 +201,10 @@ pub enum SessionError {
     /// An event sink has no checkpoint, although its ledger shows that it has sent events.
     #[doc(hidden)]
     #[error(
-        "this sink has no checkpoint, but its ledger shows that it has sent events before. Starting \
-         afresh would repeat every row and miss the deletes. Point checkpoint.store at the previous \
-         checkpoint, or run `mz-wasm-sink checkpoint reset` to send every row and the missed deletes, \
-         or `mz-wasm-sink retire` to forget the sink"
+        "this sink has no checkpoint, but its ledger shows that it has sent events before. \
+         Starting from scratch would repeat every row and miss the deletes. Point \
+         checkpoint.store at the previous checkpoint, or run `mz-wasm-sink checkpoint reset` to \
+         send every row and the missed deletes, or `mz-wasm-sink retire` to decommission the sink"
     )]
     CheckpointMissing,
     /// The driver broke the rules of this crate.
@@ -290,7 +302,7 @@ impl SessionError {
     /// What happened, without the advice for an operator. This is for errors that are retried.
     pub fn cause(&self) -> String {
         match self {
-            Self::Server { error, .. } => format!("Materialize: {error}"),
+            Self::Server { class, error } => format!("{}: {error}", summary(*class)),
             other => other.to_string(),
         }
     }
@@ -320,12 +332,30 @@ impl SessionError {
 
 /// What to do when a worker has given up, and what is committed.
 fn standing(committed: Option<Frontier>) -> String {
-    let next = "fix the cause, and start again";
+    let next = "fix the cause, and restart";
     match committed {
         Some(frontier) => {
-            format!("{next}; everything below {frontier} is committed, and the rest comes after it")
+            format!(
+                "{next}; everything before {frontier} is committed, and the sink resumes from \
+                 there"
+            )
         }
         None => format!("{next}; nothing is committed yet"),
+    }
+}
+
+/// What happened, by class. The server's own message follows it.
+fn summary(class: ErrorClass) -> &'static str {
+    match class {
+        ErrorClass::Transient => "Materialize is unavailable",
+        ErrorClass::CredentialsExpired => "the credentials for Materialize have expired",
+        ErrorClass::Canceled => "the Materialize session was cancelled",
+        ErrorClass::FellBehind => "the subscription was read too slowly",
+        ErrorClass::ResultTooLarge => "a result is too large for Materialize",
+        ErrorClass::HistoryLost => "the required history is no longer available",
+        ErrorClass::ObjectDropped => "an object that the subscription needs was dropped",
+        ErrorClass::StreamPoisoned => "the object produced an error",
+        ErrorClass::Fatal => "a request to Materialize failed",
     }
 }
 
@@ -334,23 +364,23 @@ fn advice(class: ErrorClass) -> &'static str {
     match class {
         ErrorClass::Transient => "",
         ErrorClass::CredentialsExpired => "; renew the credentials",
-        ErrorClass::Canceled => "; somebody cancelled this session",
-        ErrorClass::FellBehind => "; the sink is slower than the changes",
+        ErrorClass::Canceled => "",
+        ErrorClass::FellBehind => "; the sink cannot keep up with the changes",
         ErrorClass::ResultTooLarge => {
-            "; large results are read in slices, but each row, and all rows of one key together, must \
-             fit: leave such rows out of the view and run `mz-wasm-sink resnapshot`, or \
+            "; large results are read in slices, but each row, and all rows of one key together, \
+             must fit: filter such rows out of the view and run `mz-wasm-sink resnapshot`, or \
              raise max_result_size in Materialize"
         }
         ErrorClass::HistoryLost => {
-            "; the history since the last commit is gone. Run `mz-wasm-sink resnapshot` to read the \
-             object again into the same target, or remove source.on_history_loss to recover \
-             automatically. A longer RETAIN HISTORY, where the server offers it, avoids this"
+            ". Run `mz-wasm-sink resnapshot` to read the object again into the same target, or \
+             remove source.on_history_loss to recover automatically. A longer RETAIN HISTORY, \
+             where the server offers it, avoids this"
         }
-        ErrorClass::ObjectDropped => "; create again what was dropped, or name another",
+        ErrorClass::ObjectDropped => "; recreate the dropped object, or configure a different one",
         ErrorClass::StreamPoisoned => {
-            "; the object computed an error, and a subscription cannot pass that time even after the \
-             cause is gone. Once the object can be queried again, run `mz-wasm-sink resnapshot` and \
-             start the sink, or set source.on_view_error = \"wait\" to recover automatically"
+            ". A subscription cannot advance past that time even after the cause is fixed. Once \
+             the object can be queried again, run `mz-wasm-sink resnapshot` and start the sink, \
+             or set source.on_view_error = \"wait\" to recover automatically"
         }
         ErrorClass::Fatal => "",
     }

@@ -360,12 +360,12 @@ impl State {
         match self {
             Self::Unopened => "the sink is not open",
             Self::Opening(_) => "the sink is opening",
-            Self::Opened => "the stored checkpoint is checked",
+            Self::Opened => "the stored checkpoint is being checked",
             Self::Ready => "nothing is in flight",
             Self::Writing(_) => "a write is in flight",
-            Self::ReadingBack(_) => "the checkpoint is read back",
+            Self::ReadingBack(_) => "the checkpoint is being read back",
             Self::Maintaining => "maintenance is running",
-            Self::Waiting { .. } => "waiting to try again",
+            Self::Waiting { .. } => "waiting to retry",
             Self::Stopped => "stopped",
         }
     }

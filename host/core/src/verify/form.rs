@@ -34,7 +34,7 @@ pub enum PageError {
     #[error("it is not a JSON array of rows")]
     NoRows,
     /// Rows cannot be told apart.
-    #[error("its rows do not have the key column {0:?}")]
+    #[error("its rows lack the key column {0:?}")]
     NoKey(String),
 }
 

@@ -51,7 +51,7 @@ impl Streamed {
             });
             let response = ready!(Pin::new(pending).poll(context));
             self.pending = None;
-            let response = response.unwrap_or_else(|_| Err("the worker has ended".into()));
+            let response = response.unwrap_or_else(|_| Err("the worker has stopped".into()));
             self.error = self.store(response, spill).err();
         }
         Poll::Ready(())

@@ -18,7 +18,7 @@ use mz_sink_core::dead_letter::{Entry, Letters, ReadError};
 #[non_exhaustive]
 pub enum LetterFileError {
     /// The system refused.
-    #[error("{path} cannot be {what}: {error}; check the path and who may use it")]
+    #[error("{path} cannot be {what}: {error}; check the path and its permissions")]
     Io {
         /// The file.
         path: PathBuf,
@@ -28,11 +28,12 @@ pub enum LetterFileError {
         error: io::Error,
     },
     /// Not regular: a folder, a pipe, a device.
-    #[error("{0} is not a regular file; name a file of its own")]
+    #[error("{0} is not a regular file; use a dedicated file")]
     NotAFile(PathBuf),
     /// A worker appends to it, or somebody takes lines out.
     #[error(
-        "{0} is in use: a sink that runs appends to it, or another dlq command takes lines out; stop that first. `mz-wasm-sink pause` does so without releasing held history"
+        "{0} is in use by a running sink or another dlq command; stop that first. `mz-wasm-sink \
+         pause` stops a sink without releasing held history"
     )]
     InUse(PathBuf),
     /// Its content is not that of such a file.
@@ -130,7 +131,8 @@ fn end_last_line(file: &File) -> io::Result<()> {
         true => {
             tracing::warn!(
                 bytes = line.len(),
-                "the last dead letter was cut off and is dropped; its row will be delivered again"
+                "dropping the last dead letter, which was only partly written; its row will be \
+                 delivered again"
             );
             file.set_len(length - line.len() as u64)?;
         }

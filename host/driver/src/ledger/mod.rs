@@ -74,14 +74,14 @@ enum Error {
     Sink(SinkError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("another worker has taken the ledger")]
+    #[error("another worker has taken over the ledger")]
     Displaced,
     #[error("the ledger would exceed ledger.max_size ({0} bytes); raise that setting")]
     Full(u64),
     /// The session must look at the ledger again.
     #[error("{0}")]
     Outdated(&'static str),
-    #[error("a resync is impossible, because {0}")]
+    #[error("cannot resync, because {0}")]
     CannotResync(String),
     #[error("the difference could not be spilled to disk: {0}")]
     Spill(String),
@@ -215,7 +215,7 @@ impl Ledger {
         report: impl FnOnce(Report),
     ) -> Result<(), Error> {
         if self.unavailable.is_some() {
-            return Err(Error::Outdated("the ledger is no longer kept"));
+            return Err(Error::Outdated("the ledger is no longer maintained"));
         }
         let expected = write.expected.as_deref();
         let kept = self.pending.take().filter(|it| it.tag == plan.tag);
@@ -344,7 +344,8 @@ impl Ledger {
             Error::Spill(why) => (false, Report::SpillFailed(why)),
             Error::Outdated(_) => (false, Report::Restart(message)),
             Error::CannotResync(_) if must_keep => {
-                let advice = "To continue with every row instead, run `mz-wasm-sink resnapshot`";
+                let advice =
+                    "To continue by resending every row instead, run `mz-wasm-sink resnapshot`";
                 (false, Report::Failed(format!("{message}. {advice}")))
             }
             Error::Store(StoreError::Corrupt) | Error::CannotResync(_) => {

@@ -148,7 +148,7 @@ impl Ledger {
             )),
             Mode::Append if is_versioned && write.info.upper <= manifest.latest + 1 => {
                 Err(Error::Outdated(
-                    "the ledger has entries that are later than the rows that were read",
+                    "the ledger has entries that are newer than the rows that were read",
                 ))
             }
             Mode::Append => Ok(()),

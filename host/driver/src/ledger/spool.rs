@@ -56,7 +56,7 @@ impl Spool {
         self.bytes += segment.bytes as u64;
         if self.bytes > self.max_bytes {
             return Err(Error::CannotResync(
-                "the difference does not fit into buffer.spill; raise that setting".into(),
+                "the difference exceeds buffer.spill; raise that setting".into(),
             ));
         }
         if self.bytes <= self.max_memory {

@@ -14,7 +14,7 @@ pub enum StoreError {
     #[error("{0}")]
     Transient(String),
     /// The store's content is damaged. [`LedgerStore::remove`] makes it usable again.
-    #[error("the ledger is damaged")]
+    #[error("the ledger is corrupt")]
     Corrupt,
     /// A retry cannot help. The message says what to do.
     #[error("{0}")]

@@ -127,21 +127,21 @@ pub enum VerifyFailure {
     #[error("this sink cannot read its target back, so there is nothing to compare")]
     NotReadable,
     /// The target is not read back as the contract says.
-    #[error("the sink reads back a page that cannot be used: {0}")]
+    #[error("the sink read back an invalid page: {0}")]
     Page(#[from] PageError),
     /// The pages would never end.
     #[error(
-        "the sink reads back the same page again and again, or far more rows than the view has"
+        "the sink keeps reading back the same page, or returns far more rows than the view has"
     )]
     Endless,
     /// There is no time that both sides have.
     #[error(
-        "the view cannot be read any more as it was at the committed frontier {0}, and the target \
-         differs from its current rows: start the sink, and try again while it runs"
+        "the view can no longer be read as of the committed frontier {0}, and the target differs \
+         from its current rows; start the sink, and try again while it runs"
     )]
     HistoryLost(Frontier),
     /// The disk.
-    #[error("rows cannot be kept on disk: {0}; check buffer.dir")]
+    #[error("rows could not be spilled to disk: {0}; check buffer.dir")]
     Disk(#[from] io::Error),
 }
 

@@ -271,7 +271,7 @@ fn an_undecodable_value_names_its_view_column_and_timestamp() {
     };
     let message = error.to_string();
     assert!(
-        message.contains("of t cannot be trusted: at timestamp 123, column \"id\""),
+        message.contains("of t is invalid: at timestamp 123, column \"id\""),
         "{message}"
     );
     assert!(!message.contains("secret"));

@@ -65,7 +65,7 @@ impl Writer {
                 if !self.retries.again(&config.retry, now) {
                     let error = SinkError::Retryable(Failure {
                         code: "not-applied".into(),
-                        message: "each time, an earlier attempt is found in the target".into(),
+                        message: "every retry finds an earlier attempt in the target".into(),
                         retry_after_ms: None,
                     });
                     return self.spent(SessionError::of_sink("write", error));
