@@ -51,8 +51,8 @@ fn snapshot_summary(deployment: &Deployment, asked: &Checkpoint) -> String {
     let views = views.filter(|view| view.needs_snapshot || asked.frontier.is_none());
     let views: Vec<_> = views.map(|view| view.name.as_str()).collect();
     format!(
-        "a new snapshot of {} starts with the next commit of the sink (within commit.idle_interval), or when \
-         it is started. {}",
+        "a new snapshot of {} starts at the sink's next commit (within commit.idle_interval), or \
+         when it is started. {}",
         one_line(&views.join(", ")),
         snapshot_effect(deployment)
     )
@@ -94,18 +94,19 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
             if deployment.source_policy().keeps_ledger
                 && deployment.session().envelope == Envelope::Upsert =>
         {
-            "This sink sends events: it sends every row again as it is now, and a delete for each \
+            "This sink sends events: it resends every current row, and sends a delete for every \
              other key in its ledger. It cannot send those deletes for a view whose name or key \
              has changed; source.name keeps the earlier name."
         }
         Guarantee::AtLeastOnce => {
-            "This sink sends events: it sends every row again as it is now, and never what was \
+            "This sink sends events: it resends every current row, but sends no deletes for rows \
              deleted since the last commit."
         }
         _ if crate::checkpoints::is_leased(&deployment.inspection) => {
-            "Its rows replace those in the target, which can be incomplete meanwhile."
+            "Its rows replace those in the target, which can be incomplete until the snapshot \
+             finishes."
         }
-        _ => "Its rows replace those in the target, which stay until then.",
+        _ => "Its rows replace those in the target, which remain until the snapshot finishes.",
     }
 }
 

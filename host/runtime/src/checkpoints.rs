@@ -30,8 +30,13 @@ pub fn attach<S>(
 ) -> Result<Checkpointed<S, Checkpoints>, Failure> {
     let wrong = |text: &str| Failure::usage("config", config.wrong("checkpoint.store", text));
     if is_leased(inspection) {
-        let place = config.checkpoint.store.as_ref().ok_or_else(|| wrong("is missing, and this sink cannot keep a checkpoint in its target; set it, for example to \
-                 \"materialize:public.sink_checkpoints\""))?;
+        let place = config.checkpoint.store.as_ref().ok_or_else(|| {
+            wrong(
+                "is missing, and this \
+                 sink cannot store a checkpoint in its target; set it, for example to \
+                 \"materialize:public.sink_checkpoints\"",
+            )
+        })?;
         return Ok(Checkpointed::leased(
             sink,
             open(config, place)?,
@@ -47,8 +52,9 @@ pub fn attach<S>(
         (None, Guarantee::AtLeastOnce) => Keeper::SinkToBeSeen,
         (Some(_), _) if !is_offered => {
             return Err(wrong(
-                "is for sinks that keep no checkpoint, and this one keeps its own in the target; remove it \
-                 (a keyed sink without one has \"mz:leased\": true in its configuration schema)",
+                "is for sinks that store no checkpoint, but this one stores its own in the \
+                 target; remove it (a keyed sink without one has \"mz:leased\": true in its \
+                 configuration schema)",
             ));
         }
         _ => Keeper::Sink,

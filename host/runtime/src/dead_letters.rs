@@ -26,7 +26,7 @@ pub use store::{LetterStore, lock, read};
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     config.dead_letter.path.clone().ok_or_else(|| {
         let missing =
-            "is not set, so rejected rows were only named in the log; set it to keep them";
+            "is not set, so rejected rows were only reported in the log; set it to store them";
         Failure::usage("config", config.wrong("dead_letter.path", missing))
     })
 }
@@ -178,8 +178,8 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
             },
         ) => Failure::failed(
             cause.code(),
-            "the object cannot be read any more as it was at the committed frontier: run the sink \
-             until it has committed more, pause it with `mz-wasm-sink pause`, and try again",
+            "the object can no longer be read as of the committed frontier; run the sink until it \
+             has committed more, pause it with `mz-wasm-sink pause`, and try again",
         ),
         ReplayFailure::Session(cause) if cause.needs_operator() => {
             Failure::needs_operator(cause.code(), cause)

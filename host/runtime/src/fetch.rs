@@ -50,8 +50,8 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         .fetched_dir
         .or_else(|| Some(cache?.join("fetched")));
     let folder = folder.ok_or_else(|| {
-        let text = "there is no folder for components from registries; set component.cache_dir or \
-                    the environment variable HOME";
+        let text = "there is no cache directory for components from registries; set \
+                    component.cache_dir or the environment variable HOME";
         Failure::usage("config", text)
     })?;
     let options = Options {
@@ -123,7 +123,7 @@ fn key(path: &Path) -> Result<PublicKey, String> {
     let pem = pem.map_err(|error| format!("cannot read {shown}: {error}; check the path"))?;
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
     PublicKey::from_pem(pem).map_err(|reason| {
-        format!("{shown} cannot be used: {reason}; name a key of `cosign generate-key-pair`")
+        format!("{shown} cannot be used: {reason}; use a key from `cosign generate-key-pair`")
     })
 }
 

@@ -105,7 +105,7 @@ fn load(
         }
         LoadError::Digest { pinned, found, .. } => {
             let message = format!(
-                "pins {pinned}, but {} is {found}; change the pin if you trust it",
+                "pins {pinned}, but {} is {found}; update the pin if you trust it",
                 path.display()
             );
             wrong("component.digest", &message)

@@ -46,7 +46,7 @@ impl Materialize {
         let read = tokio::task::spawn_blocking(move || config::password_from_file(&path));
         let password = read
             .await
-            .unwrap_or_else(|_| Err("the password was not read".into()))
+            .unwrap_or_else(|_| Err("the password could not be read".into()))
             .map_err(|text| not_connected(format!("materialize.password_file: {text}")))?;
         self.options.set_password(password);
         Ok(())

@@ -56,7 +56,7 @@ pub fn logger(
         Notice::ViewFailed { object } => tracing::warn!(
             %sink_id,
             %object,
-            "the object computed an error: waiting until it is healthy, then reading it again"
+            "the object produced an error: waiting until it is healthy, then reading it again"
         ),
         Notice::Claimed { epoch, frontier } => {
             tracing::info!(%sink_id, epoch, frontier, "claimed the sink");
@@ -84,7 +84,7 @@ pub fn logger(
             let asked = asked(error).filter(|asked| asked > full_wait);
             let asked = asked.map(|asked| {
                 let asked = humantime::format_duration(asked);
-                format!(" (the target asked to wait {asked}, which is too long)")
+                format!(" (the target asked for a delay of {asked}, which is too long)")
             });
             let untold = Some(std::mem::take(&mut untold)).filter(|untold| *untold > 0);
             tracing::warn!(
@@ -103,22 +103,22 @@ pub fn logger(
         Notice::HistoryLost { object, policy } => tracing::warn!(
             %sink_id,
             %object,
-            "the history since the last commit is gone: {}",
+            "the history since the last commit is lost: {}",
             match policy {
                 OnHistoryLoss::Resnapshot => {
                     "taking a new snapshot of the object. To avoid this, start the next process \
                      before stopping the previous one, keep pauses well below source.hold_limit, \
-                     or give the object enough RETAIN HISTORY \
-                     (`mz-wasm-sink check` says how on this server)"
+                     or give the object enough RETAIN HISTORY (`mz-wasm-sink check` explains how \
+                     on this server)"
                 }
-                OnHistoryLoss::SkipToNow => "what changed in between never reaches the target",
+                OnHistoryLoss::SkipToNow => "the changes in between never reach the target",
                 OnHistoryLoss::Stall => "stopping",
             }
         ),
         Notice::Resyncing { object } => tracing::warn!(
             %sink_id,
             %object,
-            "the history since the last commit is gone: resyncing"
+            "the history since the last commit is lost: resyncing"
         ),
         Notice::SnapshotInstead { object } => tracing::warn!(
             %sink_id,
@@ -149,25 +149,27 @@ pub fn logger(
             %sink_id,
             "the ledger {}; a gap cannot be resynced until a snapshot or a rebuild replaces it",
             if *status == Status::Missing {
-                "is missing or damaged"
+                "is missing or corrupt"
             } else {
                 "does not match the checkpoint"
             }
         ),
         Notice::RebuildingLedger => {
-            tracing::info!(%sink_id, "rebuilding the ledger; changes wait meanwhile");
+            tracing::info!(%sink_id, "rebuilding the ledger; delivery waits until it finishes");
         }
         Notice::LedgerRebuilt => tracing::info!(%sink_id, "the ledger is rebuilt"),
         Notice::StartingAfresh => tracing::warn!(
             %sink_id,
-            "there is no checkpoint, so this sink is starting afresh with all current rows{}",
+            "there is no checkpoint, so this sink is starting from scratch with all current rows{}",
             locator.as_ref().map(Locator::earlier_sinks).unwrap_or_default()
         ),
         Notice::Margin {
             object,
             margin_ms,
             is_low: false,
-        } => tracing::debug!(%sink_id, %object, margin_ms, "history behind the last commit"),
+        } => {
+            tracing::debug!(%sink_id, %object, margin_ms, "history retained before the last commit")
+        }
         // Another notice says what is done about it.
         Notice::Margin {
             object,
@@ -187,17 +189,17 @@ pub fn logger(
             %sink_id,
             %object,
             margin_ms,
-            "the history reaches back only a little further than the last commit, so the sink \
-             could not resume after a longer stop; raise RETAIN HISTORY on the object"
+            "the retained history barely covers the last commit, so the sink could not resume \
+             after a longer stop; raise RETAIN HISTORY on the object"
         ),
         Notice::MarginUnknown { error } => tracing::debug!(
             %sink_id,
-            "how far the history reaches is not known: {}",
+            "cannot determine how far back the history reaches: {}",
             one_line(&error.to_string())
         ),
         Notice::MaintenanceFailed { error } => tracing::warn!(
             %sink_id,
-            "the sink's maintenance failed and will be tried again later: {}",
+            "the sink's maintenance failed and will be retried later: {}",
             one_line(&error.to_string())
         ),
         Notice::Skipped {
@@ -219,14 +221,14 @@ pub fn logger(
         }
         Notice::NotAwaited => tracing::warn!(
             %sink_id,
-            "the sink did not answer in time, so the program ends without waiting for it; the next \
-             start reads from the target what was committed"
+            "the sink did not respond in time; exiting without waiting for it. The next start \
+             reads the committed state from the target"
         ),
         Notice::StandingBy { epoch, patience } => tracing::info!(
             %sink_id,
             epoch,
-            "another worker or a command writes to this target; standing by until it has written nothing \
-             for {}",
+            "another worker or a command is writing to this target; standing by until it has been \
+             idle for {}",
             humantime::format_duration(*patience)
         ),
         Notice::TakenByCommand { epoch } => tracing::info!(
@@ -236,13 +238,13 @@ pub fn logger(
         ),
         Notice::TargetLostData => tracing::warn!(
             %sink_id,
-            "the target has lost data, as in a flush, a restart or a failover; refilling it"
+            "the target has lost data, for example in a flush, restart or failover; refilling it"
         ),
         Notice::ClaimLost { epoch } => {
-            tracing::warn!(%sink_id, epoch, "another worker has written before this one could take over; trying again");
+            tracing::warn!(%sink_id, epoch, "another worker wrote before this one could take over; trying again");
         }
         // A notice that this program does not know is not important for an operator.
-        other => tracing::debug!(%sink_id, notice = ?other, "another notice"),
+        other => tracing::debug!(%sink_id, notice = ?other, "unhandled notice"),
     }
 }
 
@@ -280,15 +282,15 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
         Change::SnapshotAsked => tracing::info!(
             %sink_id,
             %object,
-            "a new snapshot was asked for; it replaces the rows in the target"
+            "a new snapshot was requested; it replaces the rows in the target"
         ),
         Change::Refollowed { from, to } => tracing::warn!(
             %sink_id,
             %object,
             %from,
             %to,
-            "another object has the name now: taking a snapshot of it, because source.refollow is \
-             set"
+            "a different object now has the name: taking a snapshot of it, because \
+             source.refollow is set"
         ),
         Change::Added => {
             tracing::info!(%sink_id, %object, "a view was added: taking a snapshot of it")
@@ -321,8 +323,8 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
             %sink_id,
             %object,
             columns = %names.join(", "),
-            "columns were added, and are left out"
+            "ignoring added columns"
         ),
-        other => tracing::debug!(%sink_id, %object, change = ?other, "another notice"),
+        other => tracing::debug!(%sink_id, %object, change = ?other, "unhandled notice"),
     }
 }

@@ -43,7 +43,7 @@ impl SourceObject {
     pub async fn look_up(name: &str) -> Result<Self, Failure> {
         let url = variable(URL).ok_or_else(|| {
             let text =
-                format!("--from needs {URL}; set it to postgres://USER@HOST:6875/materialize");
+                format!("--from requires {URL}; set it to postgres://USER@HOST:6875/materialize");
             Failure::usage("arguments", text)
         })?;
         let names = Names {

@@ -80,7 +80,8 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
     if verified.iter().any(|view| !view.form.has_key()) {
         return Err(Failure::failed(
             "different",
-            "rows without a key cannot be repaired one by one; use `resnapshot` to write all again",
+            "rows without a key cannot be repaired individually; use `resnapshot` to rewrite all \
+             rows",
         ));
     }
     let of_view = |view: &Verified| {

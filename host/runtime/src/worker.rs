@@ -296,13 +296,14 @@ fn guarantee(inspection: &Inspection) -> &'static str {
 /// What the guarantee means for the target.
 fn promise(inspection: &Inspection) -> &'static str {
     match inspection.guarantee {
-        Guarantee::Transactional => "each change is in the target exactly once",
+        Guarantee::Transactional => "each change is applied to the target exactly once",
         Guarantee::Convergent if checkpoints::is_leased(inspection) => {
-            "the target is exact once the sink has caught up, unless a request is delayed past the lease"
+            "the target matches the view once the sink has caught up, unless a request is delayed \
+             past the lease"
         }
-        Guarantee::Convergent => "the target is exact after each completed batch",
+        Guarantee::Convergent => "the target matches the view after each completed batch",
         Guarantee::AtLeastOnce => {
-            "each change is sent at least once, and a repeat has the same key"
+            "each change is sent at least once, and duplicates have the same key"
         }
     }
 }

@@ -133,7 +133,7 @@ impl AdminServer {
                 // A read-only token must never gain the right to write.
                 Ok(token) if tokens.iter().any(|other| other.collides_with(&token)) => {
                     errors.push(invalid(
-                        &"equals another token, so it is ignored; make a new one",
+                        &"is identical to another token, so it is ignored; generate a new one",
                     ));
                 }
                 Ok(token) => tokens.push(token.deploying()),

@@ -61,7 +61,7 @@ impl DesiredStateSource for DirectorySource {
             .watcher
             .get_or_insert_with(|| DirectoryWatcher::new(&self.path));
         if std::mem::take(&mut self.is_unreadable) {
-            tracing::info!("the directory can be read again");
+            tracing::info!("the directory is readable again");
             watcher.restart();
         }
         watcher.track(&listing);

@@ -61,7 +61,7 @@ impl Launcher {
         run_blocking(permit, move || {
             if let Some(folder) = &sink.config.buffer.dir {
                 std::fs::create_dir_all(folder).map_err(|error| {
-                    let text = format!("{} cannot be made: {error}", folder.display());
+                    let text = format!("cannot create {}: {error}", folder.display());
                     Failure::usage("config", text)
                 })?;
             }

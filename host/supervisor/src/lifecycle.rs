@@ -42,10 +42,10 @@ const PERMANENT_FAILURES: u32 = 5;
 /// Waits for a permit are logged after this long.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
-const NO_SLOT: &str = "waits until another sink ends, because as many run as `sinks` in serve.toml \
-                        allows";
-const NO_SESSIONS: &str = "waits for connections to Materialize, because others have all: raise \
-                           `sessions` in the file of the tenant, or in serve.toml";
+const NO_SLOT: &str =
+    "waiting for another sink to stop, because the `sinks` limit in serve.toml is reached";
+const NO_SESSIONS: &str = "waiting for connections to Materialize, because all are in use; raise \
+                           `sessions` in the tenant's file or in serve.toml";
 
 /// Runs a sink's successive workers and holds its permits.
 pub struct SinkSupervisor {
@@ -219,7 +219,8 @@ impl SinkSupervisor {
                     let before = before.take();
                     match before.filter(|before| !has_committed && before.sink.grants == grants) {
                         Some(before) => {
-                            let what = "the change has failed, so the sink runs as before it";
+                            let what =
+                                "the change failed, so the sink runs with its previous version";
                             self.report(&failure, what);
                             Some(before)
                         }
@@ -253,8 +254,8 @@ impl SinkSupervisor {
         let most = sink.sessions.min(self.launcher.resources.connections);
         if connections > most {
             let text = format!(
-                "it needs {connections} connections to Materialize, and may have {most}: read fewer \
-                 objects, or raise `sessions` in the file of the tenant or in serve.toml"
+                "it needs {connections} connections to Materialize, but is limited to {most}; \
+                 read fewer objects, or raise `sessions` in the tenant's file or in serve.toml"
             );
             return WorkerOutcome::Failed {
                 failure: Failure::usage("sessions", text),
@@ -314,7 +315,7 @@ impl SinkSupervisor {
                     stop.send_replace(true);
                     let _ = work.await;
                     let text = format!(
-                        "it has committed nothing within {PROBATION:?}, and failed {failed} times"
+                        "it committed nothing within {PROBATION:?}, and failed {failed} times"
                     );
                     return WorkerOutcome::Failed {
                         failure: Failure::failed("no-commit", text),
@@ -361,16 +362,16 @@ impl SinkSupervisor {
                             let former = self.with_grants_of(sink, &loaded, new).await;
                             let what = match &former {
                                 Some(_) => {
-                                    "the change cannot be used, so the sink continues unchanged, with \
-                                     what the operator grants now"
+                                    "the change is invalid, so the sink continues unchanged, with \
+                                     the operator's current grants"
                                 }
-                                None => "the operator's change cannot be used, so the sink stops",
+                                None => "the operator's change is invalid, so the sink stops",
                             };
                             self.report(&failure, what);
                             break Some(former.unwrap_or(version));
                         }
                         Prepared::Failed(failure) => {
-                            self.report(&failure, "the change cannot be used, so the sink continues unchanged");
+                            self.report(&failure, "the change is invalid, so the sink continues unchanged");
                         }
                         // The next round sees what is wanted instead.
                         Prepared::Outdated => {}
@@ -450,14 +451,14 @@ impl SinkSupervisor {
             self.launcher.record.is(Activity::Failed);
             self.report(
                 failure,
-                "stopped, and needs an operator: correct the cause, and then change or touch one of \
-                 its files, or restart it",
+                "stopped, and needs an operator: fix the cause, then restart the sink, or change \
+                 or touch one of its files",
             );
             return self.change().await;
         };
         self.launcher.record.is(Activity::Restarting);
         let shown = humantime::format_duration(Duration::from_secs(wait.as_secs() + 1));
-        self.report(failure, &format!("stopped, and starts again in {shown}"));
+        self.report(failure, &format!("stopped; restarting in {shown}"));
         tokio::select! {
             () = tokio::time::sleep(wait) => {
                 self.launcher.record.progress.restarts_automatically(failure.is_permanent());

@@ -151,7 +151,8 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
     if found.len() > 1 {
         let files: Vec<_> = found.iter().map(|it| it.file.to_string_lossy()).collect();
         let text = format!(
-            "several sinks are called {name} ({}); write TENANT/NAME, or pass --config or --config-dir",
+            "several sinks are named {name} ({}); use TENANT/NAME, or pass --config or \
+             --config-dir",
             files.join(", ")
         );
         return Err(Failure::usage("arguments", text));

@@ -159,14 +159,14 @@ impl Reconciler {
                 !stability.unstable.contains(name) && !listing.unread.contains(&name.tenant);
             let stop_reason = match listing.sinks.get(name) {
                 None if is_known => Some("removed".to_owned()),
-                Some(Ok(sink)) if is_known => (!sink.enabled).then(|| "switched off".to_owned()),
+                Some(Ok(sink)) if is_known => (!sink.enabled).then(|| "disabled".to_owned()),
                 _ if stability.unstable_tenants.contains(&name.tenant) => None,
                 _ => handle.desired().and_then(|running| {
                     let present = listing.with_present_grants(name, &running, env);
                     let present = present.map(|sink| handle.set_desired(sink));
                     let error = present.err()?;
                     Some(format!(
-                        "stopped, because of what the operator grants now: {error}"
+                        "stopped because of the operator's current grants: {error}"
                     ))
                 }),
             };
@@ -220,14 +220,14 @@ impl Reconciler {
         for (tenant, grants) in grants {
             if grants.is_none() && !stability.unstable_tenants.contains(&tenant) {
                 let text = format!(
-                    "as long as tenants/{tenant}.toml has an error, running sinks of {tenant} keep \
-                     what it granted before"
+                    "while tenants/{tenant}.toml has an error, running sinks of {tenant} keep \
+                     their previous grants"
                 );
                 stability.errors.insert(text.as_str().into());
             }
         }
         if has_other_serve {
-            let text = "serve.toml has changed; start `serve` again to use its new settings";
+            let text = "serve.toml has changed; restart `serve` to apply the new settings";
             stability.errors.insert(text.into());
         }
         for diagnostic in self.error_log.new_lines(stability.errors, Instant::now()) {

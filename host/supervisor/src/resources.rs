@@ -99,8 +99,8 @@ impl SharedResources {
                 LoadError::Engine(reason) => Failure::usage(
                     error.code(),
                     format!(
-                        "there is no address space for {sinks} sinks: lower `sinks` in serve.toml \
-                         ({reason})"
+                        "there is not enough address space for {sinks} sinks ({reason}); lower \
+                         `sinks` in serve.toml"
                     ),
                 ),
                 _ => Failure::usage(error.code(), error),

@@ -43,13 +43,18 @@ impl FromStr for Shard {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (index, count) = text.split_once('/').ok_or("write it as 0/3")?;
-        let number = |text: &str| text.parse().map_err(|_| "write two numbers, such as 0/3");
+        let (index, count) = text
+            .split_once('/')
+            .ok_or("expected INDEX/COUNT, such as 0/3")?;
+        let number = |text: &str| {
+            text.parse()
+                .map_err(|_| "expected two numbers, such as 0/3")
+        };
         let (index, count) = (number(index)?, number(count)?);
         if index < count {
             Ok(Self { index, count })
         } else {
-            Err("the first number counts from 0 and is less than the second")
+            Err("the index starts at 0 and must be less than the count")
         }
     }
 }

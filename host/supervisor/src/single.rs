@@ -59,7 +59,7 @@ pub async fn run_single(
         let mut worker = tokio::select! {
             worker = preparing => worker?,
             _ = shutdown.wait_for(|is_asked| *is_asked) => {
-                tracing::info!("stopped before it began");
+                tracing::info!("stopped before it started");
                 return Ok(());
             }
         };

@@ -53,7 +53,7 @@ impl DirectoryWatcher {
             Err(error) => {
                 if !std::mem::replace(&mut self.has_warned, true) {
                     tracing::warn!(
-                        "changes of the directory are not reported ({error}), so it is read every \
+                        "cannot watch the directory for changes ({error}), so it is polled every \
                          second"
                     );
                 }

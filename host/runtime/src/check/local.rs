@@ -33,15 +33,14 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     let letters = &deployment.config.dead_letter.path;
     report.add(match letters {
         None if config.dead_letter_store.is_some() => match crate::dead_letters::list(config) {
-            Ok(_) => Finding::ok("dead-letters", "", "their table can be reached"),
+            Ok(_) => Finding::ok("dead-letters", "", "the dead-letter table is reachable"),
             Err(failure) => Finding::bad("dead-letters", "", Level::Error, failure.text()),
         },
         None => Finding::bad(
             "dead-letters",
             "",
             Level::Warning,
-            "rows that the sink rejects are only named in the log; set dead_letter.path to keep \
-             them",
+            "rejected rows are only reported in the log; set dead_letter.path to store them",
         ),
         Some(path) => writable("dead-letters", path),
     })?;
@@ -65,7 +64,7 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
 pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> {
     let mut ledger = SinkLedger::locate(deployment)?;
     Ok(match ledger.exists().await {
-        Ok(true) => Finding::ok("ledger", &ledger.location(), "can be read"),
+        Ok(true) => Finding::ok("ledger", &ledger.location(), "is readable"),
         Ok(false) => Finding::ok("ledger", &ledger.location(), "does not exist yet"),
         Err(failure) => Finding::bad("ledger", "", Level::Warning, failure.text()),
     })
@@ -80,7 +79,7 @@ fn writable(check: &'static str, path: &Path) -> Finding {
     }
     if path.exists() {
         return match OpenOptions::new().append(true).open(path) {
-            Ok(_) => Finding::ok(check, &shown, "can be written"),
+            Ok(_) => Finding::ok(check, &shown, "is writable"),
             Err(error) => Finding::bad(check, &shown, Level::Error, unwritable(&error)),
         };
     }
@@ -95,11 +94,11 @@ fn writable(check: &'static str, path: &Path) -> Finding {
 fn folder(check: &'static str, folder: &Path) -> Finding {
     let shown = folder.display().to_string();
     match mz_sink_driver::SpillFiles::open(folder.into()) {
-        Ok(_) => Finding::ok(check, &shown, "can be written"),
+        Ok(_) => Finding::ok(check, &shown, "is writable"),
         Err(error) => Finding::bad(check, &shown, Level::Error, unwritable(&error)),
     }
 }
 
 fn unwritable(error: &std::io::Error) -> String {
-    format!("cannot be written: {error}; check the path and who may write there")
+    format!("cannot be written: {error}; check the path and its permissions")
 }

@@ -44,11 +44,14 @@ pub async fn run(
     let seen = source::check(&mut source, &session, &policy, options.skip_data, report).await?;
     let resumes = match (&seen, options.skip_target) {
         (_, true) => {
-            report.skipped(&["target", "checkpoint"], "not asked for")?;
+            report.skipped(
+                &["target", "checkpoint"],
+                "disabled by a command-line option",
+            )?;
             None
         }
         (None, _) => {
-            report.skipped(&["target", "checkpoint"], "the views are not known")?;
+            report.skipped(&["target", "checkpoint"], "the views could not be resolved")?;
             None
         }
         (Some(seen), false) => {
@@ -63,6 +66,6 @@ pub async fn run(
         Some(seen) => {
             source::probe_subscriptions(&mut source, &session, &policy, seen, resumes, report).await
         }
-        None => report.skipped(&["subscribe"], "the views are not known"),
+        None => report.skipped(&["subscribe"], "the views could not be resolved"),
     }
 }

@@ -99,7 +99,7 @@ pub(super) async fn check(
             Ok((view, finding)) => {
                 if session.envelope == Envelope::Upsert {
                     let key = if no_data {
-                        Finding::skipped("key", &object.name(), "not asked for")
+                        Finding::skipped("key", &object.name(), "disabled by a command-line option")
                     } else {
                         key(
                             source,
@@ -136,16 +136,16 @@ async fn key(
         Err(_) => {
             // This abandons the query. If it fails, so do the checks that follow.
             let _ = look_up::connect(source, cluster).await;
-            Err(format!("that takes more than {KEY_LIMIT:?}"))
+            Err(format!("the query took longer than {KEY_LIMIT:?}"))
         }
     };
     match answer {
         Ok(answer) => check::key(object, &answer),
         Err(error) => Finding {
             level: Level::Warning,
-            message: format!("it was not possible to check whether it is unique: {error}"),
+            message: format!("cannot check whether it is unique: {error}"),
             remedy: Some(format!(
-                "check it by hand: {}",
+                "check it manually: {}",
                 check::doubled_key(object, key)
             )),
             ..Finding::ok("key", &object.name(), "")
@@ -199,8 +199,8 @@ Finding::bad("subscribe", &name, Level::Warning, text)
 }
             Ok(true) => {
                 let text = match resumes {
-                    Some(_) => "can be read from the last commit on",
-                    None => "can be read",
+                    Some(_) => "is readable from the last commit",
+                    None => "is readable",
                 };
                 Finding::ok("subscribe", &name, text)
             }
@@ -209,8 +209,8 @@ Finding::bad("subscribe", &name, Level::Warning, text)
                 &name,
                 Level::Error,
                 format!(
-                    "nothing came within {FIRST_ROW:?}; check that the cluster has replicas and \
-                     is not overloaded"
+                    "no data arrived within {FIRST_ROW:?}; check that the cluster has replicas \
+                     and is not overloaded"
                 ),
             ),
             Err(error) => check::failed("subscribe", &name, &error),

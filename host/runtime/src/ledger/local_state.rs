@@ -160,7 +160,7 @@ impl LocalState {
                      checkpoint.store = {store:?}"
                 ),
                 None if *id == self.own.sink_id => {
-                    ". A sink with this id has run on this machine with another target".into()
+                    ". A sink with this id has run on this machine with a different target".into()
                 }
                 None => format!(
                     ". A similar sink has run on this machine; to continue it instead, use its \

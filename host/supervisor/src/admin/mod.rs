@@ -107,24 +107,24 @@ pub async fn listen(
         };
         let server = server.map_err(|error| {
             let text = format!(
-                "admin.listen: {address} cannot be used: {error}; choose another port, or stop what \
-                 uses it; `serve --listen` sets one for this process"
+                "admin.listen: cannot listen on {address}: {error}; choose another port, or stop \
+                 the process that uses it; `serve --listen` overrides the address for this process"
             );
             Failure::usage("config", text)
         })?;
         let has_tokens = !settings.tokens.is_empty();
         tracing::info!(
-            "the page, metrics and health are at {}{}",
+            "the admin page, metrics and health are at {}{}",
             server.address,
             if has_tokens {
                 ""
             } else {
-                "; set admin.tokens to see more than health there"
+                "; set admin.tokens to access more than the health checks"
             }
         );
         if has_tokens && tls.is_none() && !address.ip().is_loopback() {
             tracing::warn!(
-                "tokens reach {address} unencrypted; `serve` can use `tls` in serve.toml"
+                "tokens are sent to {address} unencrypted; with `serve`, set `tls` in serve.toml"
             );
         }
         listening.push(server);

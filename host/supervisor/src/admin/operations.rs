@@ -129,7 +129,7 @@ impl SinkOperations {
                 tokio::select! {
                     biased;
                     _ = ends.wait_for(|ends| *ends) => {
-                        let text = "the process ends; try again when it runs";
+                        let text = "the process is shutting down; try again once it is running";
                         Err(Failure::failed("not-finished", text))
                     }
                     done = work() => done,
@@ -142,7 +142,7 @@ impl SinkOperations {
             Ok(done) => done.map_err(failed),
             Err(_) => Err(Problem::failed(
                 "panicked",
-                "the action has failed; see the log",
+                "the action failed; see the log",
             )),
         }
     }
@@ -163,7 +163,8 @@ impl SinkOperations {
             }
         };
         if tokio::time::timeout(STOPS_WITHIN, stops).await.is_err() {
-            let text = "the sink did not stop in time, because of a long write; try again later";
+            let text =
+                "the sink did not stop in time because a write is still running; try again later";
             return Err(Problem::conflict("busy", text));
         }
         self.blocking(work).await
@@ -171,7 +172,7 @@ impl SinkOperations {
 }
 
 fn unusable() -> Problem {
-    let text = "the files of this sink cannot be used at present; see the log";
+    let text = "this sink's files are currently invalid; see the log";
     Problem::conflict("unusable", text)
 }
 
@@ -263,7 +264,7 @@ impl Operations for SinkOperations {
                 .blocking(move || async move { dead_letters::list(&sink.config) })
                 .await?;
             let Some(kept) = kept else {
-                let text = "dead letters are not kept; set dead_letter.path";
+                let text = "dead letters are not stored; set dead_letter.path";
                 return Err(Problem::conflict("not-kept", text));
             };
             let letter = |entry: mz_sink_core::dead_letter::Entry| DeadLetter {

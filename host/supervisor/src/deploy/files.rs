@@ -26,7 +26,8 @@ impl SinkFiles {
         };
         // A link could lead out of the directory, or belong to a ConfigMap.
         if files.folder.is_symlink() || files.config().is_symlink() {
-            let text = "the sink's file or folder is a link, so only the operator can change it";
+            let text = "the sink's file or directory is a symbolic link, so only the operator can change \
+                 it";
             return Err(Problem::conflict("not-writable", text));
         }
         Ok(files)
@@ -147,9 +148,9 @@ pub(super) async fn blocking<T: Send + 'static>(
         .map_err(|error| {
             let advice = match error.kind() {
                 io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-                    "the operator must let `serve` write to the folder `sinks`"
+                    "the operator must give `serve` write access to the `sinks` directory"
                 }
-                _ => "tell the operator",
+                _ => "contact the operator",
             };
             let text = format!(
                 "the sink's files cannot be changed: {}; {advice}",

@@ -120,8 +120,8 @@ impl Deployer {
                     .component_file()
                     .is_some_and(|file| file != current.to_string())
                 {
-                    let text = "`component.file` is not a built-in sink, and was not uploaded; name \
-                                the file as the argument of `deploy`, or remove the setting";
+                    let text = "`component.file` is not a built-in sink, and was not uploaded; \
+                                pass the file as an argument to `deploy`, or remove the setting";
                     return Err(Problem::bad_request("component", text));
                 }
                 Some(current)
@@ -146,7 +146,7 @@ impl Deployer {
         let undone = if previous.is_some() {
             "the previous version was restored"
         } else {
-            "it was removed again"
+            "it was removed"
         };
         let is_unchanged = previous.as_deref() == Some(proposal.text());
         files.write(previous).await?;
@@ -216,7 +216,7 @@ impl Deployer {
         let state = if has_stopped {
             "removed"
         } else {
-            "removed, and stops after its write in flight"
+            "removed; it stops after the write in flight"
         };
         Ok(format!(
             "{state}; its target, checkpoint and dead letters are kept"
@@ -234,7 +234,8 @@ impl Deployer {
     fn files(&self, name: &SinkName) -> Result<SinkFiles, Problem> {
         if !self.shard.has(name) {
             let text = format!(
-                "{name} belongs to another shard than {}; ask that process",
+                "{name} does not belong to shard {}; send the request to the process that runs \
+                 its shard",
                 self.shard
             );
             return Err(Problem::conflict("other-shard", text));

@@ -29,8 +29,8 @@ pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Re
         }
         if is_late {
             let text = format!(
-                "it did not start within {patience:?}: a server does not respond, or other sinks hold \
-                 all of `sinks` or `sessions`"
+                "it did not start within {patience:?}: a server is not responding, or other sinks \
+                 have exhausted the `sinks` or `sessions` limit"
             );
             return Err(Problem::conflict("no-commit", text));
         }
@@ -77,7 +77,7 @@ pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String 
     match fleet.get(name).filter(|_| sink.enabled) {
         None => "deployed, and disabled by `enabled = false`".into(),
         Some(record) if record.wish().is_paused => {
-            "deployed, but not tried: it is paused until `resume`".into()
+            "deployed, but not started: it is paused until `resume`".into()
         }
         Some(record) => format!("deployed; its state is `{}`", Status::of(&record).state),
     }

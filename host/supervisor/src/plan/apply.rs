@@ -26,7 +26,7 @@ pub struct Applied {
 pub fn apply(plan: &Plan) -> Result<Applied, Failure> {
     let cannot = |what: &str, path: &Path, error: io::Error| {
         let text = format!(
-            "{} cannot be {what}: {error}; the other changes are not lost: make a new plan",
+            "{} cannot be {what}: {error}; the other changes are not lost: create a new plan",
             path.display()
         );
         Failure::failed("apply", text)
@@ -86,7 +86,8 @@ fn unchanged(directory: &Path, planned: &Files) -> Result<(), Failure> {
         Some(path) => Err(Failure::usage(
             "plan-outdated",
             format!(
-                "{} has changed since the plan was made, so nothing was applied; make a new plan",
+                "{} has changed since the plan was created, so nothing was applied; create a new \
+                 plan",
                 directory.join(path).display()
             ),
         )),
@@ -101,7 +102,8 @@ fn no_links(directory: &Path, folder: &Path) -> Result<(), Failure> {
         path.push(part);
         if path.is_symlink() {
             let text = format!(
-                "{} is a link, and `apply` does not follow links: remove it, and make a new plan",
+                "{} is a symbolic link, which `apply` does not follow; remove it, and create a \
+                 new plan",
                 path.display()
             );
             return Err(Failure::usage("apply", text));

@@ -94,10 +94,10 @@ impl Change {
             } => {
                 let mut text = format!("~ {name}\n");
                 if *component {
-                    text.push_str("    another component\n");
+                    text.push_str("    component changed\n");
                 }
                 if *tenant {
-                    text.push_str("    another file of the tenant\n");
+                    text.push_str("    tenant file changed\n");
                 }
                 for (setting, now, new) in settings {
                     let or = |value: &Option<String>| value.clone().unwrap_or("nothing".into());

@@ -24,7 +24,12 @@ pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Ve
     };
     let removed = now.keys().filter(|name| !new.contains_key(*name));
     let mut lines: Vec<_> = removed
-        .map(|name| format!("view {name} is removed: {}", or_stop("readers lose it")))
+        .map(|name| {
+            format!(
+                "view {name} is removed: {}",
+                or_stop("it is no longer available to readers")
+            )
+        })
         .collect();
     for (name, view) in &new {
         let Some(former) = now.get(name) else {

@@ -75,7 +75,7 @@ impl Plan {
         }
         let shown = path.display();
         let wrong = |error: &dyn std::fmt::Display| {
-            let text = format!("{shown} is not a plan ({error}); make one with `plan --out`");
+            let text = format!("{shown} is not a plan ({error}); create one with `plan --out`");
             Failure::usage("plan", text)
         };
         let text = std::fs::read_to_string(path)
@@ -83,8 +83,8 @@ impl Plan {
         let Versioned { format } = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         if format > FORMAT {
             let text = format!(
-                "{shown} has format {format}, and this version reads up to {FORMAT}: use the version \
-                 that wrote it"
+                "{shown} has format {format}, but this version reads only up to {FORMAT}; use the \
+                 version that wrote it"
             );
             return Err(Failure::usage("plan", text));
         }
