@@ -30,7 +30,7 @@ async function ask(path, options = {}) {
   if (response.status === 401) throw new Refused();
   if (!response.ok) {
     const problem = await response.json().catch(() => ({}));
-    throw new Error(problem.detail ?? `the answer was ${response.status}`);
+    throw new Error(problem.detail ?? `the server responded with ${response.status}`);
   }
   return response;
 }
@@ -234,7 +234,7 @@ function detail() {
     "History left": history(status),
     "Last gap": gap(status.last_gap),
     "Changes committed": `${number(status.changes_committed)} in ${number(status.commits)} ${status.commits === 1 ? "commit" : "commits"}`,
-    "Waiting changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
+    "Buffered changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),
     "Rejected since start": number(status.dead_letters),
     "Last error": error ?? "none",
@@ -266,10 +266,10 @@ function confirm(question) {
 }
 
 const QUESTIONS = {
-  pause: "Pause this sink? Its target stays as it is. Materialize keeps the changes only as long as its history reaches back.",
+  pause: "Pause this sink? Its target is left unchanged. Materialize keeps the pending changes only as long as it retains history.",
   resume: "Resume this sink from its last commit?",
-  restart: "Start this sink again from its last commit?",
-  resnapshot: "Read all views of this sink again? Their rows replace those in the target.",
+  restart: "Restart this sink from its last commit?",
+  resnapshot: "Take a new snapshot of all of this sink's views? Their rows replace those in the target.",
   replay: "Write the rows of all dead letters to the target?",
   discard: "Discard all dead letters permanently?",
 };
@@ -283,7 +283,7 @@ async function act(action, target, body) {
     const response = await ask(target, { method: "POST", headers, body: JSON.stringify(body) });
     set(answer, (await response.json()).message);
   } catch (error) {
-    set(answer, error instanceof Refused ? "The token was refused." : `Not done: ${error.message}`);
+    set(answer, error instanceof Refused ? "The token was rejected." : `Failed: ${error.message}`);
   }
 }
 
@@ -310,7 +310,7 @@ async function fill(part, target, columns, empty) {
     place.replaceChildren(table);
     return rows;
   } catch (error) {
-    set(place, error instanceof Refused ? "The token was refused." : error.message);
+    set(place, error instanceof Refused ? "The token was rejected." : error.message);
   }
 }
 
@@ -319,7 +319,7 @@ async function letters() {
     Time: (letter) => new Date(letter.time).toLocaleString(),
     View: (letter) => letter.view,
     Why: (letter) => `${letter.message} (${letter.category})`,
-  }, "There are none.");
+  }, "None.");
   if (!rows) return;
   const actions = document.createElement("div");
   actions.className = "actions";
@@ -353,7 +353,7 @@ async function log() {
       if (isAtEnd) pre.scrollTop = pre.scrollHeight;
     }
   } catch (error) {
-    if (!signal.aborted) pre.append(`The log has ended: ${error.message}\n`);
+    if (!signal.aborted) pre.append(`The log stream ended: ${error.message}\n`);
   }
 }
 
@@ -374,7 +374,7 @@ $("#settings").addEventListener("toggle", ({ target }) => {
     Setting: (setting) => setting.name,
     Value: (setting) => setting.value,
     From: (setting) => setting.from,
-  }, "There are none.");
+  }, "None.");
 });
 $("#log").addEventListener("toggle", ({ target }) => { if (target.open) log(); else logReader?.abort(); });
 

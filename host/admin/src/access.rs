@@ -46,7 +46,8 @@ pub struct Caller {
 /// A token that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "has fewer than {SHORTEST} characters and could be guessed; make one with `openssl rand -hex 32`"
+    "has fewer than {SHORTEST} characters and could be guessed; generate one with `openssl rand \
+     -hex 32`"
 )]
 pub struct WeakToken;
 

@@ -69,7 +69,7 @@ impl Audit {
             }
             let running = Problem::conflict(
                 "in-progress",
-                "this action is still being carried out; ask again later with the same key",
+                "this action is still in progress; retry later with the same key",
             );
             return before.answer.clone().map(Asked::Before).ok_or(running);
         }
@@ -113,7 +113,8 @@ impl Audit {
     ) -> Result<Busy, Problem> {
         let mut busy = lock(&self.busy);
         if let Some(other) = busy.get(name) {
-            let text = format!("`{other}` of {name} has not ended; try again after it");
+            let text =
+                format!("`{other}` of {name} is still in progress; try again when it finishes");
             return Err(Problem::conflict("busy", text));
         }
         busy.insert(name.clone(), action);

@@ -22,16 +22,16 @@ const BYTES: usize = 2 << 20;
 /// Lines that a slow reader may be behind. It misses what is older.
 const BEHIND: usize = 1000;
 
-/// A line of the log.
+/// A log line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Line {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub time: u64,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
     /// The sink: `TENANT/NAME` or the sink id. `null` if the line is about the process.
     pub sink: Option<String>,
-    /// The text, and then `name=value` pairs.
+    /// The message, followed by `name=value` pairs.
     pub text: String,
 }
 

@@ -13,15 +13,15 @@ pub type Work<'a, T = String> = BoxFuture<'a, Result<T, Problem>>;
 /// A row that did not reach the target, without its values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetter {
-    /// Names it in other calls.
+    /// The id that identifies it in other calls.
     pub id: String,
-    /// The view that it is of.
+    /// The view that the row belongs to.
     pub view: String,
-    /// When it was changed: milliseconds since 1970.
+    /// The time of the change, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// Why, in a word.
+    /// The category of the rejection.
     pub category: String,
-    /// Why, in a sentence.
+    /// The reason for the rejection.
     pub message: String,
 }
 

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// Stable, for scripts.
+    /// A stable error code for scripts.
     pub code: String,
     /// What happened, and what to do.
     pub detail: String,

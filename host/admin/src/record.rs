@@ -15,14 +15,14 @@ use utoipa::ToSchema;
 use crate::problem::Problem;
 use crate::rollout::{Rollout, Started};
 
-/// A setting of a sink. Secrets are named by where they come from, and never shown.
+/// A setting of a sink. For a secret, only its source is shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Setting {
     /// Its name, as in the configuration.
     pub name: String,
     /// Its value.
     pub value: String,
-    /// Who has set it: a file, or `default`.
+    /// Where it was set: a file, or `default`.
     pub from: String,
 }
 
@@ -45,7 +45,7 @@ impl FromStr for Name {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (tenant, sink) = text.split_once('/').ok_or("write it as TENANT/NAME")?;
+        let (tenant, sink) = text.split_once('/').ok_or("expected TENANT/NAME")?;
         Ok(Self {
             tenant: tenant.into(),
             sink: sink.into(),

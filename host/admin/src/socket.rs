@@ -19,7 +19,8 @@ pub enum SocketError {
     },
     /// Somebody else could put a socket there.
     #[error(
-        "{0} must be a folder that belongs to you and that only you can use; remove it, or set XDG_RUNTIME_DIR"
+        "{0} must be a directory that is owned by you and accessible only to you; remove it, or \
+         set XDG_RUNTIME_DIR"
     )]
     NotOwn(PathBuf),
     /// Another process listens there.

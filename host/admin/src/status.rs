@@ -11,49 +11,50 @@ use utoipa::ToSchema;
 
 use crate::record::Record;
 
-/// Why a sink does not deliver.
+/// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Trouble {
-    /// Stable, for scripts: `failed`, `failing`, `history-lost`, `silent`, `slow` or `crowded`.
+    /// A stable code for scripts: `failed`, `failing`, `history-lost`, `silent`, `slow` or
+    /// `crowded`.
     pub code: String,
     /// What is wrong, and what to do.
     pub text: String,
 }
 
-/// The last thing that went wrong. It may be over.
+/// The most recent error. The sink may have recovered since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Failure {
-    /// Stable, for scripts.
+    /// A stable error code for scripts.
     pub code: String,
-    /// What happened, and perhaps what to do.
+    /// What happened, and possibly what to do.
     pub text: String,
-    /// Milliseconds since then.
+    /// Milliseconds since the error.
     pub ago_ms: u64,
 }
 
-/// What a sink does, and how it does. Numbers count from the start of the process.
+/// The status of a sink. Counters start at zero when the process starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Status {
     /// Its tenant; `run` for the sink of `mz-wasm-sink run`.
     pub tenant: String,
-    /// Its name among those of the tenant.
+    /// Its name within the tenant.
     pub sink: String,
-    /// Its name in the target and in the log.
+    /// Its id in the target and in the log.
     pub sink_id: String,
     /// `waiting`, `starting`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed` or
     /// `finished`.
     pub state: String,
-    /// Milliseconds since it began to do this.
+    /// Milliseconds since it entered this state.
     pub state_for_ms: u64,
-    /// Whether the target is kept up to date.
+    /// Whether the target is being kept up to date.
     pub is_ready: bool,
-    /// Why it does not deliver, and will not by itself or not soon.
+    /// Why it is not delivering, if it is unlikely to recover soon on its own.
     pub stuck: Option<Trouble>,
-    /// The last thing that went wrong.
+    /// The most recent error.
     pub last_error: Option<Failure>,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// The name and the version of the component; empty until it is loaded.
+    /// The component's name and version; empty until it is loaded.
     pub component: String,
     /// `transactional`, `convergent` or `at-least-once`; empty until the component is loaded.
     pub guarantee: String,
@@ -61,36 +62,37 @@ pub struct Status {
     pub objects: Vec<String>,
     /// The epoch of its worker.
     pub epoch: Option<u64>,
-    /// The committed frontier: the target has every change before it. Milliseconds since 1970.
+    /// The committed frontier: the target has every change before it. In milliseconds since the
+    /// Unix epoch.
     pub frontier: Option<u64>,
-    /// How far the target is behind the clock. `null` when nothing is committed, or nothing can change
-    /// any more.
+    /// The target's lag behind the wall clock. `null` if nothing is committed, or no further
+    /// changes are possible.
     pub lag_ms: Option<u64>,
     /// Milliseconds since the last commit of this process.
     pub last_commit_ago_ms: Option<u64>,
-    /// How long the sink could be stopped and still go on from its last commit. A negative number
-    /// means that it could not.
+    /// How long the sink could be stopped and still resume from its last commit. Negative if it
+    /// could not resume.
     pub history_left_ms: Option<i64>,
-    /// Whether that is so short that a longer failure would need a new snapshot.
+    /// Whether that margin is so short that a longer outage would require a new snapshot.
     pub is_history_short: bool,
     /// Whether this process holds history, which then lasts only while it runs.
     #[serde(default)]
     pub is_history_held: bool,
-    /// Commits, also of empty batches.
+    /// Commits, including empty batches.
     pub commits: u64,
-    /// Changes that were read.
+    /// Changes read.
     pub changes_read: u64,
-    /// Changes that were committed.
+    /// Changes committed.
     pub changes_committed: u64,
     /// Retries.
     pub retries: u64,
-    /// Rows that were rejected.
+    /// Rows rejected.
     pub dead_letters: u64,
-    /// Bytes of changes in memory.
+    /// Bytes of changes buffered in memory.
     pub memory_bytes: u64,
-    /// Bytes of changes on disk.
+    /// Bytes of changes spilled to disk.
     pub disk_bytes: u64,
-    /// The most memory that the component has used, in bytes.
+    /// Peak memory of the component, in bytes.
     pub component_memory_bytes: u64,
 }
 
@@ -127,31 +129,31 @@ impl From<StuckReason> for Trouble {
     }
 }
 
-/// A [`Status`] as the API sends it.
+/// The status of a sink. Counters start at zero when the process starts.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct StatusResponse {
     #[serde(flatten)]
     status: Status,
-    /// The share of a streamed snapshot that the sink has pulled, from 0 to 1.
+    /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
     snapshot_ratio: Option<f64>,
-    /// The estimated milliseconds left for it.
+    /// The estimated time remaining for the snapshot, in milliseconds.
     snapshot_left_ms: Option<u64>,
-    /// The last interval whose individual changes the sink did not get.
+    /// The last interval whose individual changes the sink did not receive.
     last_gap: Option<GapResponse>,
 }
 
 /// A gap in the changes, and how it was closed.
 #[derive(Serialize, ToSchema)]
 struct GapResponse {
-    /// The committed frontier before it. Milliseconds since 1970.
+    /// The committed frontier before the gap, in milliseconds since the Unix epoch.
     lower: u64,
-    /// The committed frontier after it.
+    /// The committed frontier after the gap.
     upper: u64,
     /// `history-lost`, `swap`, `view-error` or `interrupted-resync`.
     cause: String,
-    /// Whether only the difference was sent, and not a snapshot.
+    /// Whether only the difference was sent, rather than a snapshot.
     resync: bool,
-    /// The rows that were written to close it.
+    /// The number of rows written to close the gap.
     rows: u64,
 }
 

@@ -107,30 +107,35 @@ pub struct Observation {
 pub enum StuckReason {
     /// It has stopped.
     #[error(
-        "it has failed and needs you: correct the cause of its last error, and restart it if it does not start by itself"
+        "it has failed and needs an operator; fix the cause of its last error, and restart it if \
+         it does not restart automatically"
     )]
     Failed,
     /// It fails again and again.
-    #[error("it fails again and again: look at its last error, and at its target")]
+    #[error("it is failing repeatedly; check its last error and its target")]
     Failing,
     /// It cannot resume from its checkpoint.
     #[error(
-        "the history since its last commit is gone: take a new snapshot with `mz-wasm-sink resnapshot TENANT/NAME`, and raise RETAIN HISTORY on the object"
+        "the history since its last commit is lost; take a new snapshot with `mz-wasm-sink \
+         resnapshot TENANT/NAME`, and raise RETAIN HISTORY on the object"
     )]
     HistoryLost,
     /// Materialize sends neither rows nor progress.
     #[error(
-        "Materialize has sent nothing for minutes: check that the cluster of the object has a replica, and that the object is ready"
+        "Materialize has sent nothing for several minutes; check that the object's cluster has a \
+         replica, and that the object is ready"
     )]
     Silent,
     /// Nothing is committed.
     #[error(
-        "it has committed nothing for minutes although changes are waiting: look at its target, and at its log"
+        "it has committed nothing for several minutes although changes are waiting; check its \
+         target and its log"
     )]
     Slow,
     /// It does not start.
     #[error(
-        "there is no room for it: raise `sinks` or `sessions` in serve.toml, or `sessions` in the file of the tenant"
+        "there is no capacity for it; raise `sinks` or `sessions` in serve.toml, or `sessions` in \
+         the tenant's file"
     )]
     Crowded,
 }

@@ -52,8 +52,8 @@ pub fn admit<'a>(
     let mut decide = |(namespace, name): &'a Key| {
         let Some(&tenant) = namespaces.get(namespace.as_str()) else {
             let message = format!(
-                "no SinkTenant has the namespace {namespace}; ask the operator to add it to \
-                 spec.namespaces of one"
+                "no SinkTenant has the namespace {namespace}; ask the operator to add it to a \
+                 tenant's spec.namespaces"
             );
             return Err(Rejection::new(Reason::NoTenant, message));
         };

@@ -176,7 +176,7 @@ fn without_field_list(message: &str) -> String {
 fn invalid_spec(error: &ConfigError) -> Rejection {
     let message = match error {
         ConfigError::Field { field, message, .. } => {
-            let message = message.replace("the file of the tenant", "the SinkTenant");
+            let message = message.replace("the tenant's file", "the SinkTenant");
             format!("spec.{field}: {}", without_field_list(&message))
         }
         ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {

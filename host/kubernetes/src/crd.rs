@@ -26,22 +26,25 @@ fn tenant_definition() -> Value {
     let mut spec = structural(tenant_schema(generator()).as_value());
     use_secret_refs(&mut spec);
     spec["description"] =
-        "What the tenant's sinks may reach and use. Limits apply to each sink.".into();
+        "The grants and limits of the tenant's sinks. The limits apply to each sink.".into();
     let properties = &mut spec["properties"];
     remove(properties, "deploy_token");
     properties["namespaces"] = json!({
-        "description": "The namespaces whose Sinks belong to this tenant. Default: the one with its name.",
+        "description": "The namespaces whose Sinks belong to this tenant. Default: the namespace with the tenant's name.",
         "type": "array",
         "items": { "type": "string" },
     });
     properties["checkpoint"]["description"] =
-        "Required: the shared store for sinks that keep no checkpoint in their target.".into();
+        "Required: the shared checkpoint store for sinks that store no checkpoint in their target."
+            .into();
     properties["checkpoint"]["properties"]["store"]["description"] =
         "`postgres:NAME` or `materialize:SCHEMA.TABLE`.".into();
     properties["dead_letter"]["description"] =
-        "Where dead letters are kept. Default: beside the checkpoints in PostgreSQL.".into();
+        "Where dead letters are stored. Default: with the checkpoints in PostgreSQL.".into();
     properties["ledger"]["description"] =
-        "Where the ledgers of delivered rows are kept. Default: beside the dead letters in PostgreSQL.".into();
+        "Where the ledgers of delivered rows are stored. Default: with the dead letters in \
+         PostgreSQL."
+            .into();
     properties["materialize"]["properties"]["url"]["description"] = "A PostgreSQL URL.".into();
     let status = generator().into_root_schema_for::<TenantStatus>();
     let columns = [
@@ -57,7 +60,8 @@ fn tenant_definition() -> Value {
 
 fn sink_definition() -> Value {
     let mut spec = structural(sink_schema(generator()).as_value());
-    spec["description"] = "What the sink reads, and which component writes it where.".into();
+    spec["description"] =
+        "What the sink reads, which component it runs, and where it writes.".into();
     spec["required"] = json!(["component", "source"]);
     let properties = &mut spec["properties"];
     remove(properties, "enabled");
@@ -69,7 +73,7 @@ fn sink_definition() -> Value {
     let component = &mut properties["component"]["properties"];
     remove(component, "file");
     component["builtin"] = json!({
-        "description": format!("A built-in sink, instead of an image: {}.", Builtin::names()),
+        "description": format!("A built-in sink, as an alternative to an image: {}.", Builtin::names()),
         "type": "string",
     });
     let status = generator().into_root_schema_for::<SinkStatus>();
@@ -217,7 +221,7 @@ fn use_secret_refs(schema: &mut Value) {
         property["type"] = "object".into();
         property["required"] = json!(["secretKeyRef"]);
         property["properties"] = json!({ "secretKeyRef": {
-            "description": "The key of a Secret in the namespace of the pods that holds the content.",
+            "description": "The Secret key that holds the content. The Secret must be in the pods' namespace.",
             "type": "object",
             "required": ["name", "key"],
             "properties": { "name": { "type": "string" }, "key": { "type": "string" } },

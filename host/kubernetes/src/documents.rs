@@ -91,7 +91,7 @@ pub fn tenant(
     let mut spec = parse(spec)?;
     spec.remove("namespaces");
     if spec.contains_key("deploy_token") {
-        let message = "is not available on Kubernetes; let the tenant write Sink resources";
+        let message = "is not available on Kubernetes; let the tenant create Sink resources";
         return Err(invalid("spec.deploy_token", message));
     }
     let mut resolver = Resolver {
@@ -148,7 +148,7 @@ impl Resolver<'_> {
             .map_err(|_| invalid(field, "must be {secretKeyRef: {name: NAME, key: KEY}}"))?;
         if key.value(self.secrets).is_none() {
             let message = format!(
-                "{field}: the namespace of the pods has no Secret {} with the key {}; create it",
+                "{field}: the pods' namespace has no Secret {} with the key {}; create it",
                 key.name, key.key
             );
             return Err(Rejection::new(Reason::SecretNotFound, message));

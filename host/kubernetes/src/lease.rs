@@ -51,7 +51,7 @@ pub async fn hold(
         });
         let renewed = api.apply_lease(&pod, lease).await;
         match &renewed {
-            Ok(()) if is_failing => tracing::info!("the Lease is renewed again"),
+            Ok(()) if is_failing => tracing::info!("Lease renewal has recovered"),
             Err(error) if !is_failing => {
                 tracing::warn!("cannot renew the Lease, but running sinks continue: {error}");
             }
@@ -64,6 +64,6 @@ pub async fn hold(
         }
     }
     if let Err(error) = api.delete_lease(&pod, None).await {
-        tracing::warn!("cannot delete the Lease, so it has to expire: {error}");
+        tracing::warn!("cannot delete the Lease, so it is left to expire: {error}");
     }
 }

@@ -100,6 +100,6 @@ fn check_name(name: &str) -> Result<(), Failure> {
     if name.len() <= 253 && name.split('.').all(is_label) {
         return Ok(());
     }
-    let message = "--pod-name must be the name of a pod: up to 253 of a-z 0-9 - and .";
+    let message = "--pod-name must be a valid pod name: up to 253 characters from a-z 0-9 - and .";
     Err(Failure::usage("arguments", message))
 }

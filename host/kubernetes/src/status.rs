@@ -50,17 +50,17 @@ pub struct Condition {
     kind: String,
     /// `True` or `False`.
     status: String,
-    /// The cause, in one word.
+    /// A machine-readable reason.
     reason: String,
-    /// The cause, and what to do.
+    /// A human-readable explanation, with the next step.
     message: String,
-    /// The generation that the condition is about.
+    /// The generation that the condition was computed from.
     observed_generation: i64,
     /// When `status` last changed.
     last_transition_time: String,
 }
 
-/// The last failure, which may be over.
+/// The most recent error. The sink may have recovered since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LastError {
     /// One of the program's error codes.
@@ -75,9 +75,10 @@ pub struct LastError {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SinkStatus {
-    /// The generation that this status is about.
+    /// The generation that this status was computed from.
     observed_generation: i64,
-    /// `Accepted`: the spec is in effect. `Ready`: with it, the target is kept up to date.
+    /// `Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with
+    /// that spec.
     conditions: Vec<Condition>,
     /// `waiting`, `starting`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`,
     /// `finished`, `rejected` or `stopped`.
@@ -86,7 +87,7 @@ pub struct SinkStatus {
     pub pod: Option<String>,
     /// The id of the sink in its target, its checkpoint and its dead letters.
     pub sink_id: Option<String>,
-    /// The name and the version of the component.
+    /// The component's name and version.
     component: Option<String>,
     last_error: Option<LastError>,
 }
@@ -95,7 +96,7 @@ pub struct SinkStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TenantStatus {
-    /// The generation that this status is about.
+    /// The generation that this status was computed from.
     observed_generation: i64,
     /// `Ready`: the whole spec is in effect.
     conditions: Vec<Condition>,

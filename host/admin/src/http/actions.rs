@@ -16,29 +16,30 @@ use crate::operations::Operations;
 use crate::problem::Problem;
 use crate::record::{Name, Record};
 
-/// What has happened.
+/// The result of an action.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(super) struct Done {
-    /// A text for people.
+    /// A human-readable message.
     message: String,
 }
 
-/// The views that are meant.
+/// The views to act on.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Views {
-    /// Their names; all views if there are none.
+    /// The view names. An empty list selects all views.
     views: Vec<String>,
-    /// Accept that the sink now reads another Materialize environment. This covers all views.
+    /// Accept that the sink now reads a different Materialize environment. This applies to all
+    /// views.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     accept_environment: bool,
 }
 
-/// The dead letters that are meant.
+/// The dead letters to act on.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Letters {
-    /// Their ids; all of them if the list is empty.
+    /// The dead letter ids. An empty list selects all dead letters.
     ids: Vec<String>,
 }
 
@@ -111,14 +112,14 @@ impl Audited {
                     by = who,
                     upload,
                     code = %problem.code,
-                    "not done for {name}: {}",
+                    "action failed for {name}: {}",
                     problem.detail
                 ),
             }
             done
         });
         let done = doing.await.unwrap_or_else(|_| {
-            let text = "the process ends, or the action has failed; see the log";
+            let text = "the process is shutting down, or the action failed; see the log";
             Err(Problem::failed("not-finished", text))
         });
         done.map(|message| Json(Done { message }))
@@ -163,7 +164,7 @@ impl Action {
         let work = async move {
             let text = match (is_paused, operations.pause(&sink, is_paused)?) {
                 (true, true) => "it stops after the write in flight",
-                (true, false) => "it was paused before",
+                (true, false) => "it was already paused",
                 (false, true) => "it resumes from its last commit",
                 (false, false) => "it was not paused",
             };
@@ -174,7 +175,7 @@ impl Action {
     }
 }
 
-/// Pause a sink: it stops after the write in flight. Its history in Materialize goes on to shrink.
+/// Pause a sink. It stops after the write in flight. Materialize continues to compact its history.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/pause", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
@@ -182,7 +183,7 @@ pub(super) async fn pause(action: Action) -> Answer {
     action.pause(true).await
 }
 
-/// Let a paused sink go on.
+/// Resume a paused sink.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resume", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
@@ -190,10 +191,10 @@ pub(super) async fn resume(action: Action) -> Answer {
     action.pause(false).await
 }
 
-/// Start a sink again: also one that has failed and needs an operator.
+/// Restart a sink, including one that has failed and needs an operator.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/restart", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
-    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json", description = "It is paused")))]
+    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink is paused")))]
 pub(super) async fn restart(action: Action) -> Answer {
     let sink = action.sink.clone();
     let work = async move {
@@ -202,10 +203,10 @@ pub(super) async fn restart(action: Action) -> Answer {
             return Err(Problem::conflict("paused", text));
         }
         match sink.restart() {
-            true => Ok("it starts again, from its last commit".to_owned()),
+            true => Ok("it restarts from its last commit".to_owned()),
             false => {
-                let text = "one of its files is invalid (see the last error); it starts \
-                            when that is corrected";
+                let text = "one of its files is invalid (see the last error); it starts once that \
+                            is fixed";
                 Err(Problem::conflict("unusable", text))
             }
         }
@@ -213,7 +214,7 @@ pub(super) async fn restart(action: Action) -> Answer {
     action.audited.run("restart", "", work).await
 }
 
-/// Read views again, and replace their rows in the target.
+/// Take a new snapshot of views, and replace their rows in the target.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resnapshot", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Views,
@@ -232,7 +233,7 @@ pub(super) async fn resnapshot(_: Operator, action: Action, Body(request): Body<
     action.audited.run("resnapshot", &about, work).await
 }
 
-/// Write the rows of dead letters to the target, after their cause was corrected.
+/// Write dead letters to the target after fixing their cause.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/replay", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Letters,
@@ -247,7 +248,7 @@ pub(super) async fn replay(
     action.audited.run("replay", &about, work).await
 }
 
-/// Give up the rows of dead letters.
+/// Delete dead letters without delivering their rows.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/discard", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Letters,

@@ -26,8 +26,8 @@ pub(super) fn require_private(parts: &Parts) -> Result<(), Problem> {
     if parts.extensions.get::<Plaintext>().is_none() {
         return Ok(());
     }
-    let text = "from another machine, this needs HTTPS: the operator must set `tls` in serve.toml, and \
-                should replace this token, which has crossed the network unencrypted";
+    let text = "requests from another machine require HTTPS; the operator must set `tls` in \
+                serve.toml, and should replace this token, which was sent unencrypted";
     Err(Problem::new(StatusCode::FORBIDDEN, "tls-required", text))
 }
 
@@ -83,7 +83,7 @@ impl FromRequestParts<Admin> for Operator {
         match caller.scope {
             Scope::Operator => Ok(Self),
             Scope::Tenant(_) => {
-                let text = "the token of a tenant does not allow this; ask the operator";
+                let text = "a tenant token does not allow this action; ask the operator";
                 Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text))
             }
         }

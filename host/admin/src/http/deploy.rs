@@ -27,7 +27,7 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Room for the configuration beside the component, with every character escaped.
 const CONFIG_BYTES: u64 = 1 << 20;
 
-/// What a token may do.
+/// The permissions of a token.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct TokenInfo {
@@ -35,7 +35,7 @@ pub struct TokenInfo {
     pub tenant: Option<String>,
     /// Whether it may deploy, remove, pause, resume and restart sinks.
     pub can_write: bool,
-    /// The largest component that its tenant may upload, if this process accepts uploads.
+    /// The maximum component size that its tenant may upload, if this process accepts uploads.
     pub max_component_bytes: Option<u64>,
 }
 
@@ -47,8 +47,8 @@ pub(super) struct Deployment {
     config: String,
     /// The component, in Base64.
     component: Option<String>,
-    /// A built-in sink or `oci://REGISTRY/NAME@sha256:DIGEST` instead. With neither, `config` names one of
-    /// these, or the sink keeps its component.
+    /// A built-in sink or `oci://REGISTRY/NAME@sha256:DIGEST`, as an alternative to `component`. If
+    /// neither is set, `config` names one, or the sink keeps its current component.
     reference: Option<String>,
 }
 
@@ -67,12 +67,12 @@ impl FromRequestParts<Admin> for Target {
         let Path((tenant, sink)) = path.map_err(|error| Problem::bad_request("path", error))?;
         let name = Name { tenant, sink };
         if !caller.scope.has(&name) {
-            let text = "the token belongs to another tenant; GET /api/v1/token names it";
+            let text = "the token belongs to another tenant; GET /api/v1/token shows which";
             return Err(Problem::new(StatusCode::FORBIDDEN, "other-tenant", text));
         }
         // The name goes into the log.
         if name.to_string().chars().any(|c| !c.is_ascii_graphic()) {
-            let text = "a name may only have A-Z a-z 0-9 _ -";
+            let text = "a name may only contain A-Z a-z 0-9 _ -";
             return Err(Problem::bad_request("path", text));
         }
         let sink_id = format!("{}.{}", name.tenant, name.sink);
@@ -81,7 +81,7 @@ impl FromRequestParts<Admin> for Target {
     }
 }
 
-/// Show what the token of this request may do.
+/// Show the permissions of this request's token.
 #[utoipa::path(get, path = "/api/v1/token", tag = "process",
     responses((status = 200, body = TokenInfo)))]
 pub(super) async fn token(State(admin): State<Admin>, caller: Caller) -> Json<TokenInfo> {
@@ -97,15 +97,16 @@ pub(super) async fn token(State(admin): State<Admin>, caller: Caller) -> Json<To
     })
 }
 
-/// Create or replace a sink. The response comes once it has started; if it fails to, the change is rolled back.
+/// Create or replace a sink. Responds once the sink has started. If it fails to start, the change
+/// is rolled back.
 #[utoipa::path(put, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     request_body = Deployment,
     responses(
         (status = 200, body = Done),
-        (status = 400, body = Problem, content_type = "application/problem+json", description = "It is invalid, or exceeds the tenant's grants or quota; nothing has changed"),
+        (status = 400, body = Problem, content_type = "application/problem+json", description = "The sink is invalid, or exceeds the tenant's grants or quota; nothing was changed"),
         (status = 403, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json", description = "It was rolled back, another upload is in progress, or the process accepts none"),
+        (status = 409, body = Problem, content_type = "application/problem+json", description = "The change was rolled back, another upload is in progress, or the process does not accept uploads"),
         (status = 413, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: Request) -> Answer {
@@ -119,7 +120,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     let exclusive = admin.audit.begin(&all_sinks, "deploy").map_err(|_| {
         Problem::conflict(
             "busy",
-            "another upload of this tenant is in progress; try again after it",
+            "another upload for this tenant is in progress; try again when it finishes",
         )
     })?;
     let upload = receive(request, max_bytes).await?;
@@ -138,7 +139,8 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     target.audited.run("deploy", &about, work).await
 }
 
-/// Stop a sink and delete its configuration and component. Its target, checkpoint and dead letters stay.
+/// Stop a sink and delete its configuration and component. Its target, checkpoint and dead letters
+/// are kept.
 #[utoipa::path(delete, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
@@ -156,7 +158,8 @@ pub(super) async fn remove(State(admin): State<Admin>, target: Target) -> Answer
 async fn receive(request: Request, max_bytes: u64) -> Result<Upload, Problem> {
     let too_large = || {
         let text = format!(
-            "the upload was cut off or is too large: `limits.component.size` allows {max_bytes} bytes"
+            "the upload was truncated or is too large: `limits.component.size` allows {max_bytes} \
+             bytes"
         );
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body", text)
     };
@@ -192,7 +195,7 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
         reference,
     } = serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))?;
     if component.is_some() && reference.is_some() {
-        return Err(invalid("give either `component` or `reference`".into()));
+        return Err(invalid("set either `component` or `reference`".into()));
     }
     let component = component
         .map(|text| STANDARD.decode(text.replace(['\n', '\r'], "")))
@@ -200,7 +203,7 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
     Ok(Upload {
         config,
         component: component
-            .map_err(|error| invalid(format!("`component` is not Base64: {error}")))?,
+            .map_err(|error| invalid(format!("`component` is not valid Base64: {error}")))?,
         reference,
     })
 }

@@ -40,9 +40,9 @@ fn json(name: &str, data: &impl Serialize) -> Event {
     event.json_data(data).unwrap_or_default()
 }
 
-/// All sinks, again and again: every second, or less often if there are many.
+/// Stream the status of all sinks every second, or less often if there are many.
 #[utoipa::path(get, path = "/api/v1/events", tag = "sinks", responses(
-    (status = 200, body = String, content_type = "text/event-stream", description = "Events `sinks`, each with the same JSON as /api/v1/sinks"),
+    (status = 200, body = String, content_type = "text/event-stream", description = "`sinks` events, each with the same JSON as /api/v1/sinks"),
 ))]
 pub(super) async fn sinks(State(admin): State<Admin>, caller: Caller) -> Events {
     let updates = stream::unfold((admin, caller, false), async |(admin, caller, is_later)| {
@@ -60,23 +60,24 @@ pub(super) async fn sinks(State(admin): State<Admin>, caller: Caller) -> Events 
     events(updates)
 }
 
-/// Which lines of the log are wanted.
+/// A filter for log lines.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wanted {
-    /// Only those about this sink: `TENANT/NAME`.
+    /// Only lines about this sink: `TENANT/NAME`.
     sink: Option<String>,
-    /// How many earlier lines come first. Default: 100.
+    /// The number of earlier lines to send first. Default: 100.
     lines: Option<usize>,
-    /// Whether new lines follow as they come.
+    /// Whether to keep streaming new lines.
     #[serde(default)]
     follow: bool,
 }
 
-/// The last lines of the log, and new ones as they come. It never has row values or secrets.
+/// Get recent log lines, and optionally stream new ones. The log never contains row values or
+/// secrets.
 #[utoipa::path(get, path = "/api/v1/logs", tag = "process", params(Wanted), responses(
-    (status = 200, body = String, content_type = "text/event-stream", description = "Events `line` with JSON, and `missed` with a number if the reader was too slow"),
+    (status = 200, body = String, content_type = "text/event-stream", description = "`line` events with JSON, and `missed` events with a count if the client reads too slowly"),
     (status = 404, body = Problem, content_type = "application/problem+json"),
 ))]
 pub(super) async fn log(

@@ -49,8 +49,8 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
     let headers = request.headers();
     let is_local = request.extensions().get::<Local>().is_some();
     if !is_local && !is_own_host(headers, &admin.hosts) {
-        let text = "the host of the request is not a name of this process; use its address, or add \
-                    the name to `admin.hosts`";
+        let text = "the request's host name is not allowed; use the process's address, or add the \
+                    name to `admin.hosts`";
         return Err(Problem::new(
             StatusCode::MISDIRECTED_REQUEST,
             "unknown-host",
@@ -58,7 +58,7 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
         ));
     }
     if is_cross_site(headers) {
-        let text = "requests from pages of other origins are refused";
+        let text = "cross-origin requests are not allowed";
         return Err(Problem::new(StatusCode::FORBIDDEN, "cross-site", text));
     }
     // The one route for PUT reads its own body, after it has checked the token.
@@ -72,18 +72,18 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
         return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", text));
     };
     let body = body.map_err(|_| {
-        let text = format!("the body has more than {BODY} bytes, or was cut off");
+        let text = format!("the body exceeds {BODY} bytes, or was truncated");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body", text)
     })?;
     Ok(Request::from_parts(parts, Body::from(body)))
 }
 
 pub(super) async fn unknown_path() -> Problem {
-    let text = "there is nothing here; see /openapi.json";
+    let text = "there is no such path; see /openapi.json";
     Problem::new(StatusCode::NOT_FOUND, "unknown-path", text)
 }
 
 pub(super) async fn unknown_method() -> Problem {
-    let text = "this path has other methods; see /openapi.json";
+    let text = "this path does not support the method; see /openapi.json";
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "unknown-method", text)
 }

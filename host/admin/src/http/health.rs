@@ -10,16 +10,17 @@ use super::caller::Sink;
 use crate::access::Scope;
 use crate::status::Status;
 
-/// Whether the process answers. If not, it should be started again.
+/// Liveness check. If it fails, restart the process.
 #[utoipa::path(get, path = "/livez", tag = "process", responses((status = 200, body = String)))]
 pub(super) async fn live() -> &'static str {
     "alive\n"
 }
 
-/// Whether no sink is stuck. With a token, the answer names those that are, and says why.
+/// Readiness check: succeeds if no sink is stuck. With a token, the response lists the stuck sinks
+/// and the reasons.
 #[utoipa::path(get, path = "/readyz", tag = "process", responses(
     (status = 200, body = String, description = "No sink is stuck"),
-    (status = 503, body = String, description = "Some are"),
+    (status = 503, body = String, description = "At least one sink is stuck"),
 ))]
 pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (StatusCode, String) {
     let sinks = admin.fleet.seen_by(&Scope::Operator);
@@ -51,12 +52,12 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
     }
 }
 
-/// Whether a sink keeps its target up to date, and if not, why.
+/// Check whether a sink is keeping its target up to date, and if not, why.
 #[utoipa::path(get, path = "/sinks/{tenant}/{sink}/readyz", tag = "process",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
-        (status = 200, body = String, description = "It does"),
-        (status = 503, body = String, description = "It does not, or not yet"),
+        (status = 200, body = String, description = "The sink is keeping its target up to date"),
+        (status = 503, body = String, description = "The sink is not, or not yet, keeping its target up to date"),
     ))]
 pub(super) async fn sink_ready(Sink(sink): Sink) -> (StatusCode, String) {
     let status = Status::of(&sink);

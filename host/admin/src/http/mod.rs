@@ -70,10 +70,10 @@ impl Admin {
 #[openapi(
     info(
         title = "mz-wasm-sink",
-        description = "Inspect and control the sinks of a process. Requests over TCP need the header `authorization: Bearer TOKEN`. Actions can have the header `idempotency-key`: an action that is repeated with the same key is not done twice.",
+        description = "Inspect and control the sinks of a process. Requests over TCP require the header `authorization: Bearer TOKEN`. Actions accept the header `idempotency-key`: an action that is repeated with the same key runs only once.",
     ),
     tags(
-        (name = "sinks", description = "What the sinks do"),
+        (name = "sinks", description = "Sink status"),
         (name = "actions", description = "Control a sink"),
         (name = "process", description = "Health, metrics and log")
     )

@@ -9,7 +9,8 @@ use super::Admin;
 use crate::access::Caller;
 use crate::problem::Problem;
 
-/// The lag of each sink in the last two minutes: milliseconds every two seconds, by `TENANT/NAME`.
+/// The lag of each sink over the last two minutes, in milliseconds, sampled every two seconds and
+/// keyed by `TENANT/NAME`.
 #[utoipa::path(get, path = "/api/v1/lag", tag = "sinks", responses(
     (status = 200, body = BTreeMap<String, Vec<u64>>),
     (status = 401, body = Problem, content_type = "application/problem+json"),

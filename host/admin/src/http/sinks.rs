@@ -27,7 +27,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, caller: Caller) -> Respo
     }
 }
 
-/// All sinks.
+/// List all sinks.
 #[utoipa::path(get, path = "/api/v1/sinks", tag = "sinks", responses(
     (status = 200, body = Vec<StatusResponse>),
     (status = 401, body = Problem, content_type = "application/problem+json"),
@@ -41,7 +41,7 @@ pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<StatusResponse> {
     sinks.iter().map(|sink| StatusResponse::of(sink)).collect()
 }
 
-/// One sink.
+/// Get one sink.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}", tag = "sinks",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
@@ -52,8 +52,8 @@ pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
     Json(StatusResponse::of(&sink))
 }
 
-/// The settings with which a sink runs, or ran last, and who has set them. Secrets are not shown. Only
-/// for operators.
+/// The settings of a sink's current or last run, and the source of each. Secrets are not shown.
+/// Operators only.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/settings", tag = "sinks",
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
@@ -69,7 +69,7 @@ pub(super) async fn settings(_: Operator, Sink(sink): Sink) -> Json<Vec<Setting>
     params(("tenant" = String, Path), ("sink" = String, Path)),
     responses(
         (status = 200, body = Vec<DeadLetter>),
-        (status = 409, body = Problem, content_type = "application/problem+json", description = "None are kept"),
+        (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
     ))]
 pub(super) async fn dead_letters(
     State(admin): State<Admin>,

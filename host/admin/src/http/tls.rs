@@ -43,7 +43,7 @@ impl Tls {
         let chain = CertificateDer::pem_file_iter(cert_file).and_then(Iterator::collect);
         let chain: Vec<_> = chain.map_err(unusable(cert_file))?;
         if chain.is_empty() {
-            return Err(unusable(cert_file)("it holds no PEM certificate"));
+            return Err(unusable(cert_file)("it contains no PEM certificate"));
         }
         let key = PrivateKeyDer::from_pem_file(key_file).map_err(unusable(key_file))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());

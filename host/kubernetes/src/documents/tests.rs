@@ -134,15 +134,15 @@ fn a_sink_cannot_leave_its_grants() {
         (json!({ "component": {} }), "set either builtin or image"),
         (
             json!({ "component": { "image": image } }),
-            "is not in a registry of the tenant",
+            "is not in one of the tenant's registries",
         ),
         (
             json!({ "source": { "object": "materialize.other.a" } }),
-            "is not among the objects",
+            "is not among the tenant's objects",
         ),
         (
             json!({ "commit": { "interval": "soon" } }),
-            "spec.commit.interval: not a duration",
+            "spec.commit.interval: not a valid duration",
         ),
         (json!({ "enabled": false }), "use spec.state"),
         (
@@ -155,7 +155,7 @@ fn a_sink_cannot_leave_its_grants() {
         ),
         (
             json!({ "sink": { "a": "a".repeat(200_000) } }),
-            "has more than",
+            "is larger than",
         ),
         (json!({ "sink": { "a": deep } }), "nested too deep"),
     ] {
