@@ -55,7 +55,7 @@ impl Binary {
             bytes,
         };
         if binary.bytes.len() as u64 > limits.size {
-            let found = format!("is longer than {} bytes", limits.size);
+            let found = format!("is larger than {} bytes", limits.size);
             return Err(binary.over(&found, "size", limits.size));
         }
         match pinned {
@@ -96,7 +96,7 @@ impl Binary {
             Some([_, _, 1, 0]) => Ok(()),
             Some([_, _, 0, 0]) => Err(LoadError::CoreModule { path }),
             Some(_) => Err(self.invalid("the header has an unknown layer")),
-            None => Err(self.invalid("the file ends within its header")),
+            None => Err(self.invalid("the file is truncated within its header")),
         }
     }
 

@@ -66,7 +66,7 @@ impl Cache {
         if !is_ours(&found, user()) {
             tracing::warn!(
                 path = %path.display(),
-                "a cache entry that somebody else could have written is compiled again"
+                "recompiling a cache entry that another user could have written"
             );
             return None;
         }
@@ -76,7 +76,7 @@ impl Cache {
             file.read_to_end(&mut bytes).ok()?;
         }
         let Some(artifact) = Artifact::of_own_bytes(origin, bytes) else {
-            tracing::warn!(path = %path.display(), "a damaged cache entry is compiled again");
+            tracing::warn!(path = %path.display(), "recompiling a corrupt cache entry");
             return None;
         };
         // The time shows which entries are the least recently used. If it cannot be set, this entry
@@ -85,7 +85,7 @@ impl Cache {
         artifact
             .load(engine)
             .inspect_err(|error| {
-                tracing::warn!(path = %path.display(), %error, "a cache entry is compiled again");
+                tracing::warn!(path = %path.display(), %error, "recompiling a cache entry");
             })
             .ok()
     }
@@ -98,7 +98,7 @@ impl Cache {
             false => self.write(&path, artifact).and_then(|()| self.trim()),
         };
         if let Err(error) = kept {
-            tracing::warn!(path = %path.display(), %error, "the compiled component is not kept");
+            tracing::warn!(path = %path.display(), %error, "the compiled component was not cached");
         }
     }
 
@@ -174,8 +174,8 @@ fn check(dir: &Path) -> Result<(), LoadError> {
         return Err(refused(
             dir,
             format!(
-                "it belongs to user {uid}, not to user {user} who runs this: run this as that user, \
-                 for example with `sudo -u '#{uid}'`",
+                "it is owned by user {uid}, not by the current user {user}; run this command as \
+                 the owner, for example with `sudo -u '#{uid}'`",
                 uid = found.uid()
             ),
         ));
@@ -183,7 +183,7 @@ fn check(dir: &Path) -> Result<(), LoadError> {
     if found.mode() & 0o022 != 0 {
         return Err(refused(
             dir,
-            "its group or others can write to it: run `chmod go-w` on it".to_owned(),
+            "it is writable by its group or others; run `chmod go-w` on it".to_owned(),
         ));
     }
     Ok(())

@@ -116,19 +116,19 @@ impl CompilerProcess {
         };
         if ended.output.len() as u64 > self.compiled_size {
             return Err(binary.over(
-                "is too large when it is compiled",
+                "is too large after compilation",
                 "compiled_size",
                 format!("{} bytes", self.compiled_size),
             ));
         }
         match ended.status.code() {
             Some(0) => Artifact::of_own_bytes(origin, ended.output)
-                .ok_or_else(|| failed("its result is not of this component".to_owned())),
+                .ok_or_else(|| failed("its output does not belong to this component".to_owned())),
             Some(code) if code == i32::from(REFUSED) => {
                 Err(binary.invalid(&String::from_utf8_lossy(&ended.output)))
             }
             _ if is_out_of_memory(&ended.errors) => Err(binary.over(
-                "needs too much memory to be compiled",
+                "needs too much memory to compile",
                 "compile_memory",
                 format!("{} bytes", self.memory),
             )),
@@ -207,7 +207,7 @@ fn is_out_of_memory(errors: &str) -> bool {
 /// First it limits itself to so many bytes of memory and seconds of CPU time.
 pub fn compile_for_parent(memory: u64, seconds: u64) -> ExitCode {
     let compiled = limit(memory, seconds)
-        .map_err(|error| format!("the compiler cannot be limited: {error}"))
+        .map_err(|error| format!("cannot set resource limits for the compiler: {error}"))
         .and_then(|()| compile(io::stdin().lock()));
     let (code, output) = match &compiled {
         Ok(artifact) => (ExitCode::SUCCESS, artifact.as_bytes()),

@@ -114,7 +114,8 @@ fn column(column: chunk::ColumnData) -> Result<wit::ColumnData, PullError> {
         C::Bytes(p) => W::Bytes(packed(p)),
         _ => {
             return Err(PullError::Limit(
-                "the rows have a form that version 0.1 of the contract cannot carry".to_owned(),
+                "the rows are in a format that version 0.1 of the contract cannot represent"
+                    .to_owned(),
             ));
         }
     };
@@ -175,7 +176,7 @@ pub(crate) fn checkpoint(text: Option<String>) -> Result<Option<String>, SinkErr
         Some(text) if text.len() > MAX_BYTES => Err(SinkError::Permanent(host_failure(
             "contract",
             &format!(
-                "the sink gave a checkpoint of {} bytes; the contract allows {MAX_BYTES}",
+                "the sink returned a checkpoint of {} bytes; the contract allows {MAX_BYTES}",
                 text.len()
             ),
         ))),

@@ -10,7 +10,7 @@ pub enum LoadError {
     #[error("cannot set up the WebAssembly engine: {0}")]
     Engine(String),
     /// The cache directory cannot be trusted: whoever can write to it can run code in the host.
-    #[error("cache directory {path} is refused: {reason}", path = path.display())]
+    #[error("cannot use the cache directory {path}: {reason}", path = path.display())]
     CacheDirectory {
         /// The directory.
         path: PathBuf,
@@ -26,7 +26,7 @@ pub enum LoadError {
         source: std::io::Error,
     },
     /// The file is not the one that the operator chose.
-    #[error("{path} is not the component that is pinned: its digest is {found}, not {pinned}", path = path.display())]
+    #[error("{path} is not the pinned component: its digest is {found}, not {pinned}", path = path.display())]
     Digest {
         /// The file.
         path: PathBuf,
@@ -36,7 +36,7 @@ pub enum LoadError {
         found: String,
     },
     /// The component exceeds a limit, before it has run.
-    #[error("{path} {found}, and `limits.component.{setting}` allows {allowed}: raise it if you \
+    #[error("{path} {found}, but `limits.component.{setting}` allows {allowed}; raise it if you \
              trust the component", path = path.display())]
     Limit {
         /// The file.
@@ -51,7 +51,7 @@ pub enum LoadError {
     /// The component instantiates something that is passed to it, so the number of its instances is
     /// not known.
     #[error("{path} instantiates a module or component that is passed to it, which this host does \
-             not support: compose it so that each is instantiated where it is defined", path = path.display())]
+             not support; compose it so that each is instantiated where it is defined", path = path.display())]
     HandedOn {
         /// The file.
         path: PathBuf,
@@ -74,7 +74,7 @@ pub enum LoadError {
         path: PathBuf,
     },
     /// The file is a core module.
-    #[error("{path} is a core WebAssembly module: make it a component with `wasm-tools component new`", path = path.display())]
+    #[error("{path} is a core WebAssembly module; convert it to a component with `wasm-tools component new`", path = path.display())]
     CoreModule {
         /// The file.
         path: PathBuf,
@@ -96,8 +96,8 @@ pub enum LoadError {
         missing: &'static str,
     },
     /// A sink for a version of the contract that this host does not know.
-    #[error("{path} uses `{found}`; this host supports versions {supported} of the contract: \
-             rebuild the sink, or use a host that knows that version", path = path.display())]
+    #[error("{path} uses `{found}`, but this host supports versions {supported} of the contract; \
+             rebuild the sink, or use a host that supports that version", path = path.display())]
     ContractVersion {
         /// The file.
         path: PathBuf,
@@ -107,7 +107,7 @@ pub enum LoadError {
         supported: &'static str,
     },
     /// The component wants something that the host does not offer.
-    #[error("{path} imports what this host does not offer: {}; {}", some(imports), remedy(imports),
+    #[error("{path} has imports that this host does not provide: {}; {}", some(imports), remedy(imports),
             path = path.display())]
     UnknownImports {
         /// The file.
@@ -116,7 +116,7 @@ pub enum LoadError {
         imports: Vec<String>,
     },
     /// The names match the contract, but the types do not.
-    #[error("the component does not fit the contract: {0}")]
+    #[error("the component does not match the contract: {0}")]
     Shape(String),
     /// `describe` failed.
     #[error("the sink cannot describe itself: {0}")]
@@ -147,7 +147,8 @@ fn some(names: &[String]) -> String {
 /// What to do about imports that are not offered.
 fn remedy(imports: &[String]) -> &'static str {
     if imports.iter().any(|name| crate::wasi::is_wasi_0_3(name)) {
-        "WASI 0.3 is not supported: build it for WASI 0.2, such as with the target `wasm32-wasip2`"
+        "WASI 0.3 is not supported: build it for WASI 0.2, for example with the target \
+         `wasm32-wasip2`"
     } else {
         "import only `materialize:sink`, and the clocks, random, io, cli, filesystem, sockets and \
          outgoing http of WASI 0.2"

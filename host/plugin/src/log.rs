@@ -115,7 +115,8 @@ impl GuestLog {
             target: "sink",
             sink = self.sink,
             dropped = self.dropped,
-            "lines of the sink were dropped: `limits.log_lines_per_second` or `limits.log_per_day`"
+            "dropped log lines of the sink that exceed `limits.log_lines_per_second` or \
+             `limits.log_per_day`"
         );
         self.dropped = 0;
     }

@@ -77,7 +77,7 @@ impl CapabilityRegistry {
         let check = |entry: &Registration| (entry.check_grant)(config, imports);
         let mut findings: Vec<_> = self.0.iter().filter_map(check).collect();
         if findings.is_empty() {
-            findings.push(Finding::ok("grants", "", "the component asks for none"));
+            findings.push(Finding::ok("grants", "", "the component requests none"));
         }
         findings
     }

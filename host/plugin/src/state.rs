@@ -36,7 +36,7 @@ use rows::Lent;
 /// Why the host stopped a guest, apart from a limit.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stop {
-    #[error("the sink broke the contract: {0}")]
+    #[error("the sink violated the contract: {0}")]
     Contract(String),
     /// A rejected row could not be kept, so it would be lost.
     #[error("{0}")]
@@ -157,7 +157,7 @@ impl State {
             ));
         }
         if self.host.wasi.is_worn(&self.host.account) {
-            return Some("it has not dropped many of its WASI resources".into());
+            return Some("it holds many undropped WASI resources".into());
         }
         let live = self.host.handles.live();
         (live > handles / 2).then(|| {

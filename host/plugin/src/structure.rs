@@ -385,7 +385,7 @@ impl Reader<'_> {
         let mut scopes = std::iter::once(&self.scope).chain(self.around.iter().rev());
         let scope = scopes.nth(outward as usize);
         scope.ok_or_else(|| {
-            Refusal::Invalid("it refers to a component that is not around it".to_owned())
+            Refusal::Invalid("it refers to a component that does not enclose it".to_owned())
         })
     }
 
@@ -437,7 +437,12 @@ impl Reader<'_> {
         let limits = self.limits;
         let nesting = self.around.len() as u64;
         for (found, what, setting, allowed) in [
-            (nesting, "levels of components", "nesting", limits.nesting),
+            (
+                nesting,
+                "levels of nested components",
+                "nesting",
+                limits.nesting,
+            ),
             (counted.modules, "modules", "modules", limits.modules),
             (
                 counted.functions,
@@ -488,6 +493,6 @@ fn found(
     kind: &str,
     index: impl Display,
 ) -> Result<Option<Makes>, Refusal> {
-    let missing = || Refusal::Invalid(format!("it refers to {kind} {index}, which is not there"));
+    let missing = || Refusal::Invalid(format!("it refers to {kind} {index}, which does not exist"));
     definition.copied().ok_or_else(missing)
 }

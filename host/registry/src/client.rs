@@ -161,8 +161,8 @@ impl Client {
         }
         if error.is_timeout() {
             reason = match error.is_connect() {
-                true => format!("there was no connection within {CONNECT:?}"),
-                false => format!("it has sent nothing for {SILENCE:?}"),
+                true => format!("could not connect within {CONNECT:?}"),
+                false => format!("it sent nothing for {SILENCE:?}"),
             };
         }
         FetchError::Lost {
@@ -194,7 +194,7 @@ impl Client {
         Err(FetchError::Elsewhere {
             server: self.server.clone(),
             place: place(&url).to_owned(),
-            reason: format!("after {REDIRECTS} other places; try again later"),
+            reason: format!("after {REDIRECTS} redirects; try again later"),
         })
     }
 
@@ -249,7 +249,7 @@ impl Client {
         let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
         let mut header = header.ok_or_else(|| FetchError::Lost {
             server: self.server.clone(),
-            reason: "its login service gives no token".to_owned(),
+            reason: "its login service returned no token".to_owned(),
         })?;
         header.set_sensitive(true);
         self.authorization = Some(header);
@@ -263,7 +263,7 @@ impl Client {
             return Err(FetchError::Elsewhere {
                 server: self.server.clone(),
                 place: place.to_owned(),
-                reason: "without encryption; its operator must correct that".to_owned(),
+                reason: "without encryption; the registry's operator must fix that".to_owned(),
             });
         }
         // Names are checked when they are resolved.
@@ -292,8 +292,8 @@ impl Client {
             server: self.server.clone(),
             place: place.to_owned(),
             reason: format!(
-                "at {address}, which is not a public address; if it is right, add it to `private` \
-                 of this registry"
+                "at {address}, which is not a public address; if that is expected, add it to \
+                 `private` of this registry"
             ),
         }
     }
@@ -332,7 +332,7 @@ struct Names {
 
 /// A name stands only for addresses that may not be reached.
 #[derive(Debug, thiserror::Error)]
-#[error("{name} is at {address}")]
+#[error("{name} resolves to {address}")]
 struct RefusedAddress {
     name: String,
     address: IpAddr,
@@ -381,7 +381,7 @@ pub fn tls(file: Option<&Path>) -> Result<ClientConfig, FetchError> {
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
         if roots.len() == before {
-            return Err(unusable(&"it holds no certificate"));
+            return Err(unusable(&"it contains no certificate"));
         }
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))

@@ -10,13 +10,13 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum FetchError {
     /// The HTTP client cannot be made.
-    #[error("the client for registries cannot be set up: {0}")]
+    #[error("the registry client cannot be set up: {0}")]
     Setup(String),
     /// The password cannot be read.
     #[error("{0}")]
     Password(String),
     /// The folder of fetched components cannot be used.
-    #[error("{path} cannot be written: {source}; check who may write there, and whether the disk is full", path = path.display())]
+    #[error("{path} cannot be written: {source}; check the permissions and the free disk space", path = path.display())]
     Folder {
         /// The file or folder.
         path: PathBuf,
@@ -24,7 +24,7 @@ pub enum FetchError {
         source: io::Error,
     },
     /// There was no answer, or only a part of one.
-    #[error("{server} cannot be reached, or has broken off: {reason}")]
+    #[error("{server} cannot be reached, or closed the connection: {reason}")]
     Lost {
         /// The server.
         server: String,
@@ -43,7 +43,7 @@ pub enum FetchError {
         limit: Duration,
     },
     /// The registry wants a password, or another one.
-    #[error("{server} refuses access to {repository} (status {status}); {remedy}")]
+    #[error("{server} denied access to {repository} (status {status}); {remedy}")]
     Refused {
         /// The registry, or its login service.
         server: String,
@@ -63,7 +63,7 @@ pub enum FetchError {
         what: String,
     },
     /// Another status than those that are expected.
-    #[error("{server} answers with status {status}; try again later")]
+    #[error("{server} responded with status {status}; try again later")]
     Status {
         /// The server.
         server: String,
@@ -71,7 +71,7 @@ pub enum FetchError {
         status: u16,
     },
     /// The registry leads to a place that is not allowed.
-    #[error("{server} leads to {place}, {reason}")]
+    #[error("{server} redirects to {place}, {reason}")]
     Elsewhere {
         /// The registry.
         server: String,
@@ -82,8 +82,8 @@ pub enum FetchError {
     },
     /// Something has another digest than it should have.
     #[error(
-        "{server} has sent something else than {what}: it has the digest {found}; do not use this \
-         registry before you know why"
+        "{server} sent content that does not match {what}: it has the digest {found}; do not use \
+         this registry until you know why"
     )]
     Digest {
         /// The server.
@@ -103,8 +103,8 @@ pub enum FetchError {
     },
     /// The component is too large.
     #[error(
-        "the component has {size} bytes, and `limits.component.size` allows {allowed}: raise it if \
-         you trust the component"
+        "the component has {size} bytes, but `limits.component.size` allows {allowed}; raise it \
+         if you trust the component"
     )]
     TooLarge {
         /// What the manifest says.
@@ -113,7 +113,7 @@ pub enum FetchError {
         allowed: u64,
     },
     /// An answer that should be short is not.
-    #[error("{server} has sent more than {allowed} bytes as {what}")]
+    #[error("{server} sent more than {allowed} bytes for {what}")]
     TooLong {
         /// The server.
         server: String,
@@ -124,8 +124,8 @@ pub enum FetchError {
     },
     /// No signature is right.
     #[error(
-        "{digest} is not signed with the key of this registry: {reason}; sign it with \
-         `cosign sign --key`, or remove public_key if everybody who can write there is trusted"
+        "{digest} is not signed with the key of this registry: {reason}; sign it with `cosign \
+         sign --key`, or remove public_key if you trust everyone with push access"
     )]
     Unsigned {
         /// The digest in the name.

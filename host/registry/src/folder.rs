@@ -137,7 +137,7 @@ impl Folder {
             let _ = File::open(file).and_then(|file| file.set_modified(SystemTime::now()));
         }
         if let Err(error) = self.trim(files) {
-            tracing::warn!(folder = %self.path.display(), %error, "old components are not removed");
+            tracing::warn!(folder = %self.path.display(), %error, "could not remove old components from the cache");
         }
     }
 

@@ -60,8 +60,8 @@ impl Manifest {
         serde_json::from_slice(bytes).map_err(|_| FetchError::NotAComponent {
             digest: digest.to_owned(),
             reason:
-                "it leads to something that is not a manifest; use the digest that the registry \
-                     shows for the component's name"
+                "it does not refer to a manifest; use the digest that the registry shows for the \
+                     component's name"
                     .to_owned(),
         })
     }
@@ -89,7 +89,9 @@ impl Manifest {
         let found = components.next().filter(|layer| is_digest(&layer.digest));
         match (found, components.next()) {
             (Some(component), None) => Ok(component),
-            (Some(_), Some(_)) => Err(not("it has several components; push each alone".into())),
+            (Some(_), Some(_)) => Err(not(
+                "it contains several components; push each separately".into()
+            )),
             (None, _) => {
                 let types = self.layers.iter().take(SHOWN);
                 let types: Vec<_> = types.map(|layer| shown(&layer.media_type)).collect();
@@ -173,7 +175,10 @@ mod tests {
         assert!(error.contains("list of several images"), "{error}");
         for other in ["", "<html>", r#"{"layers":1}"#] {
             let error = Manifest::read(other.as_bytes(), "sha256:d").expect_err(other);
-            assert!(error.to_string().contains("not a manifest"), "{error}");
+            assert!(
+                error.to_string().contains("does not refer to a manifest"),
+                "{error}"
+            );
         }
     }
 }

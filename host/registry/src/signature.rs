@@ -74,10 +74,10 @@ impl PublicKey {
     /// What is wrong with it.
     pub fn from_pem(pem: &[u8]) -> Result<Self, &'static str> {
         let key = SubjectPublicKeyInfoDer::from_pem_slice(pem)
-            .map_err(|_| "it holds no public key in PEM")?;
+            .map_err(|_| "it contains no PEM public key")?;
         match key.strip_prefix(&P256) {
             Some(point) => Ok(Self(point.to_vec())),
-            None => Err("its key is not of the kind ECDSA P-256"),
+            None => Err("its key is not an ECDSA P-256 key"),
         }
     }
 
@@ -93,7 +93,7 @@ impl PublicKey {
             payload_type,
             signatures,
         } = dsse_envelope;
-        let payload = BASE64.decode(payload).map_err(|_| "it is damaged")?;
+        let payload = BASE64.decode(payload).map_err(|_| "it is corrupt")?;
         let signed = encoded(&payload_type, &payload);
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.0);
         let is_right = |signature: &Signature| {
@@ -101,7 +101,7 @@ impl PublicKey {
             signature.is_ok_and(|signature| key.verify(&signed, &signature).is_ok())
         };
         if !signatures.iter().any(is_right) {
-            return Err("another key has signed it");
+            return Err("it was signed with a different key");
         }
         // From here on, the owner of the key has written the text.
         let statement = serde_json::from_slice(&payload)
@@ -109,14 +109,14 @@ impl PublicKey {
             .filter(|statement: &Statement| {
                 payload_type == STATEMENT && statement.predicate_type == SIGNED
             })
-            .ok_or("the key has signed another statement about it")?;
+            .ok_or("the key signed a different kind of statement about it")?;
         let is_subject = |subject: &Subject| {
             let sha256 = subject.digest.get("sha256");
             sha256.is_some_and(|sha256| digest.strip_prefix("sha256:") == Some(sha256))
         };
         match statement.subject.iter().any(is_subject) {
             true => Ok(()),
-            false => Err("the signature is for something else"),
+            false => Err("the signature is for a different artifact"),
         }
     }
 }
@@ -152,14 +152,14 @@ mod tests {
         assert_eq!(key().has_signed(BUNDLE.as_bytes(), &digest()), Ok(()));
         let other = digest().replace("sha256:e", "sha256:f");
         let error = key().has_signed(BUNDLE.as_bytes(), &other);
-        assert_eq!(error, Err("the signature is for something else"));
+        assert_eq!(error, Err("the signature is for a different artifact"));
         let mut other = key();
         // The base point of the curve, which is everybody's key.
         let point = "046b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296\
                      4fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb6406837bf51f5";
         other.0 = hex::decode(point).unwrap();
         let error = other.has_signed(BUNDLE.as_bytes(), &digest());
-        assert_eq!(error, Err("another key has signed it"));
+        assert_eq!(error, Err("it was signed with a different key"));
     }
 
     #[test]

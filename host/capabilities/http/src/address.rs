@@ -44,9 +44,7 @@ impl AddressRules {
             let prefix = text.parse::<Ipv6Net>().ok();
             let prefix = prefix.filter(|prefix| NAT64_LENGTHS.contains(&prefix.prefix_len()));
             prefix.ok_or_else(|| {
-                let reason = format!(
-                    "{text:?} is not the prefix of a NAT64 translator, such as \"2001:db8:64::/96\""
-                );
+                let reason = format!("{text:?} is not a NAT64 prefix such as \"2001:db8:64::/96\"");
                 wrong("grants.nat64", reason)
             })
         };

@@ -101,8 +101,8 @@ impl<'a> Body<'a> {
             Way::Deflate(decoder) => decoder.write(part),
             Way::Unknown(encoding) => {
                 return Err(HttpError::MaybeSent(format!(
-                    "the answer has the content-encoding {encoding:?}, in which the host cannot look \
-                     for secrets; the server must use {ACCEPTED}, as it was asked to"
+                    "the response has the content-encoding {encoding:?}, which the host cannot \
+                     scan for secrets; the server must use {ACCEPTED}, as requested"
                 )));
             }
         };
@@ -135,7 +135,7 @@ impl<'a> Body<'a> {
 fn failure(error: io::Error) -> HttpError {
     match error.downcast::<Exceeded>() {
         Ok(exceeded) => exceeded.into(),
-        Err(error) => HttpError::MaybeSent(format!("the answer cannot be decoded: {error}")),
+        Err(error) => HttpError::MaybeSent(format!("the response cannot be decoded: {error}")),
     }
 }
 

@@ -9,7 +9,8 @@ pub(super) const MIN_SECRET: usize = 8;
 pub enum PolicyError {
     /// An invalid URL prefix.
     #[error(
-        "{field}: {entry:?} {reason}; write it as \"https://host\", with a port or a path where needed"
+        "{field}: {entry:?} {reason}; use the form \"https://host\", with a port or a path where \
+         needed"
     )]
     Entry {
         /// The path of the setting.
@@ -29,8 +30,8 @@ pub enum PolicyError {
     },
     /// A secret that is so short that responses may contain it by chance.
     #[error(
-        "secrets.{0}: the value has fewer than {MIN_SECRET} bytes; use a longer one: the host \
-         masks it in responses, and a short text could be there by chance"
+        "secrets.{0}: the value has fewer than {MIN_SECRET} bytes, and the host masks it in \
+         responses, where a short string could occur by chance; use a longer one"
     )]
     ShortSecret(String),
 }

@@ -73,9 +73,7 @@ impl Shared {
         let fresh = timeout_at(ends, self.keyring.fresh()).await;
         ready.renew(fresh.map_err(|_| {
             let timeout = ready.timeout;
-            HttpError::NotSent(format!(
-                "the secrets were not read again within {timeout:?}"
-            ))
+            HttpError::NotSent(format!("the secrets were not reloaded within {timeout:?}"))
         })?);
         let response = self.attempt(ready, (limiters, ends), budget).await?;
         // Some services answer with 403 to credentials that have expired.
@@ -94,7 +92,8 @@ impl Shared {
             Ok(None) if !self.keyring.is_stale() => Ok(response),
             // A sink takes the refusal as final, but the source of the secret may recover.
             _ => Err(HttpError::NotSent(format!(
-                "the server answered with {}, and the secrets cannot be read again; check their files and commands",
+                "the server responded with {}, and the secrets cannot be reloaded; check their \
+                 files and commands",
                 response.status
             ))),
         }
@@ -114,7 +113,9 @@ impl Shared {
             return Err(HttpError::Denied(self.options.policy.other_place(url)));
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
-            HttpError::NotSent(format!("the server was not found within {timeout:?}"))
+            HttpError::NotSent(format!(
+                "the server's name was not resolved within {timeout:?}"
+            ))
         })??;
         let mut headers = ready.headers.clone();
         if let Some(rule) = &ready.signing {

@@ -106,11 +106,11 @@ pub(super) fn is_usual(name: &HeaderName) -> bool {
 /// What is wrong with it.
 pub(super) fn configured(name: &str) -> Result<HeaderName, String> {
     let header = HeaderName::from_bytes(name.as_bytes())
-        .map_err(|_| format!("{name:?} is not the name of a header"))?;
+        .map_err(|_| format!("{name:?} is not a valid header name"))?;
     if is_of_host(&header) {
         return Err(format!(
-            "the header {header} says how a request is sent, so it cannot have anything else; \
-             name another one"
+            "the header {header} controls how a request is sent, so it cannot carry other data; \
+             use a different header"
         ));
     }
     Ok(header)
@@ -135,7 +135,7 @@ impl Pattern {
         let is_name = !name.contains('*') && HeaderName::from_bytes(name.as_bytes()).is_ok();
         match begin {
             _ if !is_name => Err(format!(
-                "{text:?} is not a header; write a name, or how names begin, such as \"x-amz-*\""
+                "{text:?} is not a valid header name; use a name, or a prefix such as \"x-amz-*\""
             )),
             None => configured(text).map(Self::One),
             Some(begin) => Ok(Self::Begin(begin.to_ascii_lowercase())),
@@ -205,11 +205,11 @@ mod tests {
         assert!(fits("X-Amz-*", "x-amz-target") && !fits("x-amz-*", "x-am"));
         assert!(fits("*", "anything") && !fits("*", "range") && fits("Range", "range"));
         for (pattern, says) in [
-            ("", "is not a header"),
-            ("two words", "is not a header"),
-            ("x-*-y", "is not a header"),
-            ("x-*-*", "is not a header"),
-            ("two words*", "is not a header"),
+            ("", "is not a valid header name"),
+            ("two words", "is not a valid header name"),
+            ("x-*-y", "is not a valid header name"),
+            ("x-*-*", "is not a valid header name"),
+            ("two words*", "is not a valid header name"),
             ("Host", "the header host says"),
         ] {
             let error = Pattern::parse(pattern).unwrap_err();

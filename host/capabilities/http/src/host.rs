@@ -122,7 +122,9 @@ impl wire::HostExchange for HttpHost<'_> {
     ) -> wasmtime::Result<Result<wire::Response, wire::HttpError>> {
         let Some(exchange) = self.exchanges.remove(&exchange.rep()) else {
             return Ok(Err(wire::HttpError::Invalid(
-                "this exchange is over: wait for each once, in the call that started it".to_owned(),
+                "this exchange is no longer valid; wait for each exchange once, in the call that \
+                 started it"
+                    .to_owned(),
             )));
         };
         Ok(self.wait(exchange).await)

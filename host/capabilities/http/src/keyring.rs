@@ -154,7 +154,7 @@ impl Keyring {
             }
         });
         if read.await.is_err() {
-            tracing::warn!("secrets for HTTP were not read again, so the old ones stay in use");
+            tracing::warn!("HTTP secrets were not reloaded, so the previous ones stay in use");
         }
     }
 }
@@ -169,7 +169,7 @@ impl Known {
         let (keys, mistakes) = store.read();
         for mistake in mistakes {
             tracing::warn!(
-                "a secret for HTTP cannot be read again, so the old one stays in use: {mistake}"
+                "an HTTP secret cannot be reloaded, so the previous one stays in use: {mistake}"
             );
         }
         let Some((secrets, signing)) = keys else {
@@ -179,10 +179,10 @@ impl Known {
             Ok(made) => {
                 let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
                 *current = Arc::new(made);
-                tracing::info!("secrets for HTTP have changed, and the new ones are used");
+                tracing::info!("HTTP secrets have changed; using the new ones");
             }
             Err(error) => tracing::warn!(
-                "new secrets for HTTP cannot be used, so the old ones stay in use: {error}"
+                "the new HTTP secrets are invalid, so the previous ones stay in use: {error}"
             ),
         }
     }

@@ -65,12 +65,12 @@ impl HttpError {
             Self::NotSent(text) | Self::MaybeSent(text) | Self::Invalid(text) => text.clone(),
             Self::Limit(exceeded) => exceeded.to_string(),
             Self::TooFast { setting, wait } => format!(
-                "`{setting}` allows no more for now: try again in {:.1}s",
+                "the rate limit `{setting}` is exhausted; try again in {:.1}s",
                 wait.as_secs_f64()
             ),
             Self::NeverFits { setting } => format!(
-                "the body never fits: `{setting}` lets less through within `limits.http_timeout`; \
-                 make it smaller, or let the operator raise one of them"
+                "the body is larger than `{setting}` allows within `limits.http_timeout`; make it \
+                 smaller, or ask the operator to raise one of them"
             ),
         }
     }

@@ -67,7 +67,7 @@ impl Grant {
         let methods = grant.methods.clone().unwrap_or_else(known);
         let is_known = |method: &String| METHODS.contains(&method.as_str());
         if methods.is_empty() || !methods.iter().all(is_known) {
-            let reason = format!("must have some of {}", METHODS.join(", "));
+            let reason = format!("must contain one or more of {}", METHODS.join(", "));
             return Err(wrong("methods", reason));
         }
         let headers = grant.headers.iter().map(|text| Pattern::parse(text));
@@ -355,7 +355,7 @@ mod tests {
             (grant("x", &[], &[]), "grants.http[1]: \"x\" does not begin"),
             (
                 grant("https://x", &["get"], &[]),
-                "grants.http[1].methods: must have some of GET, ",
+                "grants.http[1].methods: must contain one or more of GET, ",
             ),
             (
                 grant("https://x", &[], &["host"]),

@@ -33,7 +33,7 @@ impl EgressProxy {
         let invalid_url = || {
             PolicyError::Setting {
             field: "grants.proxy.url".into(),
-            reason: "must have the form \"http://host:port\"; for a login, set username and password_secret".into(),
+            reason: "must have the form \"http://host:port\"; for authentication, set username and password_secret".into(),
         }
         };
         let mut url = Url::parse(url).map_err(|_| invalid_url())?;

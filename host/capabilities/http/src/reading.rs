@@ -26,14 +26,14 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     };
     let (host, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if host.contains('@') {
-        return wrong("has a user in it; use a header with a secret");
+        return wrong("contains user credentials; use a header with a secret");
     }
     let path = rest.split('?').next().unwrap_or_default();
     if rest.contains(char::is_control) || path.contains('\\') {
         return wrong("has a control character or a backslash; percent-encode it");
     }
     if rest.contains('#') {
-        return wrong("has a fragment, which no server gets; write # as %23");
+        return wrong("has a fragment, which is never sent to the server; encode # as %23");
     }
     let url = Url::parse(text).map_err(|error| format!("is not valid: {error}"))?;
     let read_host = url.host_str().unwrap_or_default();
@@ -41,14 +41,14 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     let is_same = |other: &str| host.eq_ignore_ascii_case(other);
     if !is_same(read_host) && !is_same(&format!("{read_host}:{port}")) {
         return Err(format!(
-            "has its host in a form that not everybody reads as {read_host}; write it like this"
+            "has an ambiguous host, which not every parser reads as {read_host}; use that form"
         ));
     }
     // The first slash can be left out.
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     let sent = &url[Position::BeforePath..][1..];
     if !percent_decode_str(rest).eq(percent_decode_str(sent)) {
-        return wrong("has . or .. in its path, or a space at its end; write what is meant");
+        return wrong("has . or .. in its path, or a trailing space; use the normalized URL");
     }
     Ok(url)
 }
@@ -130,8 +130,8 @@ mod tests {
             ("http:/a.example", "does not begin"),
             ("http:///a.example", "reads as a.example"),
             ("http://", "is not valid"),
-            ("http://u:p@a.example", "a user"),
-            ("http://a.example\\@b.example", "a user"),
+            ("http://u:p@a.example", "user credentials"),
+            ("http://a.example\\@b.example", "user credentials"),
             ("http://a.example#@b.example", "a fragment"),
             ("http://2130706433/", "reads as 127.0.0.1"),
             ("http://0x7f.1/", "reads as 127.0.0.1"),
@@ -144,7 +144,7 @@ mod tests {
             ("http://a.example/a/../b", ".. in its path"),
             ("http://a.example/a/%2e%2E/b", ".. in its path"),
             ("http://a.example/a/.", ".. in its path"),
-            ("http://a.example/?q=a ", "a space at its end"),
+            ("http://a.example/?q=a ", "a trailing space"),
         ] {
             let reason = read(text).unwrap_err();
             assert!(reason.contains(says), "{text:?}: {reason}");

@@ -185,7 +185,7 @@ fn fill<'a>(
     let is_repeated = |name: &&HeaderName| map.get_all(*name).iter().count() > 1;
     if let Some(name) = secrets.iter().map(|(name, _)| name).find(is_repeated) {
         return invalid(format!(
-            "the header {name} has a secret, so it must be there once"
+            "the header {name} contains a secret, so it must appear only once"
         ));
     }
     if let Some(rule) = signing {

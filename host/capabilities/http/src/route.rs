@@ -129,13 +129,14 @@ impl Route {
             Origin::Tuple(_, Host::Domain(name), _) => name,
             Origin::Tuple(_, Host::Ipv4(address), _) => return Ok(granted_itself(*address)),
             Origin::Tuple(_, Host::Ipv6(address), _) => return Ok(granted_itself(*address)),
-            Origin::Opaque(_) => return Err(HttpError::NotSent("there is no server".into())),
+            Origin::Opaque(_) => return Err(HttpError::NotSent("the URL has no host".into())),
         };
         let found = tokio::time::timeout(LOOK_UP, self.resolver.look_up(name)).await;
-        let found = found
-            .map_err(|_| HttpError::NotSent(format!("{name} was not found within {LOOK_UP:?}")))?;
-        let mut found =
-            found.map_err(|error| HttpError::NotSent(format!("{name} was not found: {error}")))?;
+        let found = found.map_err(|_| {
+            HttpError::NotSent(format!("{name} was not resolved within {LOOK_UP:?}"))
+        })?;
+        let mut found = found
+            .map_err(|error| HttpError::NotSent(format!("{name} cannot be resolved: {error}")))?;
         let own = own_addresses();
         let mut refused = None;
         found.addresses.retain(|address| {
@@ -158,7 +159,7 @@ impl Route {
                 let address = address.to_string();
                 Err(HttpError::Denied(Denial::of_grant(
                     Denied::Address,
-                    &format!("{name} leads to {address}, which is not public ({purpose})"),
+                    &format!("{name} resolves to {address}, which is not public ({purpose})"),
                     &self.server.origin.ascii_serialization(),
                     "private",
                     std::iter::once(address.as_str()),
@@ -317,7 +318,7 @@ mod tests {
             Err(HttpError::Denied(denial)) => assert_eq!(
                 denial.text,
                 format!(
-                    "a.test leads to 169.254.169.254, which is not public (link-local, RFC 3927); to \
+                    "a.test resolves to 169.254.169.254, which is not public (link-local, RFC 3927); to \
                      allow it, change the entry in the configuration: [grants] http = [{{ url = \
                      \"{url}\", private = [\"169.254.169.254\"] }}]"
                 )
@@ -351,7 +352,10 @@ mod tests {
         let names = Names::default();
         names.set("empty.test", &[]);
         for (url, says) in [
-            ("http://none.test", "none.test was not found: no such name"),
+            (
+                "http://none.test",
+                "none.test cannot be resolved: no such name",
+            ),
             ("http://empty.test", "empty.test has no address"),
         ] {
             let result = send(&client(url, &[], &names), url).await;

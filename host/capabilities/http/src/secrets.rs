@@ -79,8 +79,8 @@ impl Secret {
         let not_ascii = |of: &str| PolicyError::Setting {
             field: format!("secrets.{name}"),
             reason: format!(
-                "{of} has a character that is not in ASCII, and the host could not find it in every \
-                 form in answers; use a secret of ASCII characters"
+                "{of} contains a non-ASCII character, which the host cannot reliably mask in \
+                 responses; use an ASCII secret"
             ),
         };
         if !value.is_ascii() {
@@ -92,7 +92,8 @@ impl Secret {
             .ok()
             .filter(|template| template.count(()) == 1)
             .ok_or_else(|| {
-                let reason = "must have {} once, in the place of the secret, such as \"Bearer {}\"";
+                let reason = "must contain {} exactly once, as a placeholder for the secret, such as \
+                     \"Bearer {}\"";
                 wrong("template", reason.into())
             })?;
         let placeholder = placeholder::of(placeholder::Kind::Secret, &name);
@@ -101,8 +102,9 @@ impl Secret {
         let mut sent =
             HeaderValue::from_bytes(&filled(&value)).map_err(|_| PolicyError::Setting {
                 field: format!("secrets.{name}"),
-                reason: "the value or the template has a character that no header can have, such \
-                         as a line break; remove it, and any blank lines in the secret's file"
+                reason: "the value or the template contains a character that is not allowed in a \
+                         header, such as a line break; remove it, and any blank lines in the \
+                         secret's file"
                     .into(),
             })?;
         sent.set_sensitive(true);
@@ -162,14 +164,14 @@ impl Secrets {
         };
         if !secret.hosts.cover(url) {
             return denied(format!(
-                "the secret {shown:?} may not go to {origin}; to allow it, add to the \
+                "the secret {shown:?} may not be sent to {origin}; to allow it, add to the \
                  configuration: [secrets.{shown}] hosts = [\"{origin}\"]"
             ));
         }
         if (header, text) != (&secret.header, secret.written.as_str()) {
             return denied(format!(
-                "the secret {shown:?} may only be sent as `{}: {}`; if the server wants it as the \
-                 sink has written it, add to the configuration: [secrets.{shown}] header = \
+                "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \
+                 form that the sink used, add to the configuration: [secrets.{shown}] header = \
                  \"{header}\", template = \"{}\"",
                 secret.header,
                 secret.written,
@@ -351,13 +353,13 @@ mod tests {
                 "pässword",
                 "authorization",
                 "{}",
-                "secrets.key: the value has a character that is not in ASCII",
+                "secrets.key: the value contains a non-ASCII character",
             ),
             (
                 "dXNlcjpww6Rzc3dvcmQ=",
                 "authorization",
                 "Basic {}",
-                "secrets.key: the user or the password in the value has a character",
+                "secrets.key: the user or the password in the value contains a non-ASCII character",
             ),
             ("8-bytes!", "two words", "{}", "secrets.key.header: "),
             ("8-bytes!", "Host", "{}", "secrets.key.header: "),

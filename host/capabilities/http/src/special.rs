@@ -13,10 +13,10 @@ use ipnet::IpNet;
 
 /// Ranges, what they are for, and the document that says so.
 const TABLE: [(&str, &str, &str); 42] = [
-    ("168.63.129.16/32", "host of a virtual machine", "Azure"),
+    ("168.63.129.16/32", "virtual machine host", "Azure"),
     ("0.0.0.0/8", "this network", "RFC 791"),
     ("10.0.0.0/8", "private use", "RFC 1918"),
-    ("100.64.0.0/10", "shared by carriers", "RFC 6598"),
+    ("100.64.0.0/10", "carrier-grade NAT", "RFC 6598"),
     ("127.0.0.0/8", "loopback", "RFC 1122"),
     // The metadata services of clouds are here.
     ("169.254.0.0/16", "link-local", "RFC 3927"),
@@ -25,7 +25,7 @@ const TABLE: [(&str, &str, &str); 42] = [
     ("192.0.2.0/24", "documentation", "RFC 5737"),
     ("192.31.196.0/24", "AS112", "RFC 7535"),
     ("192.52.193.0/24", "multicast tunnels", "RFC 7450"),
-    ("192.88.99.0/24", "relays of 6to4", "RFC 7526"),
+    ("192.88.99.0/24", "6to4 relays", "RFC 7526"),
     ("192.168.0.0/16", "private use", "RFC 1918"),
     ("192.175.48.0/24", "AS112", "RFC 7534"),
     ("198.18.0.0/15", "benchmarks", "RFC 2544"),
@@ -118,7 +118,7 @@ mod tests {
         }
         for (address, says) in [
             ("169.254.169.254", "link-local, RFC 3927"),
-            ("168.63.129.16", "host of a virtual machine, Azure"),
+            ("168.63.129.16", "virtual machine host, Azure"),
             ("::ffff:1.1.1.1", "mapped IPv4 address, RFC 4291"),
             ("::127.0.0.1", "not global, RFC 4291"),
             ("2002:7f00:1::", "6to4, RFC 3056"),

@@ -27,7 +27,7 @@ impl<Field: Copy + PartialEq> Template<Field> {
             let inner = from.strip_prefix('{').and_then(|from| from.split_once('}'));
             let field = inner.and_then(|(name, _)| fields.iter().find(|(known, _)| *known == name));
             let (Some((_, behind)), Some((_, field))) = (inner, field) else {
-                return Err(format!("has braces around something else than {}", known()));
+                return Err(format!("has a placeholder other than {}", known()));
             };
             if !before.is_empty() {
                 parts.push(Part::Text(before.to_owned()));

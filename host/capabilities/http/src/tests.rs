@@ -386,7 +386,7 @@ async fn a_header_with_a_secret_is_there_once() {
     };
     for other in ["Bearer {{secret:key}}", "Bearer of my own"] {
         let refused = twice(other).unwrap_err();
-        assert!(matches!(refused, HttpError::Invalid(text) if text.contains("there once")));
+        assert!(matches!(refused, HttpError::Invalid(text) if text.contains("appear only once")));
     }
 }
 

@@ -62,7 +62,7 @@ impl TlsSettings {
         {
             return Err(invalid(
                 "url",
-                &"another entry names other certificate files for this server; use the same in both",
+                &"another entry uses different certificate files for this server; use the same files in both",
             ));
         }
         let ca = files.ca_file.as_deref().map(CaFile::open).transpose();
@@ -122,12 +122,12 @@ pub(super) fn advice(error: &str) -> Option<&'static str> {
     if let Some((_, reason)) = error.split_once("invalid peer certificate: ") {
         let reason = reason.to_lowercase().replace(' ', "");
         return Some(if reason.contains("notvalidforname") {
-            "use a host name that the server's certificate is for"
+            "use a host name that the server's certificate is valid for"
         } else if reason.contains("expired") || reason.contains("notvalidyet") {
-            "renew the server's certificate, or correct the clock of this machine"
+            "renew the server's certificate, or correct this machine's clock"
         } else {
-            "the server's certificate is not trusted: set ca_file in its entry of grants.http to the \
-             certificate of its authority, or to its own if it is self-signed"
+            "the server's certificate is not trusted: set ca_file in its entry of grants.http to \
+             its CA certificate, or to the certificate itself if it is self-signed"
         });
     }
     let (_, alert) = error.split_once("received fatal alert: ")?;

@@ -47,9 +47,7 @@ impl UrlPrefix {
             return Err(bad("has a wildcard"));
         }
         if !reading::stays_below(url.path()) {
-            return Err(bad(
-                "has a path that not every server reads in the same way",
-            ));
+            return Err(bad("has a path that servers may interpret differently"));
         }
         Ok(Self {
             text: text.into(),

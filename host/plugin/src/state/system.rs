@@ -50,8 +50,9 @@ impl State {
         self.random = wanted;
         self.host.result_permit = self.host.account.budget.take(len as usize)?;
         let mut bytes = vec![0; len as usize];
-        getrandom::fill(&mut bytes)
-            .map_err(|e| wasmtime::Error::msg(format!("no random bytes from the system: {e}")))?;
+        getrandom::fill(&mut bytes).map_err(|e| {
+            wasmtime::Error::msg(format!("cannot get random bytes from the system: {e}"))
+        })?;
         Ok(bytes)
     }
 }

@@ -16,7 +16,7 @@ const PACKAGES: [(&str, &[&str], &str); 6] = [
             "terminal-stdin",
             "terminal-stdout",
         ],
-        "print log lines, limited; no input or environment",
+        "print log lines (rate-limited); no input or environment",
     ),
     (
         "clocks",

@@ -103,7 +103,7 @@ async fn a_password_goes_to_the_registry_and_its_login_service_only() {
         let none = refused(
             &registry,
             &open,
-            &["refuses access to acme/", "401", "password_secret"],
+            &["denied access to acme/", "401", "password_secret"],
         );
         assert!(none.await.may_pass());
         let wrong = Options {
@@ -177,7 +177,7 @@ async fn a_registry_leads_only_to_allowed_addresses_and_never_without_encryption
         refused(&registry, &public, &[says]).await;
     }
     to(&format!("https://{}", registry.host()));
-    refused(&registry, &options, &["after 5 other places"]).await;
+    refused(&registry, &options, &["after 5 redirects"]).await;
     assert_eq!(registry.storage.seen(), []);
 
     // A login service is such a place, too.
@@ -187,7 +187,7 @@ async fn a_registry_leads_only_to_allowed_addresses_and_never_without_encryption
         login: login(PASSWORD),
         ..public
     };
-    refused(&registry, &known, &["leads to localhost, at "]).await;
+    refused(&registry, &known, &["redirects to localhost, at "]).await;
 }
 
 #[tokio::test]
@@ -197,9 +197,9 @@ async fn something_else_than_what_the_digest_names_is_not_used() {
         registry.front.clear_faults();
         registry.front.add_fault(part, Fault::Changed);
         let says = [
-            "has sent something else than the ",
+            "sent content that does not match the ",
             "sha256:",
-            "before you know why",
+            "until you know why",
         ];
         assert!(!refused(&registry, &options, &says).await.may_pass());
     }
@@ -255,15 +255,11 @@ async fn an_answer_takes_no_more_memory_disk_or_time_than_is_allowed() {
         (
             "/manifests/",
             Fault::Endless,
-            "more than 4194304 bytes as a manifest",
+            "more than 4194304 bytes for a manifest",
         ),
-        (
-            "/blobs/",
-            Fault::Endless,
-            "something else than the component",
-        ),
-        ("/manifests/", Fault::Cut(100), "has broken off"),
-        ("/blobs/", Fault::Cut(10), "has broken off"),
+        ("/blobs/", Fault::Endless, "does not match the component"),
+        ("/manifests/", Fault::Cut(100), "closed the connection"),
+        ("/blobs/", Fault::Cut(10), "closed the connection"),
         ("/blobs/", Fault::Status(503), "status 503; try again later"),
         ("/manifests/", Fault::Silence, "within 300ms"),
         (
@@ -319,15 +315,20 @@ async fn with_a_key_only_what_it_has_signed_is_fetched() {
         .says(&elsewhere, "https://sigstore.dev/cosign/sign/v1")
         .unwrap();
     for (bundle, says) in [
-        (report, "the key has signed another statement"),
-        (elsewhere, "the signature is for something else"),
+        (report, "the key signed a different kind of statement"),
+        (elsewhere, "the signature is for a different artifact"),
         ("no bundle".to_owned(), "it has no statement"),
     ] {
         registry.attach(NAME, digest, &[bundle]).await.unwrap();
         assert!(!refused(&registry, &with(&owner), &[says]).await.may_pass());
     }
     let list = registry.sign(NAME, digest, &owner).await.unwrap();
-    refused(&registry, &with(&other), &["another key has signed it"]).await;
+    refused(
+        &registry,
+        &with(&other),
+        &["it was signed with a different key"],
+    )
+    .await;
     fetch(with(&owner)).await.unwrap();
 
     // What was fetched for one key is not accepted for another.
@@ -368,7 +369,12 @@ async fn a_signature_that_is_listed_without_its_type_is_verified() {
                 ..options.clone()
             }
         };
-        refused(&registry, &with(&other), &["another key has signed it"]).await;
+        refused(
+            &registry,
+            &with(&other),
+            &["it was signed with a different key"],
+        )
+        .await;
         fetch(with(&owner)).await.unwrap();
     }
 }

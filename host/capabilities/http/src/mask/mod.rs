@@ -20,7 +20,7 @@ use forms::Form;
 
 /// There is more to look for than fits.
 #[derive(Debug, thiserror::Error)]
-#[error("there are too many secrets to look for: {0}")]
+#[error("there are too many secrets to scan for: {0}")]
 pub struct MaskError(String);
 
 /// The secrets that a server may know. Has no `Debug` for that reason.

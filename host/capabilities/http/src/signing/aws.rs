@@ -58,7 +58,7 @@ impl AwsV4 {
             ("service", &service),
         ] {
             if !is_word(text) {
-                return Err((field, "must have only letters, digits, - and _".into()));
+                return Err((field, "must contain only letters, digits, - and _".into()));
             }
         }
         // It goes to the server, so that answers are searched for it.

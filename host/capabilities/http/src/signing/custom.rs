@@ -69,11 +69,15 @@ impl HmacSha256 {
         let template =
             Template::parse(&settings.template, &HEADER).map_err(in_field("template"))?;
         if template.count(InHeader::Hex) + template.count(InHeader::Base64) != 1 {
-            let reason = "must have {hex} or {base64} once, in the place of the signature";
+            let reason =
+                "must contain {hex} or {base64} exactly once, as a placeholder for the signature";
             return Err(("template", reason.into()));
         }
         if HeaderValue::from_str(&settings.template).is_err() {
-            return Err(("template", "has a character that no header can have".into()));
+            return Err((
+                "template",
+                "contains a character that is not allowed in a header".into(),
+            ));
         }
         let message = Template::parse(&settings.message, &MESSAGE).map_err(in_field("message"))?;
         if message.count(InMessage::Body) != 1 {

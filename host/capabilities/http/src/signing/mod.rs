@@ -219,22 +219,22 @@ impl SigningRules {
         let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Signature, text)));
         let Some(rule) = self.0.iter().find(|rule| rule.name == name) else {
             return denied(format!(
-                "there is no signing rule {shown:?} for this sink; to make one, add to the \
+                "there is no signing rule {shown:?} for this sink; to create one, add to the \
                  configuration: [signing.{shown}] type = \"...\", secret = \"...\", hosts = \
                  [\"{origin}\"]"
             ));
         };
         if !rule.hosts.cover(url) {
             return denied(format!(
-                "the signing rule {shown:?} is not for {origin}; to allow it, add to the \
+                "the signing rule {shown:?} does not apply to {origin}; to allow it, add to the \
                  configuration: [signing.{shown}] hosts = [\"{origin}\"]"
             ));
         }
         let (wanted, placeholder) = (rule.scheme.header(), placeholder::of(Kind::Signature, name));
         if (header, text) != (wanted, placeholder.as_str()) {
             return denied(format!(
-                "a sink asks for a signature by the rule {shown:?} with the header `{wanted}: \
-                 {placeholder}`, and in no other form"
+                "a sink must request a signature by the rule {shown:?} with exactly the header \
+                 `{wanted}: {placeholder}`"
             ));
         }
         Ok(rule)

@@ -170,7 +170,7 @@ fn a_sink_gives_the_id_and_leaves_the_rest_to_the_host() {
     };
     assert!(refused(&[]).contains("webhook-id is missing"));
     for id in ["", "a.1649367553"] {
-        assert!(refused(&[("webhook-id", id)]).contains("without a full stop"));
+        assert!(refused(&[("webhook-id", id)]).contains("without a period"));
     }
     for header in ["webhook-timestamp", "webhook-signature"] {
         let text = refused(&[("webhook-id", "a"), (header, "1")]);

@@ -62,11 +62,11 @@ impl Scheme for Webhook {
         match (ids.next(), ids.next()) {
             (Some(id), None) if !id.is_empty() && !id.as_bytes().contains(&b'.') => Ok(()),
             (None, _) => Err(format!(
-                "the header {ID} is missing: give each message an id, and keep it when the message \
-                 is sent again"
+                "the header {ID} is missing; give each message an id, and reuse it when the \
+                 message is resent"
             )),
             _ => Err(format!(
-                "the header {ID} must have one id, without a full stop"
+                "the header {ID} must contain one id, without a period"
             )),
         }
     }
