@@ -89,7 +89,7 @@ impl Program<'_> {
     pub fn ensure_running(&self, worker: &mut Child) -> Result<()> {
         if let Some(status) = worker.try_wait()? {
             bail!(
-                "the worker ended with {status}: {}",
+                "the worker exited with {status}: {}",
                 fs::read_to_string(self.folder.join(LOG))?
             );
         }

@@ -67,7 +67,7 @@ impl Demo {
             materialize: materialize::Server::start(materialize::Options::default()).await?,
             target: Target::new(turbopuffer.url())?,
             turbopuffer,
-            folder: tempfile::tempdir().context("cannot create a folder; check TMPDIR")?,
+            folder: tempfile::tempdir().context("cannot create a directory; check TMPDIR")?,
         })
     }
 
@@ -222,7 +222,7 @@ impl Demo {
 }
 
 async fn stop(mut worker: Child) -> Result<()> {
-    let id = worker.id().context("the worker has ended")?;
+    let id = worker.id().context("the worker has exited")?;
     kill(Pid::from_raw(id.try_into()?), Signal::SIGTERM)?;
     let status = tokio::time::timeout(TIMEOUT, worker.wait())
         .await

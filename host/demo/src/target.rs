@@ -44,12 +44,15 @@ impl Target {
             return Ok(None);
         }
         if !response.status().is_success() {
-            bail!("the emulator answers {} to a query", response.status());
+            bail!(
+                "the emulator responded to a query with {}",
+                response.status()
+            );
         }
         let mut answer: Value = response.json().await?;
         match answer["rows"].take() {
             Value::Array(rows) => Ok(Some(rows)),
-            _ => bail!("the emulator answers a query without rows"),
+            _ => bail!("the emulator responded to a query without rows"),
         }
     }
 

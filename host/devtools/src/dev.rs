@@ -121,7 +121,7 @@ impl DevSession {
             lines += &format!("The target is the REAL server in [capabilities.{name}]\n");
         }
         if self.sends_real_events() {
-            lines += "Its events reach that server like those of a deployed sink. For HTTP, `--target receiver` keeps them here.\n";
+            lines += "Its events reach that server like those of a deployed sink. For HTTP, `--target receiver` keeps them local.\n";
         }
         if isolation::has_real_target(config) {
             let names = config

@@ -34,8 +34,8 @@ impl Emulation {
             }
         };
         if target.is_some() && emulators.is_empty() {
-            let message = "is empty, so that the sink could not reach an emulator; add the URL that \
-                           it uses";
+            let message =
+                "is empty, so the sink could not reach an emulator; add the URL that it uses";
             return Err(Failure::usage(
                 "config",
                 config.wrong("grants.http", message),
@@ -53,8 +53,8 @@ impl Emulation {
             && let Some(grant) = grants.find(|grant| !is_emulated(&grant.url))
         {
             let message = format!(
-                "does not have {}, which the sink may reach: the test would write to the real \
-                 server; add it, such as with \"receiver\", which takes every request",
+                "does not cover {}, which the sink may reach, so the test would write to the real \
+                 server; add it, for example with \"receiver\", which accepts every request",
                 grant.url
             );
             return Err(Failure::usage(

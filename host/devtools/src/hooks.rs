@@ -27,7 +27,7 @@ pub(crate) async fn run(command: &[String], input: Vec<u8>) -> Result<String, St
     let ran = ran.await.map_err(|error| error.to_string())?;
     let ran = ran.map_err(|error| format!("{program}: {error}"))?;
     if !ran.status.success() {
-        return Err(format!("{program} ended with {}", ran.status));
+        return Err(format!("{program} exited with {}", ran.status));
     }
     Ok(String::from_utf8_lossy(&ran.stdout).into_owned())
 }

@@ -117,7 +117,7 @@ async fn output(command: &[String], view: &str) -> Result<String, SinkError> {
         .map_err(|_| {
             SinkError::Permanent(Failure {
                 code: "test-read".into(),
-                message: "test.read: it prints a line that is no JSON object".into(),
+                message: "test.read: it printed a line that is not a JSON object".into(),
                 retry_after_ms: None,
             })
         })

@@ -28,7 +28,7 @@ const GENERATED: [&str; 8] = [
 /// When `folder` cannot be watched.
 pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
     if !folder.is_dir() {
-        let text = "--watch builds a project: name its folder, and not a component";
+        let text = "--watch rebuilds a project; specify its directory instead of a component";
         return Err(Failure::usage("arguments", text));
     }
     let failed = |error: notify::Error| Failure::failed("watch", error);

@@ -31,8 +31,8 @@ const CONFLICT: &str = "conflict";
 
 /// The error with which the SDKs stop a sink that only puts and deletes, instead of keeping stale rows.
 const NEEDS_CLEAR: &str = "snapshot-needs-clear";
-const LACKS_CLEAR: &str = "the sink has no `clear`, so it stops when a snapshot is repeated, as after \
-                           a crash in the first one; such runs ended there";
+const LACKS_CLEAR: &str = "the sink has no `clear`, so it stops when a snapshot is repeated, for \
+                           example after a crash during the first one; those runs ended there";
 
 /// What is run, and how much of it.
 #[derive(Clone, Debug)]
@@ -96,9 +96,9 @@ impl<T: Target> Arena<T> {
         };
         // A sink may stop at what its target cannot hold, if it takes the rest.
         let (what, rest) = match *call {
-            "open" => ("does not take these views", Scenario::plain()),
+            "open" => ("does not accept these views", Scenario::plain()),
             _ => (
-                "stops at a row and does not reject it",
+                "fails on a row instead of rejecting it",
                 scenario.with_first_row(),
             ),
         };
@@ -137,11 +137,9 @@ impl From<Unusable> for End {
 /// Why other tests would tell nothing new after this finding, if that is so.
 fn ends_all(finding: &Finding) -> Option<&'static str> {
     if SIMPLEST.contains(&finding.id.as_str()) {
-        Some(
-            "this is one of the simplest scenarios: the others can only pass after it, so they were left out",
-        )
+        Some("this is one of the basic scenarios that the others depend on, so they were skipped")
     } else if *finding.rule == IN_TIME {
-        Some("a sink that does not return would make each further test slow, so they were left out")
+        Some("an unresponsive sink would make every further test slow, so they were skipped")
     } else {
         None
     }
@@ -170,7 +168,7 @@ pub async fn attack<T: Target>(
         let note = ends.map(|reason| format!("{}: {reason}", test.id));
         test.notes.extend(note);
         if test.finding.is_some() && test.id == CONFLICT {
-            let note = "conflict: most faults lead to a conflict, so none was made";
+            let note = "conflict: most faults lead to a conflict, so none was injected";
             test.notes.push(note.into());
         }
         tell(&test);
@@ -186,9 +184,7 @@ pub async fn attack<T: Target>(
             let Some(found) = found else {
                 return Err(reason);
             };
-            found
-                .notes
-                .push(format!("the test has ended early: {reason}"));
+            found.notes.push(format!("the test ended early: {reason}"));
             Ok(tests)
         }
     }
@@ -291,7 +287,7 @@ impl<T: Target> Arena<T> {
             } else if is_asked_for {
                 let (name, fault) = (&scenario.name, fault.name());
                 let text =
-                    format!("{name}/{fault}: the sink makes no call to which this can happen");
+                    format!("{name}/{fault}: the sink makes no call to which this fault applies");
                 return Err(End::Unusable(Unusable::Selection(text)));
             }
         }
@@ -305,7 +301,7 @@ fn no_call(id: &str, Point { call, fault }: Point, calls: u64) -> Unusable {
         _ if calls == 0 => format!("{id}: in this scenario, the sink makes no call"),
         call if (1..=calls).contains(&call) => {
             let name = fault.name();
-            format!("{id}: {name} cannot happen to call {call}; choose another call or fault")
+            format!("{id}: {name} does not apply to call {call}; choose another call or fault")
         }
         _ => {
             format!("{id}: there is no call {call}; in this run, the sink makes calls 1 to {calls}")

@@ -54,12 +54,12 @@ struct Mark<'a> {
 }
 
 /// A sink for chat messages may mean it.
-const OMITS_DELETIONS: &str = "no event reports a deleted row: if this is not on purpose, the sink \
-                               loses deletions";
+const OMITS_DELETIONS: &str =
+    "no event reports a deleted row: unless this is intended, the sink loses deletions";
 
 /// Some targets want Base64 or compressed bodies.
-const UNREADABLE: &str = "no event has a value of its row as plain text: the test has only seen that \
-                          there are events for each batch";
+const UNREADABLE: &str = "no event contains a value of its row as plain text: the test only \
+                          verified that each batch produced events";
 
 /// Checks that each change was sent with its values, and that the last one of each key came last. Returns
 /// what the author should know although it need not be a mistake.
@@ -242,7 +242,7 @@ fn line(of: &Move) -> String {
     };
     match &of.row {
         Some(row) => format!("{}: {}", of.view, joined(row)),
-        None => format!("{}: {} is gone", of.view, joined(&of.key)),
+        None => format!("{}: {} was deleted", of.view, joined(&of.key)),
     }
 }
 
@@ -310,7 +310,7 @@ mod tests {
                 "fifth one",
             ),
             ([ALL[0], &["plum gone"], ALL[2]], "sixth"),
-            ([ALL[0], ALL[1], &[]], "lemon is gone"),
+            ([ALL[0], ALL[1], &[]], "lemon was deleted"),
         ];
         for (events, says) in cases {
             match judged(events) {

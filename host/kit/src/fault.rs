@@ -90,17 +90,17 @@ impl Fault {
     pub(crate) const fn told(self) -> &'static str {
         match self {
             Self::CrashBefore => "the worker is killed before this request is sent",
-            Self::CrashAfter => "the worker is killed after this request has arrived",
-            Self::Refused => "the target cannot be reached",
-            Self::Lost => "this request does not arrive, and no answer comes",
-            Self::AnswerLost => "this request arrives, and no answer comes",
-            Self::Throttled => "the target asks for fewer requests",
-            Self::Unavailable => "the target answers with an error that passes",
+            Self::CrashAfter => "the worker is killed after this request arrives",
+            Self::Refused => "the target is unreachable",
+            Self::Lost => "this request is lost, and there is no response",
+            Self::AnswerLost => "this request arrives, but its response is lost",
+            Self::Throttled => "the target responds with a rate limit",
+            Self::Unavailable => "the target responds with a transient error",
             Self::Twice => "this request arrives twice",
-            Self::Slow => "the answer takes a while",
-            Self::Late => "no answer comes, and this request arrives much later",
-            Self::Stale => "the worker stands still here, and another one takes over",
-            Self::Stopped => "somebody stops the worker here",
+            Self::Slow => "the response is delayed",
+            Self::Late => "there is no response, and this request arrives much later",
+            Self::Stale => "the worker freezes here, and another one takes over",
+            Self::Stopped => "the worker is asked to stop here",
         }
     }
 }
@@ -124,11 +124,11 @@ impl FromStr for Point {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (name, call) = text.split_once('@').ok_or("there is no @")?;
+        let (name, call) = text.split_once('@').ok_or("expected FAULT@CALL")?;
         let fault = Fault::ALL.into_iter().find(|fault| fault.name() == name);
         let names = || Fault::ALL.map(Fault::name).join(", ");
         Ok(Self {
-            fault: fault.ok_or_else(|| format!("{name:?} is none of {}", names()))?,
+            fault: fault.ok_or_else(|| format!("{name:?} is not one of {}", names()))?,
             call: call
                 .parse()
                 .map_err(|_| format!("{call:?} is not a call number"))?,

@@ -88,9 +88,7 @@ pub(crate) struct NoSpill;
 
 impl SpillStore for NoSpill {
     fn write(&self, _: SegmentId, _: &Chunk) -> io::Result<()> {
-        Err(io::Error::other(
-            "a scenario is larger than the memory for it",
-        ))
+        Err(io::Error::other("a scenario exceeds its memory limit"))
     }
 
     fn read(&self, _: SegmentId) -> io::Result<Chunk> {

@@ -96,7 +96,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
             } else {
                 &KEEPS_CHECKPOINT
             };
-            let what = format!("the target has an older checkpoint again: {error}");
+            let what = format!("the target reverted to an older checkpoint: {error}");
             told(rule, what, Vec::new())
         }
         Problem::Ended(error) => {
@@ -120,7 +120,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
             let what = format!("{} ({})", failure.message, failure.code);
             told(rule, what, said.collect())
         }
-        Problem::Stuck => plain(&IN_TIME, "the worker does not get on any more"),
+        Problem::Stuck => plain(&IN_TIME, "the worker has stopped making progress"),
         Problem::Rows {
             when,
             missing,
@@ -132,8 +132,8 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         } => {
             let counts = [
                 (missing, "missing in the target"),
-                (extra, "in the target and should not be"),
-                (different, "there with other values"),
+                (extra, "unexpectedly in the target"),
+                (different, "present with different values"),
             ];
             let counts = counts.iter().filter(|(count, _)| *count > 0);
             let counts = counts.map(|(count, what)| match count {
@@ -162,7 +162,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         }
         Problem::Overtook => plain(
             &COMPARE,
-            "a worker that was replaced has replaced the checkpoint of the new one",
+            "a superseded worker overwrote the new worker's checkpoint",
         ),
         Problem::Compared { is_copy, what } => told(
             if is_copy { &COMPARE_ALL } else { &COMPARE },
@@ -175,14 +175,18 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 Some(rule) if [&CHECK_ANSWERS, &DOUBT].contains(&rule) => rule,
                 _ => &EVENTS,
             };
-            told(rule, "the receiver did not get every change".into(), events)
+            told(
+                rule,
+                "the receiver did not receive every change".into(),
+                events,
+            )
         }
         Problem::Altered(events) => {
-            let what = "some events have another value than their row, or none";
+            let what = "some events have a missing value, or one that differs from their row";
             told(&EXACT_VALUES, what.into(), events)
         }
         Problem::Disordered(events) => {
-            let what = "the last event of a key is not about its last change";
+            let what = "the last event of a key does not reflect its last change";
             told(&EVENTS_IN_ORDER, what.into(), events)
         }
     }

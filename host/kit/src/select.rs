@@ -97,8 +97,8 @@ pub(crate) fn check(
         if name == random::ALL {
             if fault.is_some() || !points.is_empty() {
                 return Err(Unusable::Selection(format!(
-                    "{name} has random faults; choose one of its scenarios, such as {name}-7, for \
-                     others"
+                    "{name} has random faults; to inject other faults, choose one of its \
+                     scenarios, such as {name}-7"
                 )));
             }
             continue;
@@ -106,7 +106,7 @@ pub(crate) fn check(
         match scenarios.iter().find(|scenario| scenario.name == *name) {
             Some(scenario) if is_for_events && scenario.is_for_states() => {
                 return Err(Unusable::Selection(format!(
-                    "{name} is for sinks that keep the checkpoint in their target, and this one \
+                    "{name} is for sinks that store the checkpoint in their target, but this one \
                      sends events"
                 )));
             }
@@ -115,7 +115,8 @@ pub(crate) fn check(
                 let names = scenarios.iter().map(|scenario| scenario.name.as_str());
                 let names: Vec<_> = names.collect();
                 return Err(Unusable::Selection(format!(
-                    "there is no scenario {name:?}, only {}, and {all} or {all}-N for any number N",
+                    "there is no scenario {name:?}; the scenarios are {}, and {all} or {all}-N \
+                     for any number N",
                     names.join(", "),
                     all = random::ALL
                 )));

@@ -171,7 +171,7 @@ impl Reading {
         let (op, row, count) = match (self.is_upsert, state) {
             (true, "upsert") => (Op::Replace, values(&self.places)?, 1),
             (true, "delete") => (Op::Delete, values(&self.key)?, 1),
-            (true, other) => return Err(format!("a stream with {other:?} cannot be played")),
+            (true, other) => return Err(format!("a stream with {other:?} cannot be replayed")),
             (false, diff) => {
                 let diff: i64 = diff.parse().map_err(|_| "mz_diff is not a number")?;
                 let op = if diff > 0 { Op::Insert } else { Op::Delete };
@@ -215,7 +215,8 @@ mod tests {
         let wrong = STREAM.replace("\"upsert\",\"1\",\"y\"", "\"upsert\",\"one\",\"y\"");
         let told = Scenario::of_stream("s", wrong.as_bytes()).expect_err("not a number");
         assert!(
-            told.to_string().contains("line 5: \"one\" is no bigint"),
+            told.to_string()
+                .contains("line 5: \"one\" is not a valid bigint"),
             "{told}"
         );
     }

@@ -288,7 +288,7 @@ impl Tap {
     /// Adds a line about the worker to the trace.
     pub(crate) fn note(&self, line: &str) {
         self.record.note(match self.worker {
-            0 => format!("a look: {line}"),
+            0 => format!("observer: {line}"),
             worker => format!("worker {worker}: {line}"),
         });
     }
@@ -431,7 +431,7 @@ impl Interposer for Tap {
             CallOutcome::Status(status) => status.to_string(),
             CallOutcome::Done => "done".into(),
             CallOutcome::Failed(text) => text.into(),
-            CallOutcome::Refused => "the host does not allow it".into(),
+            CallOutcome::Refused => "denied by the host".into(),
         };
         let is_accepted = matches!(ending, CallOutcome::Status(200..=299) | CallOutcome::Done)
             || request.fault == Some(Fault::AnswerLost);

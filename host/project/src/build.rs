@@ -91,7 +91,7 @@ fn find(project: &Path) -> Result<(Language, String), Error> {
         return match name {
             Ok(Some(name)) if !name.contains(['/', '\\']) => Ok((language, name)),
             Ok(_) => Err(wrong(
-                "it has no name for the sink, or one that cannot be a file name".into(),
+                "the sink's name is missing, or is not a valid file name".into(),
             )),
             Err(reason) => Err(wrong(reason)),
         };

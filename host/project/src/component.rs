@@ -28,7 +28,7 @@ pub(crate) fn write(project: &Path, module: &[u8], component: &Path) -> Result<(
         return put(component, module);
     }
     if !wasmparser::Parser::is_core_wasm(module) {
-        return Err(Error::Encode("the compiler made no WebAssembly".into()));
+        return Err(Error::Encode("the compiler produced no WebAssembly".into()));
     }
     put(component, &encode(project, module).map_err(Error::Encode)?)
 }

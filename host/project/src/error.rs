@@ -10,7 +10,7 @@ use crate::language::Language;
 #[non_exhaustive]
 pub enum Error {
     /// The name cannot be that of a package.
-    #[error("{name:?} cannot be the name of a {language} package: {reason}")]
+    #[error("{name:?} is not a valid {language} package name: {reason}")]
     Name {
         /// The name.
         name: String,
@@ -20,7 +20,7 @@ pub enum Error {
         reason: &'static str,
     },
     /// The folder for a new project is in use.
-    #[error("{folder} exists and is not empty: choose another name, or empty it", folder = folder.display())]
+    #[error("{folder} exists and is not empty; choose another name, or empty it", folder = folder.display())]
     NotEmpty {
         /// The folder, or a file in its place.
         folder: PathBuf,
@@ -34,8 +34,9 @@ pub enum Error {
         source: io::Error,
     },
     /// The folder holds no project.
-    #[error("{folder} has no Cargo.toml, package.json, pyproject.toml, go.mod, compile_flags.txt or \
-             build.sh: name the folder of a sink, or make one with `mz-wasm-sink new`", folder = folder.display())]
+    #[error("{folder} has no Cargo.toml, package.json, pyproject.toml, go.mod, compile_flags.txt \
+             or build.sh; specify a sink's project directory, or create one with `mz-wasm-sink \
+             new`", folder = folder.display())]
     NoProject {
         /// The folder.
         folder: PathBuf,
@@ -57,7 +58,7 @@ pub enum Error {
         remedy: &'static str,
     },
     /// A program is there, but too old for the build.
-    #[error("{tool} {found} is too old: install {needed} or newer")]
+    #[error("{tool} {found} is too old; install {needed} or newer")]
     OldTool {
         /// What it is.
         tool: &'static str,
@@ -67,7 +68,7 @@ pub enum Error {
         needed: &'static str,
     },
     /// What the project depends on is not in its folder.
-    #[error("the dependencies of {folder} are not installed: run `{command}` there", folder = folder.display())]
+    #[error("the dependencies of {folder} are not installed; run `{command}` there", folder = folder.display())]
     NotInstalled {
         /// The project.
         folder: PathBuf,
@@ -75,13 +76,13 @@ pub enum Error {
         command: &'static str,
     },
     /// The language's tool failed. It has written the reason to standard error.
-    #[error("{tool} could not build the sink: its output above says why")]
+    #[error("{tool} could not build the sink; see its output above")]
     Failed {
         /// The tool.
         tool: &'static str,
     },
     /// The compiled module cannot be made into a component.
-    #[error("the compiled module cannot become a component: {0}")]
+    #[error("the compiled module cannot be converted to a component: {0}")]
     Encode(String),
 }
 

@@ -62,7 +62,7 @@ impl FromStr for Language {
         let found = Self::ALL.into_iter().find(|it| it.name() == text);
         found.ok_or_else(|| {
             format!(
-                "{text:?} is none of {}",
+                "{text:?} is not one of {}",
                 Self::ALL.map(Self::name).join(", ")
             )
         })

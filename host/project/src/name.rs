@@ -92,7 +92,7 @@ fn fault(name: &str, language: Language) -> Option<&'static str> {
         return Some("it is empty");
     }
     if SDKS.contains(&name) {
-        return Some("the SDK has this name");
+        return Some("it is the name of the SDK");
     }
     if name.len() > 64 {
         return Some("it is longer than 64 characters");
@@ -101,13 +101,13 @@ fn fault(name: &str, language: Language) -> Option<&'static str> {
         Language::Rust => {
             let same = |other: &String| other.replace('_', "-") == name.replace('_', "-");
             if template::sdk_dependencies().keys().any(same) {
-                Some("the sink needs another package with this name")
+                Some("the sink depends on a package with this name")
             } else if !name.chars().all(|c| is_alphanumeric(c) || "-_".contains(c)) {
-                Some("it may have letters, digits, - and _ only")
+                Some("it may only contain letters, digits, - and _")
             } else if !first.is_some_and(|c| c.is_ascii_alphabetic()) {
                 Some("it must begin with a letter")
             } else if NOT_IN_RUST.contains(&name) {
-                Some("the language or cargo uses this word itself")
+                Some("it is reserved by the language or by cargo")
             } else {
                 None
             }
@@ -116,11 +116,11 @@ fn fault(name: &str, language: Language) -> Option<&'static str> {
             let is_allowed =
                 |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
             if !name.chars().all(is_allowed) {
-                Some("it may have lower-case letters, digits, -, _ and . only")
+                Some("it may only contain lowercase letters, digits, -, _ and .")
             } else if !first.is_some_and(is_alphanumeric) {
                 Some("it must begin with a letter or a digit")
             } else if NOT_IN_NPM.contains(&name) {
-                Some("npm uses this name itself")
+                Some("it is reserved by npm")
             } else {
                 None
             }
@@ -132,7 +132,7 @@ fn fault(name: &str, language: Language) -> Option<&'static str> {
                 .chars()
                 .all(|c| is_alphanumeric(c) || "-_.".contains(c))
             {
-                Some("it may have letters, digits, -, _ and . only")
+                Some("it may only contain letters, digits, -, _ and .")
             } else if !first.is_some_and(is_alphanumeric) || !last.is_some_and(is_alphanumeric) {
                 Some("it must begin and end with a letter or a digit")
             } else {

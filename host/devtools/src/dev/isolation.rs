@@ -83,12 +83,12 @@ pub async fn claim(deployment: &Deployment, views: &[View]) -> Result<(), Failur
             .find(|name| reason.contains(&format!("sink.{name}")));
         let text = match setting {
             Some(name) => format!(
-                "{reason}. `dev` renames the views to stay away from deployed data, so sink.{name} \
-                 does not apply to them. Add `{name} = {{}}` to [test.sink]"
+                "{reason}. `dev` renames the views to avoid touching deployed data, so \
+                 sink.{name} does not apply to them. Add `{name} = {{}}` to [test.sink]"
             ),
             None => format!(
-                "{reason}. `dev` has written no rows there. Give it a place of its own, with \
-                 {{{{run}}}} in a setting of [test.sink], or an emulator with --target"
+                "{reason}. `dev` wrote no rows to it. Give it its own location, with {{{{run}}}} \
+                 in a setting of [test.sink], or use an emulator with --target"
             ),
         };
         Failure::usage("target", text)
@@ -133,7 +133,7 @@ async fn check_unused(
         .await
         .map_err(|error| failed("open", error))?;
     if stored.is_some() {
-        return Err("the target is in use: it has a checkpoint already".into());
+        return Err("the target is in use: it already has a checkpoint".into());
     }
     if guarantee == Guarantee::AtLeastOnce {
         return Ok(());

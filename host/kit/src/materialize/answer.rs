@@ -92,7 +92,7 @@ impl State {
             } else if sql.contains("mz_sources") || sql.contains("refresh_strategies") {
                 Vec::new()
             } else {
-                let text = format!("the views of a test cannot answer: {sql}");
+                let text = format!("the test's simulated Materialize does not support: {sql}");
                 return Err(server_error("0A000", text));
             },
         )

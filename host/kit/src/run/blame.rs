@@ -26,7 +26,7 @@ impl<T: Target> Run<'_, T> {
         // With a fault, the sink has brought this about: the scenario was played without one before.
         if self.has_no_faults && is_of_scenario(&error) && self.record.has_kept_checkpoints() {
             let name = &self.scenario.name;
-            return Problem::Unusable(format!("the scenario {name} cannot be played: {error}"));
+            return Problem::Unusable(format!("the scenario {name} cannot be run: {error}"));
         }
         match crash(&error) {
             Some(failure) => self.crashed(failure.clone()),
@@ -51,16 +51,17 @@ impl<T: Target> Run<'_, T> {
         };
         if let Some(denial) = self.record.denial().filter(is_told) {
             let advice = match self.target.is_new(&self.place) {
-                true => ". Without `--target`, name it in [test.emulate], too",
+                true => ". Without `--target`, also add it to [test.emulate]",
                 false => "",
             };
-            let text = format!("the sink needs what it was not granted: {denial}{advice}");
+            let text =
+                format!("the sink needs a permission that it was not granted: {denial}{advice}");
             return Some(Problem::Unusable(text));
         }
         let outage = self.record.outage()?;
         Some(Problem::Unusable(format!(
             "the target cannot be reached: {outage}. Start it, or correct its address in the \
-             configuration; `--target` takes a server in memory in its place"
+             configuration; `--target` replaces it with an in-memory emulator"
         )))
     }
 }

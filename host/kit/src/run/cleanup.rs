@@ -32,7 +32,7 @@ impl<T: Target> Run<'_, T> {
             return None;
         }
         self.record
-            .note("-- what this run has written is still in the target");
+            .note("-- the data written by this run remains in the target");
         let views = self.config.views.iter().chain(&self.removed_views);
         Some(Leftover {
             sink_id: self.config.sink_id.clone(),

@@ -72,12 +72,12 @@ impl<T: Target> Run<'_, T> {
             return Ok(());
         };
         self.record
-            .note("-- the other instance looks at the checkpoint, and writes with wrong ones");
+            .note("-- the other instance reads the checkpoint, and writes with wrong ones");
         let sink_id = self.config.sink_id.clone();
         let remembered = |call: &str, found: Option<&str>| {
             let (found, stored) = (shown(found, &sink_id), shown(stored.as_deref(), &sink_id));
             Problem::Remembered(format!(
-                "another worker has stored {stored}, and `{call}` returns {found}"
+                "another worker stored {stored}, but `{call}` returned {found}"
             ))
         };
         let failed = |call| move |error| Problem::Ended(SessionError::of_sink(call, error));
@@ -111,13 +111,13 @@ impl<T: Target> Run<'_, T> {
             let what = match written.map_err(|_| Problem::Stuck)? {
                 Err(SinkError::Conflict(read)) if read == stored => continue,
                 Err(SinkError::Conflict(read)) => format!(
-                    "a write with {about} returned a conflict with {}, and stored is {}",
+                    "a write with {about} returned a conflict with {}, but the target stores {}",
                     shown(read.as_deref(), &sink_id),
                     shown(stored.as_deref(), &sink_id)
                 ),
                 Ok(()) => format!("a write with {about} succeeded"),
                 Err(error) => format!(
-                    "a write with {about} returned {}, and not `conflict`",
+                    "a write with {about} returned {} instead of `conflict`",
                     told(&error, &sink_id)
                 ),
             };
@@ -142,7 +142,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
             text: None,
         },
         Forged {
-            about: "another text as `expected`",
+            about: "an arbitrary string as `expected`",
             is_copy: false,
             text: Some("another checkpoint".into()),
         },
@@ -155,7 +155,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
             }),
         },
         Forged {
-            about: "an `expected` that differs in its nonce only",
+            about: "an `expected` that differs only in its nonce",
             is_copy: true,
             text: text(Checkpoint {
                 nonce: stored.nonce.chars().rev().collect(),
@@ -163,7 +163,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
             }),
         },
         Forged {
-            about: "an `expected` that differs near its end only",
+            about: "an `expected` that differs only near its end",
             is_copy: true,
             text: text(last),
         },

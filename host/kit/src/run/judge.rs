@@ -51,7 +51,7 @@ impl<T: Target> Run<'_, T> {
             Ok(verified) => verified,
             Err(VerifyFailure::NothingCommitted) if when == When::AfterCrash => return Ok(()),
             Err(VerifyFailure::NothingCommitted) => {
-                let text = "`write` has returned success, and the target has no checkpoint";
+                let text = "`write` returned success, but the target has no checkpoint";
                 return Err(Problem::Checkpoint(text.into()));
             }
             Err(VerifyFailure::NotReadable) => {
@@ -65,14 +65,15 @@ impl<T: Target> Run<'_, T> {
             && let Some(view) = verified.iter().find(|view| view.frontier != frontier)
         {
             return Err(Problem::Checkpoint(format!(
-                "the stored checkpoint is at {}, and `write` has returned success for one at {frontier}",
+                "the stored checkpoint is at {}, but `write` returned success for one at \
+                 {frontier}",
                 view.frontier
             )));
         }
         rows(&verified, when, &self.record)?;
         if !self.record.has_kept_checkpoints() {
             let text =
-                "the sink returns a checkpoint that is not, letter by letter, one of the host";
+                "the sink returned a checkpoint that is not identical to any that the host wrote";
             return Err(Problem::Checkpoint(text.into()));
         }
         match when {
@@ -146,7 +147,7 @@ impl<T: Target> Run<'_, T> {
             &progress,
         );
         let verified = timeout(PATIENCE, verified).await;
-        verified.map_err(|_| Problem::Unreadable("reading the target does not end".into()))
+        verified.map_err(|_| Problem::Unreadable("reading the target does not terminate".into()))
     }
 
     /// Whether the sink has rejected rows that it should not.
@@ -186,13 +187,13 @@ impl<T: Target> Run<'_, T> {
         let stored = sink.open(&views).await.map_err(unreachable)?;
         let taken = |what: String| {
             Problem::Unusable(format!(
-                "the target is in use: {what}. This run has written nothing there. Give each run a \
-                 place of its own, with {{{{run}}}} in a setting of [test.sink]. Or let the test \
+                "the target is in use: {what}. This run wrote nothing to it. Give each run its \
+                 own location, with {{{{run}}}} in a setting of [test.sink]. Or let the test \
                  remove what a run has written: export `retirement`, or set `test.clean`"
             ))
         };
         if stored.is_some() {
-            return Err(taken("it has a checkpoint already".into()));
+            return Err(taken("it already has a checkpoint".into()));
         }
         if self.target.facts().guarantee != Guarantee::AtLeastOnce {
             for (view, index) in views.iter().zip(0..) {
@@ -241,8 +242,9 @@ impl<T: Target> Run<'_, T> {
 /// There is nobody who could say what is in the target.
 fn unreadable() -> Problem {
     Problem::Unusable(
-        "the sink cannot read its target back, so nothing would be proven: export `read-back` (in the \
-         short form, add `list` too), or set `test.read` to a command that prints the rows of a view"
+        "the sink cannot read its target back, so the test could not verify anything; export \
+         `read-back` (in the short form, add `list` too), or set `test.read` to a command that \
+         prints the rows of a view"
             .into(),
     )
 }
@@ -261,7 +263,7 @@ fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Proble
         return Ok(());
     }
     if missing > 0 && record.has_full_last_page() {
-        let text = "rows are missing, and the last page that was read back is full: there must be another one";
+        let text = "rows are missing, and the last page that was read back is full, so another page should follow";
         return Err(Problem::Unreadable(text.into()));
     }
     lines.truncate(SHOWN);
@@ -297,11 +299,11 @@ fn line(view: &str, form: &Form, difference: &Difference) -> String {
     let rest = |rest: &Option<Vec<u8>>| match rest {
         Some(rest) if rest.is_empty() => "there".to_owned(),
         Some(rest) => joined(form.rest(rest)),
-        None => "not there".into(),
+        None => "absent".into(),
     };
     let fault = match difference.fault {
         Fault::Missing => "missing",
-        Fault::Extra => "should not be there",
+        Fault::Extra => "unexpected",
         Fault::Different => "different",
     };
     format!(

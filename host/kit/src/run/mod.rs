@@ -271,8 +271,7 @@ impl<'a, T: Target> Run<'a, T> {
                 }
             }
             Step::Restart => {
-                self.record
-                    .note("-- the worker is stopped and started again");
+                self.record.note("-- the worker is restarted");
                 self.stop().await?;
                 self.start()?;
                 self.caught_up().await?;
@@ -292,7 +291,8 @@ impl<'a, T: Target> Run<'a, T> {
                 self.has_gap = true;
             }
             Step::Replace(view) => {
-                self.record.note(format!("-- {view} is another view now"));
+                self.record
+                    .note(format!("-- {view} is replaced by a different view"));
                 self.world.replace(view);
                 self.anew.push(view.clone());
             }

@@ -36,7 +36,7 @@ impl<T: Target> Run<'_, T> {
             let Stale { mut worker, resume } = self.stale.remove(0);
             let before = self.stored().await?;
             let then = *worker.news.borrow();
-            worker.tap.note("goes on");
+            worker.tap.note("resumes");
             // Its calls wait for this.
             drop(resume);
             let Some(outcome) = self.goes_on(&mut worker, then).await? else {

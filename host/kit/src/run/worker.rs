@@ -57,7 +57,7 @@ impl Worker {
             tell: Box::new(move |notice| {
                 told.send_modify(|news| news.hear(notice));
                 if let Notice::Retrying { error, .. } = notice {
-                    teller.note(&format!("tries again: {}", error.cause()));
+                    teller.note(&format!("retries: {}", error.cause()));
                 }
             }),
             shutdown: asked,

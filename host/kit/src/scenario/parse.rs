@@ -91,7 +91,10 @@ impl Scenario {
                 let known = || crate::RULES.iter().map(|rule| rule.id).collect::<Vec<_>>();
                 let found = rule(rest);
                 self.rule = found.ok_or_else(|| {
-                    format!("there is no rule {rest}, only {}", known().join(", "))
+                    format!(
+                        "there is no rule {rest}; the rules are {}",
+                        known().join(", ")
+                    )
                 })?;
             }
             "faults" => self.has_faults = true,
@@ -147,9 +150,9 @@ impl Scenario {
             "maintain" => self.steps.push(Step::Maintain),
             _ => {
                 return Err(format!(
-                    "{word:?} is none of rule, faults, may-reject, view, batch, then, +, =, -, \
-                     restart, reread, gap, replace, add-column, replay, bystander, intrude, maintain, \
-                     swap, add-view, remove-view"
+                    "{word:?} is not one of rule, faults, may-reject, view, batch, then, +, =, -, \
+                     restart, reread, gap, replace, add-column, replay, bystander, intrude, \
+                     maintain, swap, add-view, remove-view"
                 ));
             }
         }
@@ -221,7 +224,7 @@ impl Scenario {
             let row = row(&values.replace("{n}", &number.to_string()))?;
             if !widths.contains(&row.len()) {
                 return Err(format!(
-                    "there are {} values, and not {}",
+                    "found {} values, expected {}",
                     row.len(),
                     widths[0]
                 ));
@@ -239,7 +242,7 @@ impl Scenario {
 
 /// `NAME (COLUMN TYPE [not null], ...) key (COLUMN, ...)`.
 fn view(text: &str) -> Parsed<ViewSpec> {
-    let form = || "write: view NAME (COLUMN TYPE [not null], ...) key (COLUMN, ...)".to_owned();
+    let form = || "expected: view NAME (COLUMN TYPE [not null], ...) key (COLUMN, ...)".to_owned();
     let (head, key) = text.rsplit_once(" key (").ok_or_else(form)?;
     let (name, columns) = head.split_once(" (").ok_or_else(form)?;
     let columns = columns.trim_end().strip_suffix(')').ok_or_else(form)?;
@@ -364,22 +367,22 @@ mod tests {
         for (line, says) in [
             ("+ v [1, 2]", "no `batch`"),
             ("batch\n+ w [1, 2]", "no view \"w\""),
-            ("batch\n+ v [1]", "1 values, and not 2"),
+            ("batch\n+ v [1]", "found 1 values, expected 2"),
             ("batch\n+ v [1, 2", "not a JSON array"),
             ("batch\n+ v [{n}, 2] for 1..9999999", "`for` needs"),
             ("rule nice", "there is no rule nice"),
             ("view w (id bigint) key (x)", "not a column"),
             ("view v (id bigint) key (id)", "two views"),
             ("view w (a text, a text) key (a)", "two columns"),
-            ("view w (id int) key (id)", "write integer in place of int"),
+            ("view w (id int) key (id)", "use integer instead of int"),
             (
                 "batch\n+ v [9223372036854775808, 2]",
-                "\"9223372036854775808\" is no bigint, which the column id has",
+                "\"9223372036854775808\" is not a valid bigint for the column id",
             ),
-            ("batch\n+ v [1, \"2,5\"]", "is no numeric"),
-            ("batch\n+ v [null, 2]", "the column id is not null"),
-            ("batch\n- v [\"x\"]", "is no bigint"),
-            ("sometimes", "is none of"),
+            ("batch\n+ v [1, \"2,5\"]", "is not a valid numeric"),
+            ("batch\n+ v [null, 2]", "the column id is declared not null"),
+            ("batch\n- v [\"x\"]", "is not a valid bigint"),
+            ("sometimes", "is not one of"),
             ("restart", "must begin with a `batch`"),
         ] {
             let told = Scenario::parse("s", &format!("{HEAD}{line}")).expect_err(line);
