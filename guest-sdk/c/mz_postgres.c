@@ -171,7 +171,7 @@ mz_result mz_pg_copy_write(mz_pg_copy copy, mz_text data) {
 
 mz_result mz_pg_add_identifier(mz_buffer *buffer, mz_text name) {
   if (name.size > IDENTIFIER_SIZE) {
-    return mz_fail(MZ_PERMANENT, "long-name", "PostgreSQL truncates names above 63 bytes");
+    return mz_fail(MZ_PERMANENT, "long-name", "PostgreSQL truncates names longer than 63 bytes");
   }
   mz_add(buffer, "\"");
   for (size_t i = 0; i < name.size; i++) {

@@ -448,7 +448,7 @@ mz_result mz_success(const mz_response *response) {
   mz_add(&code, "status-");
   mz_add_uint(&code, status);
   // The body is not quoted, because it may have row values.
-  mz_add(&message, "the server answered with status ");
+  mz_add(&message, "the server responded with status ");
   mz_add_uint(&message, status);
   bool may_help = status == 408 || status == 429 || status >= 500;
   fail(may_help ? MZ_RETRYABLE : MZ_PERMANENT, mz_text_of(&code), mz_text_of(&message));
@@ -499,7 +499,7 @@ mz_result mz_change(mz_store *store, const char *method, const char *path, mz_te
   MZ_TRY(ask(store, method, path, json, &response));
   if (response.status == 412) {
     return mz_fail(MZ_UNKNOWN, "overtaken",
-                   "somebody else has changed the target since it was read");
+                   "another writer has changed the target since it was read");
   }
   MZ_TRY(mz_success(&response));
   remember_version(store, &response);

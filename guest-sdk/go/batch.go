@@ -117,7 +117,7 @@ type reader struct{ text string }
 
 func (reader *reader) take(known string) {
 	if !strings.HasPrefix(reader.text, known) {
-		panic(Permanent("malformed-rows", "the host sent rows in a form that this SDK does not know"))
+		panic(Permanent("malformed-rows", "the host sent rows in a format that this SDK does not support"))
 	}
 	reader.text = reader.text[len(known):]
 }

@@ -88,7 +88,7 @@ func (exchange *Exchange) Wait() (*Response, error) {
 	if response := fake.Server(inFlight[exchange.handle]); response != nil {
 		return response, nil
 	}
-	return nil, Unknown("no-answer", "the server did not answer")
+	return nil, Unknown("no-answer", "the server did not respond")
 }
 
 func redisSend(_ Redis, commands []RedisCommand, _ bool) (replies []RedisReply, _ error) {

@@ -57,7 +57,7 @@ func (response *Response) Err() error {
 	}
 	// The body is not quoted, because it may have row values.
 	code := "status-" + strconv.Itoa(int(status))
-	message := "the server answered with status " + strconv.Itoa(int(status))
+	message := "the server responded with status " + strconv.Itoa(int(status))
 	if status != 408 && status != 429 && status < 500 {
 		return Permanent(code, message)
 	}
@@ -118,7 +118,7 @@ func (store *Store) Change(method, path string, json []byte) error {
 		return err
 	}
 	if response.Status == 412 {
-		return Unknown("overtaken", "somebody else has changed the target since it was read")
+		return Unknown("overtaken", "another writer has changed the target since it was read")
 	}
 	if err := response.Err(); err != nil {
 		return err

@@ -11,7 +11,7 @@ var (
 
 func postgresRun(_ Postgres, statement Statement) (Outcome, error) {
 	if fake.Postgres == nil {
-		return Outcome{}, Permanent("postgres-denied", "set Fake.Postgres to answer statements")
+		return Outcome{}, Permanent("postgres-denied", "set Fake.Postgres to handle statements")
 	}
 	return fake.Postgres(statement)
 }

@@ -11,16 +11,16 @@ const SDK = fileURLToPath(new URL('..', import.meta.url));
 export function loadingError(message, map, folder) {
   const called = /unknown imported function: '(?:materialize:sink\/)?([\w:/-]+)@/.exec(message)?.[1];
   if (called) {
-    return `the sink uses ${called} while it is loaded, but there is no host yet: use it in \`open\` or later`;
+    return `the sink uses ${called} while it is loading, but there is no host yet: use it in \`open\` or later`;
   }
   if (message.includes('does not export a "sink" interface')) {
-    return 'an `await` outside of all functions never ends: move it into `open`';
+    return 'an `await` at the top level never resolves: move it into `open`';
   }
   const thrown =
     /^Exception while evaluating top-level script\n(?:sink\.js:\d+:\d+ |uncaught exception: )?(.*)/m;
   const reason = thrown.exec(message)?.[1];
   if (reason === undefined) return undefined;
-  return `${placeOf(message, new SourceMap(map), folder)}the sink threw while it was loaded: ${reason}`;
+  return `${placeOf(message, new SourceMap(map), folder)}the sink threw while it was loading: ${reason}`;
 }
 
 /** The innermost line of the author's own code, if there is one. */

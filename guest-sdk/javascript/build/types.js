@@ -10,7 +10,7 @@ import { Refusal } from './refusal.js';
 export function checkTypes({ folder, source }) {
   if (!source.endsWith('.ts')) return;
   if (!existsSync(join(folder, 'tsconfig.json'))) {
-    throw new Refusal(`${folder} has no tsconfig.json: it says how to check the types`);
+    throw new Refusal(`${folder} has no tsconfig.json: it configures the type check`);
   }
   let compiler;
   try {

@@ -283,7 +283,7 @@ function partsOf({ text, rows, layout }) {
     ? body.replaceAll(`${BEFORE_VALUES}{`, `${BETWEEN_ROWS}{`).split(BETWEEN_ROWS)
     : body.replaceAll(BETWEEN_ROWS, BEFORE_VALUES).split(BEFORE_VALUES);
   if (parts.length !== 2 * rows.length) {
-    throw permanent('malformed-rows', 'the host sent rows in a form that this SDK does not know');
+    throw permanent('malformed-rows', 'the host sent rows in a format that this SDK does not support');
   }
   return parts;
 }

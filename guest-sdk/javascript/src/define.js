@@ -20,7 +20,7 @@ const SETTING_TYPES = ['string', 'integer', 'number', 'boolean'];
 const OVERWRITE = {
   type: 'boolean',
   default: false,
-  description: 'Without `clear`, let a new snapshot only put rows. Deleted rows then remain.',
+  description: 'Without `clear`, write a new snapshot over the old rows. Deleted rows remain.',
 };
 
 /**

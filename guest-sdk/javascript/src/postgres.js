@@ -122,7 +122,7 @@ function quoted(name) {
   if (new TextEncoder().encode(name).length > NAME) {
     throw permanent(
       'long-name',
-      `PostgreSQL would cut the name ${name}: use one of at most ${NAME} bytes`,
+      `PostgreSQL would truncate the name ${name}: use one of at most ${NAME} bytes`,
     );
   }
   return `"${name.replaceAll('"', '""')}"`;

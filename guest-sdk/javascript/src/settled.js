@@ -33,7 +33,7 @@ export async function settled(value, call) {
     if (turns % 16 === 0 && mayHaveTasks()) break;
     if (turns > TURNS) {
       throw new Error(
-        `the promise of ${call} is never settled: a sink can wait only for timers, \`fetch\` and the host`,
+        `the promise of ${call} never settles: a sink can wait only for timers, \`fetch\` and the host`,
       );
     }
     await undefined;

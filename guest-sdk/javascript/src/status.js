@@ -11,7 +11,7 @@ import { SinkError, permanent, retryable } from './error.js';
 const HINTS = new Map([
   [401, ': check the secret'],
   [403, ': the credentials do not allow this'],
-  [413, ': send less at once'],
+  [413, ': send smaller requests'],
 ]);
 
 /** The maximum length of a chain of causes. */
@@ -27,7 +27,7 @@ const CAUSES = 8;
  */
 export function statusError(request, status, retryAfterMs) {
   const redirect = status >= 300 && status < 400 ? ': redirects are not followed' : '';
-  const message = `${request} was answered with ${status}${HINTS.get(status) ?? redirect}`;
+  const message = `${request} failed with status ${status}${HINTS.get(status) ?? redirect}`;
   const mayHelp = status >= 500 || [408, 425, 429].includes(status);
   return (mayHelp ? retryable : permanent)(`http-${status}`, message, { retryAfterMs });
 }

@@ -31,7 +31,7 @@ export class VersionedStore {
     }).expect(412);
     if (answer.status === 412) {
       // The host reads the checkpoint back and sees who changed it.
-      throw unknown('overtaken', 'somebody else changed the target since its version was read');
+      throw unknown('overtaken', 'another writer changed the target since its version was read');
     }
     this.#version = versionOf(answer);
     return answer;

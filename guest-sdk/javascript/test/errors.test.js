@@ -83,7 +83,7 @@ test('a promise that is never settled is an error, not the end of the component'
     seeing(() => new Promise(() => {})),
     { views },
   );
-  await assert.rejects(sink.write([]), { kind: 'unknown', message: /never settled/ });
+  await assert.rejects(sink.write([]), { kind: 'unknown', message: /never settles/ });
 });
 
 test('what a sink may not be is told when it is built', async () => {

@@ -51,7 +51,7 @@ test('a status stands for an error that names neither path nor body', () => {
       () => http.send({ url }).expect(404),
       (error) => {
         assert.deepEqual([error.kind, error.retryAfterMs], [kind, 2000]);
-        assert.match(error.message, /^GET to http:\/\/example.com was answered with/);
+        assert.match(error.message, /^GET to http:\/\/example.com failed with status/);
         assert.doesNotMatch(error.message, /secret-key/);
         return true;
       },

@@ -23,7 +23,7 @@ Stack:
   @sink.js:${line}:1`;
     assert.equal(
       loadingError(message, map, folder),
-      'src/sink.js:3: the sink threw while it was loaded: TypeError: (void 0) is undefined',
+      'src/sink.js:3: the sink threw while it was loading: TypeError: (void 0) is undefined',
     );
     assert.equal(loadingError('no space left on device', map, folder), undefined);
   } finally {

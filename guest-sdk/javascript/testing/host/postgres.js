@@ -101,7 +101,7 @@ class Transaction {
 
   /** Refuses what the host and the server refuse. */
   #check(sql) {
-    if (this.#isOver) throw invalid('this transaction is over');
+    if (this.#isOver) throw invalid('this transaction has ended');
     if (this.#isCopying) throw invalid('a COPY is running in this transaction: finish it first');
     if (this.#hasFailed && !/^\s*ROLLBACK\b/i.test(sql)) {
       throw refused('25P02', { message: 'current transaction is aborted' });

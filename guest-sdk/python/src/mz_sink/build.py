@@ -70,7 +70,7 @@ class Project:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m mz_sink.build", description=__doc__)
-    parser.add_argument("--out", "-o", type=Path, help="the component; NAME.wasm if not given")
+    parser.add_argument("--out", "-o", type=Path, help="the output file (default: NAME.wasm)")
     parser.add_argument("folder", type=Path, nargs="?", default=Path())
     arguments = parser.parse_args()
     try:
@@ -84,7 +84,7 @@ def main() -> None:
 def read_project(folder: Path) -> Project:
     try:
         manifest = tomllib.loads(
-            _read(folder, "pyproject.toml", "run this in the folder of a sink")
+            _read(folder, "pyproject.toml", "run this in a sink's project directory")
         )
     except tomllib.TOMLDecodeError as error:
         raise Refusal(f"pyproject.toml: {error}") from None
@@ -93,7 +93,7 @@ def read_project(folder: Path) -> Project:
     if not found:
         raise Refusal('pyproject.toml must name the sink: [tool.mz-sink] sink = "module:Class"')
     name = manifest.get("project", {}).get("name", found[2])
-    world = _read(folder, "wit/world.wit", "it names what the sink may ask for")
+    world = _read(folder, "wit/world.wit", "it declares the capabilities that the sink may request")
     include = settings.get("include", [])
     if not isinstance(include, list) or not all(isinstance(module, str) for module in include):
         raise Refusal("pyproject.toml: [tool.mz-sink] include must be a list of module names")
@@ -203,7 +203,7 @@ def _place(error: BaseException, folder: Path) -> str:
 def _reason(error: BaseException) -> str:
     reason = f"{type(error).__name__}: {error}"
     if isinstance(error, ModuleNotFoundError):
-        reason += ": add its package to requirements.txt, and install that again"
+        reason += ": add its package to requirements.txt, and reinstall the requirements"
     return reason
 
 

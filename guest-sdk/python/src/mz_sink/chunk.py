@@ -75,7 +75,7 @@ class Chunk:
         first = HEAD.match(text, 1)
         if not first or not text.endswith("}}]"):
             raise Permanent(
-                "malformed-rows", "the host sent rows in a form that this SDK does not know"
+                "malformed-rows", "the host sent rows in a format that this SDK does not support"
             )
         self._text = text
         self.sink_id = sink_id

@@ -110,7 +110,7 @@ class _Transaction:
 
     def _check(self, sql: str) -> None:
         if self._is_over:
-            raise Refused("invalid", "this transaction is over")
+            raise Refused("invalid", "this transaction has ended")
         if self._is_copying:
             raise Refused("invalid", "a COPY is running in this transaction: finish it first")
         if self._has_failed and not sql.upper().startswith("ROLLBACK"):
@@ -154,7 +154,7 @@ def _unanswered(ask: Callable[[], T]) -> T:
 
 
 def _no_server(_: Sent) -> None:
-    raise AssertionError("this test has no PostgreSQL: make a FakePostgres first")
+    raise AssertionError("this test has no PostgreSQL: create a FakePostgres first")
 
 
 FakePostgres(_no_server)

@@ -191,7 +191,7 @@ class VersionedStore:
         if response.raise_for_status(412).status_code == 412:
             # The host reads the checkpoint back and sees who changed it.
             raise Unknown(
-                "overtaken", "somebody else changed the target since its version was read"
+                "overtaken", "another writer changed the target since its version was read"
             )
         self._version = _version_of(response)
         return response

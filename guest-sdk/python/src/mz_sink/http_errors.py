@@ -14,7 +14,7 @@ from mz_sink.errors import MISTAKES, Permanent, Retryable, SinkError
 HINTS = {
     401: ": check the secret",
     403: ": the credentials do not allow this",
-    413: ": send less at once",
+    413: ": send smaller requests",
 }
 RETRYABLE_STATUSES = (408, 425, 429)
 
@@ -23,7 +23,7 @@ def status_error(status: int, subject: str, pause_ms: int | None) -> SinkError:
     """The error for a status other than 2xx. `subject` names the request."""
     hint = HINTS.get(status, ": redirects are not followed" if 300 <= status < 400 else "")
     kind = Retryable if status >= 500 or status in RETRYABLE_STATUSES else Permanent
-    message = f"{subject} was answered with {status}{hint}"
+    message = f"{subject} failed with status {status}{hint}"
     return kind(f"http-{status}", message, retry_after_ms=pause_ms)
 
 

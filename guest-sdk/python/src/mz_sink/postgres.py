@@ -98,7 +98,7 @@ def identifier(*names: str) -> str:
         if len(name.encode()) > NAME:
             raise Permanent(
                 "long-name",
-                f"PostgreSQL would cut the name {name}: use one of at most {NAME} bytes",
+                f"PostgreSQL would truncate the name {name}: use one of at most {NAME} bytes",
             )
     return ".".join('"' + name.replace('"', '""') + '"' for name in names)
 

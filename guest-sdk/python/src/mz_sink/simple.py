@@ -157,7 +157,7 @@ class KeyedSink(_SimpleSink):
             self._call("clear", view, view)
 
     def _properties(self) -> dict[str, Mapping[str, Any]]:
-        purpose = "Without `clear`, let a new snapshot only put rows. Deleted rows then remain."
+        purpose = "Without `clear`, write a new snapshot over the old rows. Deleted rows remain."
         overwrite = {"type": "boolean", "default": False, "description": purpose}
         return super()._properties() | {OVERWRITE: overwrite}
 
