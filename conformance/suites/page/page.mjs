@@ -71,7 +71,7 @@ try {
   await page.waitForSelector("#confirm[open]");
   await page.focus("#yes");
   await page.keyboard.press("Enter");
-  await page.waitForFunction(() => document.querySelector("#answer").textContent.startsWith("Not done: <img"));
+  await page.waitForFunction(() => document.querySelector("#answer").textContent.startsWith("Failed: <img"));
   await page.screenshot({ path: join(folder, "detail.png") });
   await page.keyboard.press("Escape");
 

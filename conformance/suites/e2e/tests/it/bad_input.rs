@@ -134,7 +134,7 @@ async fn a_configuration_that_cannot_be_used_names_the_field() {
             &command,
             &[
                 "secrets.turbopuffer_api_key.command: sh failed (exit status: 3)",
-                "by hand",
+                "run the command manually",
             ],
         ),
         (
@@ -155,7 +155,7 @@ async fn a_configuration_that_cannot_be_used_names_the_field() {
         (
             "[component]",
             "[component",
-            &["mz-wasm-sink.toml:", "not valid TOML"],
+            &["mz-wasm-sink.toml:", "invalid TOML"],
         ),
     ];
     for (from, to, says) in cases {
@@ -433,6 +433,6 @@ async fn what_a_server_says_is_one_line_and_controls_no_terminal() {
     let url = config.lines().find(|line| line.starts_with("url = "));
     let new = format!("url = \"postgres://u@{address}/db?sslmode=disable\"");
     let config = edited(&config, url.unwrap(), &new);
-    let says = r"Materialize: first second\u{1b}[2J; third error[fake]: x";
+    let says = r"Materialize failed: first second\u{1b}[2J; third error[fake]: x";
     refused(&world, &config, 1, &["error[server-error]", says]).await;
 }

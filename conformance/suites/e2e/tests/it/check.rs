@@ -113,7 +113,7 @@ async fn when_all_is_well_nothing_else_is_said_and_nothing_is_changed() {
     let all = findings(&world, &config).await;
     has(&all, "checkpoint", "ok", "committed up to");
     has(&all, "resume", "ok", "resumes after the last commit");
-    has(&all, "subscribe", "ok", "from the last commit on");
+    has(&all, "subscribe", "ok", "readable from the last commit");
     // A worker that runs at the same time must not be fenced.
     let now = world.now(&table).await.unwrap();
     let later = world.committed(now, &mut host).await.unwrap();
@@ -340,7 +340,7 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
         &findings(&world, &ended).await,
         "checkpoint",
         "warning",
-        "a run ends at once",
+        "a run ends immediately",
     );
 
     let now = world.now(&table).await.unwrap();

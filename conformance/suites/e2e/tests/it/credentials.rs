@@ -86,6 +86,6 @@ async fn a_key_of_the_target_that_was_replaced_is_used_without_a_new_beginning()
     let after = world.committed(wanted, &mut host).await.unwrap();
     assert_eq!(after.epoch, before.epoch, "{}", host.output());
     let output = host.output();
-    assert!(output.contains("the new ones are used"), "{output}");
+    assert!(output.contains("using the new ones"), "{output}");
     assert!(!output.contains(OLD) && !output.contains(API_KEY));
 }

@@ -185,7 +185,7 @@ async fn the_index_follows_its_view_through_a_takeover_a_kill_and_a_repair() {
         fixture
             .succeeds("verify --repair --yes")
             .await
-            .contains("written again")
+            .contains("rewritten")
     );
 }
 

@@ -146,7 +146,11 @@ async fn columns_that_were_added_are_left_out_on_demand() {
     assert_eq!(documents.len(), 2);
     assert!(documents.iter().all(|d| d.get("extra").is_none()));
     let output = host.output();
-    assert_eq!(output.matches("columns were added").count(), 1, "{output}");
+    assert_eq!(
+        output.matches("ignoring added columns").count(),
+        1,
+        "{output}"
+    );
 }
 
 #[tokio::test]
@@ -195,7 +199,7 @@ async fn what_changed_while_the_history_was_lost_is_skipped_on_demand() {
     keys.sort_by_key(|key| key.as_i64());
     assert_eq!(keys, [1, 3]);
     let output = host.output();
-    assert!(output.contains("never reaches the target"), "{output}");
+    assert!(output.contains("never reach the target"), "{output}");
 }
 
 #[tokio::test]

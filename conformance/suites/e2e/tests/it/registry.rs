@@ -102,7 +102,7 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
     ended("run", &other).await.assert(1, &says);
     let says = [
         "error[config]",
-        "registries: none of them has",
+        "registries: no entry matches",
         "add one with its url",
     ];
     ended("run", &name.replace("/acme/", "/other/"))
@@ -148,7 +148,7 @@ async fn a_tenant_takes_components_only_from_its_registries_and_a_slow_one_delay
     let mut host = directory.serve(&[]).unwrap();
     directory.insert(0, 1).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
-    let refused = "component.image: is not in a registry of the tenant (there is none)";
+    let refused = "component.image: is not in one of the tenant's registries (none are configured)";
     assert!(host.output().contains(refused), "{}", host.output());
 
     // The registry stops to answer. Only the sink that needs it waits, and ends at once.

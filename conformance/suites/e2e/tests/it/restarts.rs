@@ -218,7 +218,7 @@ async fn a_second_signal_ends_the_run_at_once() {
     world.turbopuffer.add_faults([FaultRule::next(hang)]);
     world.faulted(1, &mut host).await.unwrap();
     host.terminate().unwrap();
-    while !host.output().contains("again to stop at once") {
+    while !host.output().contains("again to stop immediately") {
         assert!(host.runs().unwrap(), "{}", host.output());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -102,7 +102,7 @@ async fn a_paused_sink_writes_nothing_and_goes_on_from_its_last_commit() {
         .await
         .assert(1, &["error[paused]", "resume it instead"]);
     let again = command(folder, "pause e2e").await;
-    assert!(again.assert_clean().contains("paused before"));
+    assert!(again.assert_clean().contains("already paused"));
 
     command(folder, "resume run/e2e").await.assert_clean();
     kv.caught_up(&table, &mut host).await.unwrap();
@@ -234,7 +234,7 @@ async fn over_http_an_operator_steers_and_a_tenant_looks() {
     directory.insert(0, 2).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     assert!(
-        host.output().contains("a new snapshot was asked for"),
+        host.output().contains("a new snapshot was requested"),
         "{}",
         host.output()
     );
@@ -262,7 +262,7 @@ async fn what_cannot_be_used_is_told_at_the_start() {
     for (settings, says) in [
         (
             format!("listen = '{taken}'"),
-            "choose another port, or stop what uses it",
+            "choose another port, or stop the process that uses it",
         ),
         (
             "tokens.ops.env = 'MZ_NO_SUCH_VARIABLE'".into(),
@@ -272,7 +272,7 @@ async fn what_cannot_be_used_is_told_at_the_start() {
             "socket = 'serve.toml'".into(),
             "it is not a socket; choose another path",
         ),
-        ("tokens.ops = {}".into(), "give either env or file"),
+        ("tokens.ops = {}".into(), "set exactly one of env and file"),
     ] {
         let text = format!("[admin]\n{settings}");
         directory.write("serve.toml", &text).unwrap();

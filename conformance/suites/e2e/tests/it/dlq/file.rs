@@ -15,7 +15,7 @@ async fn a_file_in_use_is_left_alone() {
         "discard --config CONFIG --all --yes",
     ] {
         let ended = dlq(&world, command).await;
-        says(&ended, 1, "a sink that runs appends to it");
+        says(&ended, 1, "is in use by a running sink");
     }
     says(
         &dlq(&world, "list --config CONFIG").await,
@@ -40,7 +40,7 @@ async fn a_line_that_a_crash_cut_off_is_told_and_taken_off() {
     std::fs::write(&path, format!("{whole}{{\"format\":2,\"id\":\"cu")).unwrap();
     let list = dlq(&world, "list --config CONFIG").await;
     says(&list, 0, "3 dead letters");
-    says(&list, 0, "cut off");
+    says(&list, 0, "only partly written");
     let mut host = world.host_with(&config).unwrap();
     let now = world.now(&table).await.unwrap();
     world.committed(now, &mut host).await.unwrap();
@@ -166,7 +166,7 @@ async fn a_file_that_was_moved_under_a_worker_is_begun_anew() {
         world.committed(now, &mut host).await.unwrap();
         assert_eq!(letters(&world), 1);
         let discard = dlq(&world, "discard --all --config CONFIG --yes").await;
-        says(&discard, 1, "a sink that runs appends to it");
+        says(&discard, 1, "is in use by a running sink");
     }
     stop(host).await;
 }

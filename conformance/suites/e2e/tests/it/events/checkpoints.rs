@@ -137,7 +137,7 @@ async fn a_sink_without_any_checkpoint_and_one_with_two_are_refused() {
     let ended = events.world.host_with(&config).unwrap();
     let ended = ended.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(2), "{}", ended.output);
-    let told = "checkpoint.store: is for sinks that keep no checkpoint";
+    let told = "checkpoint.store: is for sinks that store no checkpoint";
     assert!(ended.output.contains(told), "{}", ended.output);
 }
 

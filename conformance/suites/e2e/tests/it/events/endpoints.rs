@@ -150,7 +150,7 @@ async fn a_token_command_that_fails_for_a_while_does_not_stop_the_sink() {
     ));
     events.committed(&mut host).await;
     let output = stopped(host).await.output;
-    assert!(output.contains("cannot be read again"), "{output}");
+    assert!(output.contains("cannot be reloaded"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ async fn scenarios_of_an_author_run_and_results_are_written_for_other_programs()
 
     std::fs::write(kit.file("tea.txt"), own.replace("- teas", "-- teas")).unwrap();
     let ended = kit.run(&["--scenarios", &folder]).await;
-    ended.assert(2, &["tea, line 6", "is none of"]);
+    ended.assert(2, &["tea, line 6", "is not one of"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,7 +49,7 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
     let arguments = [&record[..], &[file.as_os_str()]].concat();
     let host = Host::start_with(&arguments, file.parent().unwrap()).unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
-    says(&ended, 0, &["2 rows of people", "other values"]);
+    says(&ended, 0, &["2 rows of people", "pseudonymized values"]);
     let recorded = std::fs::read_to_string(&file).unwrap();
     // Short values could be there by chance.
     for value in ["Lovelace", "Turing", "1815-12-10", "17001815", "18001912"] {

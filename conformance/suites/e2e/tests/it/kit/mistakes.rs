@@ -150,7 +150,7 @@ async fn one_mistake_is_not_told_under_other_names() {
     says(
         &ended,
         1,
-        &["accepts: ", "were left out", "\n1 of 1 test failed"],
+        &["accepts: ", "were skipped", "\n1 of 1 test failed"],
     );
     // Faults lead to conflicts, so this sink fails with them, too.
     let found = kit("gives-up-at-conflicts").findings(&[]).await;
@@ -161,7 +161,8 @@ async fn one_mistake_is_not_told_under_other_names() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_may_stop_at_a_row_that_its_target_cannot_hold_and_the_author_is_told() {
     let ended = kit("stops-at-null-keys").run(&["--only", "null-key"]).await;
-    let note = "note: null-key: the sink stops at a row and does not reject it: a key has no value";
+    let note =
+        "note: null-key: the sink fails on a row instead of rejecting it: a key has no value";
     says(&ended, 0, &[note]);
 }
 
@@ -217,6 +218,11 @@ async fn a_finding_is_small_and_can_be_repeated() {
     let config = format!(" --config {}", kit.file("kit.toml").display());
     again.assert(
         1,
-        &["checkpoint-last", "  again: mz-wasm-sink test", &config, id],
+        &[
+            "checkpoint-last",
+            "  to reproduce: mz-wasm-sink test",
+            &config,
+            id,
+        ],
     );
 }

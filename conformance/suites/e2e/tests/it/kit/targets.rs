@@ -30,10 +30,7 @@ async fn a_target_that_is_in_use_is_left_alone() {
     let change = change.json(&serde_json::json!({ "set": { "checkpoint": "of somebody" } }));
     assert!(change.send().await.unwrap().status().is_success());
     let ended = kit.run(&["--only", "snapshot"]).await;
-    ended.assert(
-        2,
-        &["the target is in use", "has written nothing", "{{run}}"],
-    );
+    ended.assert(2, &["the target is in use", "wrote nothing", "{{run}}"]);
     let after = server.contents("kit").unwrap();
     assert_eq!(after.version, stored.version + 1);
 
@@ -84,7 +81,7 @@ async fn a_server_that_would_be_the_real_one_is_told() {
     let grants = "http = [\"http://127.0.0.1:7070\", \"https://example.com\"]";
     let more = edited(KV, "http = [\"http://127.0.0.1:7070\"]", grants);
     let ended = Kit::new("kv-rust", &more).run(&[]).await;
-    ended.assert(2, &["test.emulate", "does not have https://example.com"]);
+    ended.assert(2, &["test.emulate", "does not cover https://example.com"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

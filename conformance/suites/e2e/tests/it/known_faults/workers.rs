@@ -124,7 +124,7 @@ async fn a_batch_that_the_target_refused_is_not_committed_by_a_clean_end() {
     host.terminate().unwrap();
     // The request to stop arrives before the response.
     let started = Instant::now();
-    while !host.output().contains("again to stop at once") {
+    while !host.output().contains("again to stop immediately") {
         assert!(started.elapsed() < SOON, "{}", host.output());
         tokio::time::sleep(Duration::from_millis(2)).await;
     }

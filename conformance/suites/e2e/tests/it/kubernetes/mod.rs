@@ -37,7 +37,7 @@ async fn bad_arguments_and_an_absent_api_server_are_reported() {
     for (arguments, code, expected) in [
         ("", 2, "--pod-name"),
         ("--pod-name a --shard 0/2", 2, "cannot be used with"),
-        ("--pod-name A/b", 2, "must be the name of a pod"),
+        ("--pod-name A/b", 2, "must be a valid pod name"),
         ("--pod-name a --lease-duration 1s", 2, "from 4s to 10min"),
         (
             "--pod-name a --lease-duration 4s",

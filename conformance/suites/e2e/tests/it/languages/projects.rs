@@ -223,7 +223,7 @@ async fn a_sink_in_any_language_is_built_by_its_script() {
     let project = new("my-sink", "wit").await;
     let empty = build(&project).await;
     assert_eq!(empty.code, Some(2), "{}", empty.output);
-    let says = "put the command here that compiles the sink";
+    let says = "add the command that compiles the sink";
     assert!(empty.output.contains(says), "{}", empty.output);
 
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
@@ -384,7 +384,7 @@ async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
         let ended = build(&project).await;
         assert_eq!(ended.code, Some(2), "{}", ended.output);
         let last = ended.output.lines().last().unwrap_or_default();
-        let expected = "error[build]: cargo could not build the sink: its output above says why";
+        let expected = "error[build]: cargo could not build the sink; see its output above";
         assert_eq!(last, expected, "{}", ended.output);
         assert!(ended.output.contains(says), "{}", ended.output);
     }
@@ -418,7 +418,7 @@ async fn what_cannot_become_a_project_or_a_component_is_told() {
     let used = folder.to_string_lossy();
     let cases: [(&[&str], &str); 5] = [
         (&["new", &used, "--lang", "rust"], "not empty"),
-        (&["new", "a b", "--lang", "rust"], "cannot be the name"),
+        (&["new", "a b", "--lang", "rust"], "\"a b\" is not a valid"),
         (&["new", "a", "--lang", "cobol"], "possible values: rust"),
         (&["build", &used], "mz-wasm-sink new"),
         (&["build", "missing-folder"], "missing-folder"),

@@ -54,7 +54,7 @@ async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() 
             Failure::new("XX000", "Evaluation error: division by zero"),
         )
         .unwrap();
-    logged(&mut host, "computed an error", 1).await;
+    logged(&mut host, "produced an error", 1).await;
     site.sql(&["DELETE FROM data.blue WHERE k = 5"]).await;
     site.control.cure(ORDERS).unwrap();
     logged(&mut host, "resynced", 5).await;

@@ -93,7 +93,7 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     let mut site = Site::new().await;
     let run = format!("run {}", site.webhook());
     let output = site.stop(site.start(&run)).await;
-    assert!(output.contains("starting afresh"), "{output}");
+    assert!(output.contains("starting from scratch"), "{output}");
     site.new_events();
     let checkpoint = site.file("checkpoint").display().to_string();
 

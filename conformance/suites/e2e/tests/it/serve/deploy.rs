@@ -218,7 +218,7 @@ async fn a_refused_upload_changes_nothing() {
         (
             "materialize.public.",
             "materialize.private.",
-            "not among the objects of the tenant",
+            "not among the tenant's objects",
         ),
         ("store = ", "shop = ", "shop"),
         (
@@ -250,7 +250,7 @@ async fn a_refused_upload_changes_nothing() {
             DEPLOY,
             "deploy v2.wasm -c s0.toml --name s1",
             1,
-            "the tenant may have 1 sink",
+            "the tenant is limited to 1 sink",
         ),
         (
             DEPLOY,
@@ -289,7 +289,7 @@ async fn the_advice_for_a_new_key_works() {
     let advice = ["error[rolled-back]", "`pause` the sink, deploy it again"];
     fixture.run(DEPLOY, deploy).await.assert(1, &advice);
     fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
-    fixture.run(DEPLOY, deploy).await.prints("not tried");
+    fixture.run(DEPLOY, deploy).await.prints("but not started");
     let words = ["resnapshot", "acme/s0", "--yes"].map(AsRef::as_ref);
     let operator = Host::start_with(&words, fixture.directory.path("").parent().unwrap());
     operator
@@ -317,7 +317,7 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
     // The host refuses the request, so nothing is sent there.
     fixture.change("http://127.0.0.1:", "http://127.0.0.2:");
     let broken = "deploy v2.wasm -c changed.toml --name s0";
-    let says = ["error[rolled-back]", "it was removed again", "denied"];
+    let says = ["error[rolled-back]", "so it was removed", "denied"];
     fixture.run(DEPLOY, broken).await.assert(1, &says);
     assert!(fixture.files().is_empty());
 

@@ -35,7 +35,7 @@ async fn files_and_links_of_a_tenant_do_not_keep_others_from_starting() {
         directory.caught_up(good, &mut host).await.unwrap();
     }
     says(&mut host, "tables are nested too deep").await;
-    says(&mut host, "the names around this value are too long").await;
+    says(&mut host, "the key path to this value is too long").await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
@@ -62,7 +62,7 @@ async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
     directory.write("serve.toml", "half a fi").unwrap();
     fs::remove_file(directory.path("tenants/acme.toml")).unwrap();
     says(&mut host, "sink=acme/s0").await;
-    says(&mut host, "because of what the operator grants now").await;
+    says(&mut host, "because of the operator's current grants").await;
     touching.abort();
     tokio::time::sleep(Duration::from_millis(500)).await;
     let frontier = || {
@@ -83,7 +83,7 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     directory.insert(0, 1).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     directory.write("sinks/acme/s0.toml", "half a fi").unwrap();
-    says(&mut host, "s0.toml:1: not valid TOML").await;
+    says(&mut host, "s0.toml:1: invalid TOML").await;
     let file = "tenants/acme.toml";
     let text = fs::read_to_string(directory.path(file)).unwrap();
     directory
@@ -92,7 +92,11 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     tokio::time::sleep(Duration::from_millis(800)).await;
     directory.insert(0, 2).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
-    assert!(!host.output().contains("grants now"), "{}", host.output());
+    assert!(
+        !host.output().contains("current grants"),
+        "{}",
+        host.output()
+    );
 
     // With a component that was cut, it goes on, too, and even if the operator grants more.
     let component = directory.path("sinks/acme/s1.wasm");
@@ -101,7 +105,7 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     fs::write(&component, "cut").unwrap();
     says(
         &mut host,
-        "the change cannot be used, so the sink continues unchanged",
+        "the change is invalid, so the sink continues unchanged",
     )
     .await;
     let more = text.replacen(
@@ -111,7 +115,7 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     );
     assert_ne!(more, text);
     directory.write(file, &more).unwrap();
-    says(&mut host, "with what the operator grants now").await;
+    says(&mut host, "with the operator's current grants").await;
     directory.insert(1, 2).await.unwrap();
     directory.caught_up(1, &mut host).await.unwrap();
 }

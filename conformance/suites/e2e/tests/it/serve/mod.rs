@@ -67,7 +67,7 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
 
     // A file with a mistake, and one that asks for more than the tenant has, change nothing.
     directory.write("sinks/acme/s0.toml", "half a fi").unwrap();
-    says(&mut host, "s0.toml:1: not valid TOML").await;
+    says(&mut host, "s0.toml:1: invalid TOML").await;
     directory
         .describe(0, "grants = { http = ['https://evil'] }")
         .unwrap();
@@ -89,7 +89,7 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
     directory.write("sinks/acme/s0.toml", &unreachable).unwrap();
     says(
         &mut host,
-        "the change has failed, so the sink runs as before it",
+        "the change failed, so the sink runs with its previous version",
     )
     .await;
     directory.insert(0, 33).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
     assert_eq!(
-        ended.output.matches("not valid TOML").count(),
+        ended.output.matches("invalid TOML").count(),
         1,
         "{}",
         ended.output
@@ -131,7 +131,7 @@ async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others()
     fs::remove_file(directory.path("tenants/other.toml")).unwrap();
     says(
         &mut host,
-        "the operator does not grant the tenant this sink",
+        "the operator has not granted this sink to the tenant",
     )
     .await;
     let frontiers = || -> Vec<_> {
@@ -158,7 +158,7 @@ async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
     let directory = Directory::new(3).await.unwrap();
     directory.add_tenant("acme", "sessions = 4").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "waits for connections to Materialize").await;
+    says(&mut host, "waiting for connections to Materialize").await;
     for sink in 3..6 {
         directory.insert(sink, 1).await.unwrap();
         directory.caught_up(sink, &mut host).await.unwrap();
@@ -169,7 +169,7 @@ async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
     let last = (0..3).find(|sink| !first.contains(sink)).unwrap();
     // One that is switched off makes room.
     directory.describe(first[0], "enabled = false").unwrap();
-    says(&mut host, "switched off").await;
+    says(&mut host, "disabled").await;
     directory.insert(last, 1).await.unwrap();
     directory.caught_up(last, &mut host).await.unwrap();
 }
@@ -180,7 +180,7 @@ async fn a_tenant_keeps_to_its_rate_and_others_need_not() {
     let slow = "http_rate.sent_per_second = '1B'";
     directory.add_tenant("acme", slow).unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "`http_rate.sent_per_second` lets less through").await;
+    says(&mut host, "larger than `http_rate.sent_per_second` allows").await;
     directory.insert(1, 1).await.unwrap();
     directory.caught_up(1, &mut host).await.unwrap();
     directory.add_tenant("acme", "").unwrap();
@@ -194,7 +194,7 @@ async fn sinks_wait_for_a_place_in_the_process() {
     let directory = Directory::new(1).await.unwrap();
     directory.write("serve.toml", "sinks = 1").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "waits until another sink ends").await;
+    says(&mut host, "waiting for another sink to stop").await;
     for sink in 0..2 {
         directory.insert(sink, 1).await.unwrap();
     }
@@ -252,7 +252,7 @@ async fn a_sink_that_lost_its_object_is_failed_and_resnapshot_applies_a_rolled_b
             .write(file, &e2e::edited(&text, from, to))
             .unwrap();
     }
-    says(&mut host, "the sink runs as before it").await;
+    says(&mut host, "the sink runs with its previous version").await;
     let requested = command(&directory, "resnapshot acme/s0 --yes").await;
     let (_, table, store) = &directory.sinks[0];
     let started = Instant::now();

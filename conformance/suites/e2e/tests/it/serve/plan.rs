@@ -101,14 +101,14 @@ async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
     )
     .unwrap();
     let outdated = run(&[&"apply", &plan], folder).await;
-    outdated.assert(2, &["other/s0.toml has changed since the plan was made"]);
+    outdated.assert(2, &["other/s0.toml has changed since the plan was created"]);
     assert!(live.join("sinks/acme/s1.toml").exists());
 
     assert_eq!(planning().await.code, Some(0));
     run(&[&"apply", &plan], folder).await.assert_clean();
     assert!(!live.join("sinks/acme/s1.toml").exists());
     let again = run(&[&"apply", &plan], folder).await;
-    again.assert(2, &["has changed since the plan was made"]);
+    again.assert(2, &["has changed since the plan was created"]);
     says(&mut host, "removed").await;
     for sink in [0, 2, 3] {
         directory.insert(sink, 2).await.unwrap();
