@@ -31,8 +31,13 @@ pub trait Clock {
 
     /// Waits. This is for short pauses in the middle of a batch, for example when the target wants
     /// fewer requests. For longer ones, return [`Error::Retryable`](crate::Error::Retryable). The
-    /// time counts for the limits of the call.
-    fn sleep_ms(&self, milliseconds: u32);
+    /// time counts for the limits of the call. The default blocks for this much real time.
+    fn sleep_ms(&self, milliseconds: u32) {
+        #[cfg(target_arch = "wasm32")]
+        crate::Imports.sleep_ms(milliseconds);
+        #[cfg(not(target_arch = "wasm32"))]
+        std::thread::sleep(std::time::Duration::from_millis(milliseconds.into()));
+    }
 }
 
 /// Random bytes, suitable for cryptographic keys.

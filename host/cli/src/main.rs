@@ -2,11 +2,15 @@
 //!
 //! This crate only connects the libraries with arguments, configuration, telemetry, signals and
 //! exit codes. Code that tests call belongs in the libraries.
+//!
+//! `host/server` builds the same source with `server_only`, which leaves out Kubernetes and the
+//! commands for sink authors.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod allocator;
 mod commands;
+mod diagnostic;
 mod format;
 mod help;
 mod output;
@@ -36,6 +40,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Sync a view between simulated servers, kill the worker, and verify the result.
+    #[cfg(not(server_only))]
     Demo(commands::demo::Arguments),
     /// Write a configuration for a built-in sink, show the privileges it needs, and check it.
     ///
@@ -96,13 +101,16 @@ enum Command {
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
     Dlq(commands::dlq::Arguments),
     /// Create a new sink project: source, test, configuration and SDK.
+    #[cfg(not(server_only))]
     New(commands::new::Arguments),
     /// Build a sink project into a component, using its language's toolchain.
+    #[cfg(not(server_only))]
     Build(commands::build::Arguments),
     /// Test a sink: run scenarios with faults injected at each of its calls, and verify the target.
     ///
     /// No servers are needed if the target is an emulator. The exit code is 0 if the sink honors
     /// its contract, and 1 if it does not.
+    #[cfg(not(server_only))]
     Test(commands::test::Arguments),
     /// Run a sink against a simulated Materialize with an interactive SQL prompt.
     ///
@@ -110,9 +118,11 @@ enum Command {
     /// view names, and removes its data on exit if the sink supports that. `--target` or
     /// `test.emulate` replaces HTTP servers with an emulator; PostgreSQL connections are always
     /// real.
+    #[cfg(not(server_only))]
     Dev(commands::dev::Arguments),
     /// Record an object's changes to a file that `test` can replay. Values are replaced with
     /// pseudonyms of the same format.
+    #[cfg(not(server_only))]
     Record(commands::record::Arguments),
     /// Print a configuration file with every setting, its default and its meaning.
     ExampleConfig(commands::example_config::Arguments),
@@ -167,11 +177,17 @@ fn main() -> ExitCode {
         Command::Checkpoint(arguments) => commands::operate::checkpoint(&arguments),
         Command::Retire(arguments) => commands::operate::retire(&arguments),
         Command::Dlq(arguments) => commands::dlq::run(arguments),
+        #[cfg(not(server_only))]
         Command::New(arguments) => commands::new::run(&arguments),
+        #[cfg(not(server_only))]
         Command::Build(arguments) => commands::build::run(&arguments),
+        #[cfg(not(server_only))]
         Command::Dev(arguments) => commands::dev::run(&arguments),
+        #[cfg(not(server_only))]
         Command::Record(arguments) => commands::record::run(&arguments),
+        #[cfg(not(server_only))]
         Command::Test(arguments) => commands::test::run(&arguments),
+        #[cfg(not(server_only))]
         Command::Demo(arguments) => commands::demo::run(&arguments),
         Command::Init(arguments) => commands::init::run(&arguments),
         Command::ExampleConfig(arguments) => commands::example_config::run(&arguments),
@@ -186,9 +202,11 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             report(&error, format);
-            if format == LogFormat::Text && commands::endpoints::is_used(&matches) {
-                // Without a reader only the exit code is left.
-                drop(output::tell(commands::endpoints::NOTE));
+            if format == LogFormat::Text {
+                for note in commands::endpoints::notes(&matches, &error) {
+                    // Without a reader only the exit code is left.
+                    drop(output::tell(&format!("  note: {note}")));
+                }
             }
             error.exit_code()
         }
@@ -199,8 +217,7 @@ fn main() -> ExitCode {
 fn report(error: &Failure, format: LogFormat) {
     let (code, text) = (error.code(), error.text());
     match format {
-        // Without a reader only the exit code is left.
-        LogFormat::Text => drop(output::tell(&format!("error[{code}]: {text}"))),
+        LogFormat::Text => output::error(error),
         LogFormat::Json => tracing::error!(code = %code, "{}", output::one_line(text)),
     }
 }

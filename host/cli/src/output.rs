@@ -54,6 +54,14 @@ pub fn tell(line: &str) -> io::Result<()> {
     above_live_line(|| io::stderr().lock().write_all(line.as_bytes()))
 }
 
+/// Writes an error to standard error. If that is closed, there is no other place to report it.
+pub fn error(error: &Failure) {
+    let lines = crate::diagnostic::lines(error.code(), error.text());
+    drop(above_live_line(|| {
+        writeln!(io::stderr().lock(), "{}", lines.join("\n"))
+    }));
+}
+
 /// Where log lines go: standard error. A reader that has gone stops the log, not the program.
 pub struct Log {
     /// Whether the lines are JSON.

@@ -104,6 +104,7 @@ impl std::fmt::Debug for Materialize {
 pub enum WriteFailure {
     /// Stop.
     #[default]
+    #[serde(rename = "stop", alias = "stall")]
     Stall,
     /// Record the batch as dead letters, and continue with the next one.
     Skip,
@@ -187,6 +188,7 @@ pub struct Retry {
     #[schemars(with = "String")]
     pub reset_after: Duration,
     /// What to do when all retries of a write have failed.
+    #[schemars(schema_with = "crate::json_schema::variants::<WriteFailure>")]
     pub on_failure: WriteFailure,
 }
 

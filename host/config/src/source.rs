@@ -79,6 +79,7 @@ pub struct SourceView {
 pub enum HistoryLoss {
     /// Stop.
     #[default]
+    #[serde(rename = "stop", alias = "stall")]
     Stall,
     /// Take a new snapshot of the object.
     Resnapshot,
@@ -88,12 +89,13 @@ pub enum HistoryLoss {
 
 /// What to do when the history since the last commit is gone.
 // `HistoryLoss` is exhaustive and released, so it cannot gain a variant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum HistoryLossSetting {
     /// Send only the difference from what was delivered.
     Resync,
     /// Stop.
+    #[serde(rename = "stop", alias = "stall")]
     Stall,
     /// Take a new snapshot of the object.
     Resnapshot,
@@ -109,6 +111,7 @@ pub enum KeyViolation {
     #[default]
     Reject,
     /// Stop.
+    #[serde(rename = "stop", alias = "stall")]
     Stall,
 }
 
@@ -146,10 +149,12 @@ pub(crate) struct SourceSection {
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
     /// What to do when the history since the last commit is lost.
+    #[schemars(schema_with = "variants::<HistoryLossSetting>")]
     on_history_loss: Option<HistoryLossSetting>,
     /// How to treat a key that Materialize has not proved unique.
     #[schemars(schema_with = "variants::<KeyCheck>")]
     key_check: KeyCheck,
+    #[schemars(schema_with = "variants::<KeyViolation>")]
     on_key_violation: KeyViolation,
     /// What to do when a view produces an error.
     #[schemars(schema_with = "variants::<OnViewError>")]
@@ -240,6 +245,25 @@ mod tests {
         );
         let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
         config.source_policy(guarantee)
+    }
+
+    #[test]
+    fn stop_and_stall_mean_the_same() {
+        let [stop, stall] = ["stop", "stall"].map(|word| {
+            let text = format!(
+                "sink_id = 's'\nmaterialize.url = 'postgres://h'\nretry.on_failure = '{word}'\n\
+                 [source]\nobject = 't'\non_history_loss = '{word}'\non_view_error = '{word}'\n\
+                 on_key_violation = '{word}'"
+            );
+            let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
+            assert_eq!(config.source.on_key_violation, KeyViolation::Stall);
+            (
+                config.source_policy(Guarantee::AtLeastOnce),
+                config.source,
+                config.retry,
+            )
+        });
+        assert_eq!(stop, stall);
     }
 
     #[test]

@@ -21,3 +21,5 @@ pub use error::connection as not_connected;
 pub use messages::TooLong;
 pub use options::{ConnectOptions, ConnectSource, Names};
 pub use refusal::OptionsError;
+#[doc(hidden)]
+pub use refusal::Problem;

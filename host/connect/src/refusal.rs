@@ -9,9 +9,18 @@ pub struct OptionsError {
     pub(crate) problem: Problem,
 }
 
+impl OptionsError {
+    /// Internal: the cause, for the error type of `mz-sink-source`.
+    #[doc(hidden)]
+    pub fn into_problem(self) -> Problem {
+        self.problem
+    }
+}
+
 /// What is wrong with a URL. Never holds any part of it but a host or a file name.
+#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub enum Problem {
     /// Not a valid PostgreSQL URL.
     #[error(
         "is not a URL of the form postgres://user@host:port/database?sslmode=verify-full (write / ? # @ and other special characters of a password or a name as %XX, or set {password} instead)"

@@ -1,4 +1,20 @@
-//! Released paths of items that now live in other crates.
+//! Released items that have moved to other crates, or that the host no longer uses.
+
+use std::time::Duration;
+
+use crate::catalog::{Frontiers, Object};
+use crate::types::Frontier;
+
+impl Object {
+    /// Whether the history before `committed` may be gone after a stop of `needed`, given the
+    /// object's current frontiers.
+    pub fn is_margin_low(&self, found: Frontiers, committed: Frontier, needed: Duration) -> bool {
+        let as_of = i128::from(committed) - 1;
+        let (read, write) = (i128::from(found.read), i128::from(found.write));
+        let oldest = read.min(write - self.retention.as_millis() as i128);
+        as_of < read || as_of - oldest < needed.as_millis() as i128
+    }
+}
 
 /// Former names of the items of [`mz_sink_health`].
 pub mod health {

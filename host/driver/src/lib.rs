@@ -15,6 +15,7 @@ mod batch;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
+mod compat;
 mod cursor;
 mod dead_letter;
 mod disk;
@@ -41,6 +42,8 @@ pub use batch::BatchReader;
 pub use checkpoint::{Checkpointed, Keeper};
 pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;
+#[allow(deprecated, reason = "released API")]
+pub use compat::{check_spill_folder, sink_error};
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;

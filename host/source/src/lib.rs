@@ -25,7 +25,9 @@
 //! `mz-sink-connect` makes the connection. This crate must not contain SQL or decide what an error means: `mz-sink-core` does both.
 
 mod block;
+mod compat;
 mod session;
 
 pub use block::{Row, RowBlock};
+pub use compat::{ConnectOptions, OptionsError};
 pub use session::Session;

@@ -21,6 +21,29 @@ impl Ended {
         self.output
     }
 
+    /// The final error with its indented lines; empty if there is none.
+    #[must_use]
+    pub fn error(&self) -> &str {
+        let output = &self.output;
+        let mut starts = output.rmatch_indices("error").map(|(at, _)| at);
+        let start = starts.find(|&at| at == 0 || output[..at].ends_with('\n'));
+        output[start.unwrap_or(output.len())..].trim_end()
+    }
+
+    /// Whether the output contains the text, even where the layout of an error has replaced a
+    /// separator in it with a line break.
+    #[must_use]
+    pub fn says(&self, text: &str) -> bool {
+        let joined = |text: &str| {
+            let separators = ["\n  help: ", "\n  ", "; ", ". ", ": "];
+            let text = text.to_lowercase();
+            separators
+                .iter()
+                .fold(text, |text, it| text.replace(it, "\n"))
+        };
+        self.output.contains(text) || joined(self.error()).contains(&joined(text))
+    }
+
     /// Checks the exit code, that the output contains all these texts, and that it contains no
     /// secret.
     ///
@@ -31,7 +54,7 @@ impl Ended {
         let output = &self.output;
         assert_eq!(self.code, Some(code), "{output}");
         for text in says {
-            assert!(output.contains(text), "{text:?} is not in:\n{output}");
+            assert!(self.says(text), "{text:?} is not in:\n{output}");
         }
         for secret in [API_KEY, CANARY] {
             assert!(!output.contains(secret), "a secret is shown:\n{output}");
@@ -39,10 +62,12 @@ impl Ended {
         assert!(!output.contains("panicked"), "{output}");
         let errors = output.lines().filter(|line| line.starts_with("error"));
         assert_eq!(errors.count(), 1, "{output}");
-        // Whatever a server or a component reports, the error must be a single line, and the last
-        // one.
-        let last = output.lines().last().unwrap_or_default();
-        assert!(last.starts_with("error"), "{output}");
+        // Whatever a server or a component reports, the error comes last: a summary, and at most
+        // one line each of detail and help before the notes.
+        let more: Vec<_> = self.error().lines().skip(1).collect();
+        assert!(more.iter().all(|line| line.starts_with("  ")), "{output}");
+        let notes = more.iter().filter(|line| line.starts_with("  note: "));
+        assert!(more.len() - notes.count() <= 2, "{output}");
         let controls = |c: char| c.is_control() && c != '\n';
         assert!(!output.contains(controls), "{output:?}");
     }

@@ -134,7 +134,7 @@ impl Arena {
         let code = expected.code.as_ref();
         let code = code.map(|code| format!("error[{code}]"));
         for text in code.iter().chain(&expected.says) {
-            ensure!(output.contains(text), "{text:?} is not in:\n{output}");
+            ensure!(watched.ended.says(text), "{text:?} is not in:\n{output}");
         }
         self.check_target().await?;
         self.check_secret(&folder, &case.name)?;

@@ -12,18 +12,47 @@ use crate::config::ComponentPlace;
 /// Stands for the configuration file in messages.
 const ORIGIN: &str = "(command line)";
 
-/// Follows an error, whose advice is written for a sink with a file.
-pub const NOTE: &str = "\
-note: with --from, passwords come from the URLs, or from MATERIALIZE_PASSWORD and the sink's variable, such as PGPASSWORD.
-      Give other commands the same sink, --from, --key and --to. To change a setting, give them to `init`, and edit its file.";
-
-/// Whether the command ran with a configuration derived from `--from` and `--to`.
-pub fn is_used(matches: &clap::ArgMatches) -> bool {
+/// Explains how to follow an error's advice, which is written for a sink with a file, under `--from`.
+pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
     match matches.subcommand() {
-        Some(("init", _)) => false,
-        Some((_, inner)) => is_used(inner),
-        None => matches.ids().any(|id| id == "to"),
+        Some(("init", _)) => Vec::new(),
+        Some((_, inner)) => notes(inner, error),
+        None if matches.ids().any(|id| id == "to") => notes_for(error.text()),
+        None => Vec::new(),
     }
+}
+
+fn notes_for(message: &str) -> Vec<String> {
+    const SECTIONS: &str =
+        "buffer checkpoint commit dead_letter grants ledger limits retry sink source";
+    if message.contains("password_secret") {
+        let variable = if message.contains("postgres.") {
+            "PGPASSWORD"
+        } else {
+            "REDISCLI_AUTH"
+        };
+        return vec![format!(
+            "with --from, put the password in --to or in {variable}"
+        )];
+    }
+    let mut notes = Vec::new();
+    if message.contains("`mz-wasm-sink ") || message.contains("`resnapshot") {
+        notes.push("give that command the same sink, --from, --key and --to".into());
+    }
+    let is_setting = |word: &str| {
+        let (section, name) = word.split_once('.').unwrap_or_default();
+        // `--key` stands for this one.
+        word != "source.key" && !name.is_empty() && SECTIONS.split(' ').any(|it| it == section)
+    };
+    let mut words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
+    if message.contains(" = \"") || words.any(is_setting) {
+        notes.push(
+            "to change a setting, give the same arguments to `init` and edit its file".into(),
+        );
+    } else if message.contains("source.key") {
+        notes.push("with --from, set source.key with --key".into());
+    }
+    notes
 }
 
 /// The source and the target.
@@ -95,4 +124,37 @@ pub fn summary(scaffold: &Scaffold) -> [String; 4] {
         format!("key      {}", scaffold.key.join(", ")),
         format!("grant    {}", scaffold.preset.grant),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::notes_for;
+
+    #[test]
+    fn a_note_appears_only_where_it_helps() {
+        for (message, expected) in [
+            ("Materialize is unreachable; start the sink again", &[][..]),
+            ("--to is not a URL; percent-encode the password", &[]),
+            (
+                "login failed; set postgres.main.password_secret",
+                &["PGPASSWORD"],
+            ),
+            (
+                "Redis refused the login; set password_secret",
+                &["REDISCLI_AUTH"],
+            ),
+            ("no key; set source.key", &["--key"]),
+            ("too large; raise buffer.spill", &["`init`"]),
+            (
+                "run `mz-wasm-sink resnapshot`, or set on_x = \"y\"",
+                &["same sink", "`init`"],
+            ),
+        ] {
+            let notes = notes_for(message);
+            assert_eq!(notes.len(), expected.len(), "{message}: {notes:?}");
+            for (note, expected) in notes.iter().zip(expected) {
+                assert!(note.contains(expected), "{message}: {note}");
+            }
+        }
+    }
 }

@@ -1,22 +1,28 @@
 //! One module for each command.
 
 pub mod apply;
+#[cfg(not(server_only))]
 pub mod build;
 pub mod check;
 mod chosen;
 mod component;
 mod confirm;
+#[cfg(not(server_only))]
 pub mod demo;
+#[cfg(not(server_only))]
 pub mod dev;
 pub mod dlq;
+#[cfg(not(server_only))]
 mod emulated;
 pub mod endpoints;
 pub mod example_config;
 pub mod init;
 pub mod inspect;
+#[cfg(not(server_only))]
 pub mod new;
 pub mod operate;
 pub mod plan;
+#[cfg(not(server_only))]
 pub mod record;
 pub mod remote;
 pub mod run;
@@ -25,5 +31,6 @@ pub mod serve;
 mod settings;
 pub mod shell;
 pub mod tail;
+#[cfg(not(server_only))]
 pub mod test;
 pub mod verify;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use mz_sink_admin::RecentLog;
-use mz_sink_kubernetes::{DRAIN_WITHIN, LEASE_DURATION, PodOptions};
 use mz_sink_runtime::{Failure, machine};
 use mz_sink_supervisor::{
     DirectorySource, Launch, STOP_WITHIN, Shard, SupervisorOptions, supervise,
@@ -88,15 +87,7 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
     let mut hangup = hangup.map_err(|error| Failure::failed("signals", error))?;
     let config_dir = match &arguments.config_dir {
         Some(config_dir) if !arguments.kubernetes => config_dir,
-        config_dir => {
-            let pod = PodOptions {
-                name: arguments.pod_name.clone().unwrap_or_default(),
-                config_dir: config_dir.clone(),
-                lease_duration: arguments.lease_duration.unwrap_or(LEASE_DURATION),
-            };
-            let shutdown = signals::watch(DRAIN_WITHIN + STOP_WITHIN)?;
-            return mz_sink_kubernetes::serve(pod, options, shutdown).await;
-        }
+        _ => return serve_pod(arguments, options).await,
     };
     let shutdown = signals::watch(STOP_WITHIN)?;
     let directory = std::path::absolute(config_dir).ok();
@@ -110,4 +101,23 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
         }
     });
     supervise(source, options, shutdown).await
+}
+
+#[cfg(not(server_only))]
+async fn serve_pod(arguments: &Arguments, options: SupervisorOptions) -> Result<(), Failure> {
+    use mz_sink_kubernetes::{DRAIN_WITHIN, LEASE_DURATION, PodOptions};
+
+    let pod = PodOptions {
+        name: arguments.pod_name.clone().unwrap_or_default(),
+        config_dir: arguments.config_dir.clone(),
+        lease_duration: arguments.lease_duration.unwrap_or(LEASE_DURATION),
+    };
+    let shutdown = signals::watch(DRAIN_WITHIN + STOP_WITHIN)?;
+    mz_sink_kubernetes::serve(pod, options, shutdown).await
+}
+
+#[cfg(server_only)]
+async fn serve_pod(_: &Arguments, _: SupervisorOptions) -> Result<(), Failure> {
+    let message = "mz-wasm-sink-server has no Kubernetes support; use mz-wasm-sink";
+    Err(Failure::usage("arguments", message))
 }

@@ -28,7 +28,7 @@ fn retries(count: u32) -> String {
 impl std::fmt::Display for FailedCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Failure { code, message, .. } = &self.failure;
-        write!(f, "{}: {message} ({code})", self.call)
+        write!(f, "{} ({code}): {message}", self.call)
     }
 }
 
@@ -154,7 +154,7 @@ pub enum SessionError {
     /// Several rows have one key, and the operator wants to decide.
     #[error(
         "{object} has several rows with the same key at {time}, and on_key_violation is \
-         \"stall\"; make the key unique or choose different columns in source.key, and run \
+         \"stop\"; make the key unique or choose different columns in source.key, and run \
          `mz-wasm-sink resnapshot`"
     )]
     KeyViolation {

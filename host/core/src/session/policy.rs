@@ -31,6 +31,7 @@ pub enum KeyCheck {
 pub enum OnViewError {
     /// Stop.
     #[default]
+    #[serde(rename = "stop", alias = "stall")]
     Stall,
     /// Wait until the view is healthy, and read it again.
     Wait,

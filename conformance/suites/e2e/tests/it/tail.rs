@@ -259,7 +259,8 @@ async fn what_cannot_be_shown_is_told_with_the_next_step() {
         let (code, said) = tail.end(None);
         assert_eq!(code, Some(1), "{arguments:?}: {said}");
         assert!(said.contains(text), "{arguments:?}: {said}");
-        assert_eq!(said.lines().count(), 1, "{said}");
+        let unindented = said.lines().filter(|line| !line.starts_with("  "));
+        assert_eq!(unindented.count(), 1, "{said}");
     }
     let mut tail = Tail::start(&world, &[t]);
     tail.next().unwrap();

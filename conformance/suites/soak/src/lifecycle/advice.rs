@@ -57,8 +57,8 @@ impl Report {
     pub fn advice(&self) -> Option<Advice> {
         let text = &self.text;
         if let Some(at) = text.find("run ALTER ").or(text.find("run COMMENT ")) {
-            // The statement ends with its sentence, or before the sink's own error code.
-            let (rest, _) = text[at + "run ".len()..].rsplit_once(" (")?;
+            // The statement ends with its sentence.
+            let rest = &text[at + "run ".len()..];
             return Some(Advice::Execute(rest.split(". ").next()?.to_owned()));
         }
         if text.contains("= \"replace\"") {

@@ -153,7 +153,10 @@ impl<T: Target> Scenario<T> {
         let ended = sink.spawn(&self.target, command)?.end(self.options.timeout);
         let ended = ended.await.with_context(|| format!("`{command}` hangs"))?;
         let (id, code) = (&sink.label, ended.code);
-        let last = ended.output.lines().last().unwrap_or_default();
+        let last = match ended.error() {
+            "" => ended.output.lines().last().unwrap_or_default(),
+            error => error,
+        };
         self.trace(format_args!("{id}: `{command}` -> {code:?}: {last}"));
         Ok(ended)
     }

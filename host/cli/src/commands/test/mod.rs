@@ -99,8 +99,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     watch(&arguments.sink, || {
         if let Err(error) = once(arguments) {
-            // Without a reader, the next result is lost, too.
-            let _ = output::tell(&format!("error[{}]: {}", error.code(), error.text()));
+            output::error(&error);
         }
         let _ = output::tell("waiting for changes to the project; press Ctrl-C to exit");
     })

@@ -80,9 +80,8 @@ async fn fetch_may_do_exactly_what_http_may() {
     );
     let host = kv.host_with(&format!("{config}{sink}")).unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
-    let told = ended.output.lines().find(|line| line.starts_with("error["));
-    let told = told.unwrap_or(&ended.output);
-    assert!(told.contains(&Value::Array(expected).to_string()), "{told}");
+    let expected = Value::Array(expected).to_string();
+    assert!(ended.error().contains(&expected), "{}", ended.output);
 }
 
 /// A request as an inline table of TOML.

@@ -54,7 +54,7 @@ async fn failures_are_permanent(kv: &Kv, settings: &str) {
     for (trouble, code) in [("status", "-404"), ("denied", "http-denied")] {
         let ended = run(kv, &format!("trouble = \"{trouble}\"\n{settings}")).await;
         ended.assert(1, &[code]);
-        let error = ended.output.lines().last().unwrap();
+        let error = ended.error();
         assert!(!error.contains("canary-row"), "{error}");
         assert!(!ended.output.contains("trying again"), "{}", ended.output);
     }

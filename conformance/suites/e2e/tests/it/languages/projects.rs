@@ -383,8 +383,8 @@ async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
         std::fs::write(&source, edited(&good, from, to)).unwrap();
         let ended = build(&project).await;
         assert_eq!(ended.code, Some(2), "{}", ended.output);
-        let last = ended.output.lines().last().unwrap_or_default();
-        let expected = "error[build]: cargo could not build the sink; see its output above";
+        let last = ended.error();
+        let expected = "error[build]: cargo could not build the sink\n  help: see its output above";
         assert_eq!(last, expected, "{}", ended.output);
         assert!(ended.output.contains(says), "{}", ended.output);
     }

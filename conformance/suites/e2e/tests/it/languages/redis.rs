@@ -34,7 +34,7 @@ async fn each_sdk_sends_commands_and_reports_errors() {
             std::fs::write(&file, config).unwrap();
             let host = Host::start_component(&component, &file).unwrap();
             let ended = host.end(PATIENCE).await.unwrap();
-            let error = ended.output.lines().last().unwrap_or_default();
+            let error = ended.error();
             for text in says {
                 assert!(error.contains(text), "{language}: {}", ended.output);
             }

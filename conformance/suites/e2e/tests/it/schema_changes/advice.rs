@@ -172,9 +172,13 @@ async fn play(kind: Kind, actions: &[Action]) {
             Start => host = Some(sink.running().await),
             Stops(code, advice) => {
                 let worker = host.take().unwrap_or_else(|| sink.spawn("run"));
-                let output = worker.end(PATIENCE).await.unwrap().output;
-                output.lines().last().unwrap().clone_into(&mut error);
-                assert!(error.contains(code) && error.contains(advice), "{output}");
+                let ended = worker.end(PATIENCE).await.unwrap();
+                ended.error().clone_into(&mut error);
+                assert!(
+                    error.contains(code) && error.contains(advice),
+                    "{}",
+                    ended.output
+                );
                 if code == "settings-changed" {
                     let Ended { code, output } = sink.command("check").await;
                     assert!(code == Some(1) && output.contains(advice), "{output}");
@@ -188,9 +192,7 @@ async fn play(kind: Kind, actions: &[Action]) {
                     .assert_clean();
             }
             AdvisedSql(word) => {
-                let (sql, _code) = error[error.find(word).unwrap()..]
-                    .rsplit_once(" (")
-                    .unwrap();
+                let sql = &error[error.find(word).unwrap()..];
                 as_superuser(&sink, sql.split(". ").next().unwrap()).await;
             }
         }
