@@ -1,4 +1,6 @@
-//! The checkpoint: one opaque text in the target. Only the host reads its content.
+//! The checkpoint: one string in the target, which a sink stores unchanged and compares as a whole.
+//! A sink that follows schema changes may read its `views` member, as `wit/README.md` describes.
+//! The other members are internal to the host.
 //!
 //! Canonical JSON (RFC 8785), so that equal checkpoints are equal texts. All formats are pinned by
 //! `conformance/fixtures/vectors/checkpoint.json`.
