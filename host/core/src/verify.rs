@@ -10,6 +10,7 @@
 //!   pages of the target ────────────────────> Form ──────┘
 //! ```
 
+mod expiry;
 mod form;
 mod normalize;
 mod page;
@@ -19,6 +20,8 @@ mod tests;
 
 use std::collections::{HashMap, HashSet};
 
+#[doc(hidden)]
+pub use expiry::Expiry;
 pub use form::{Form, PageError, Row, count};
 #[doc(hidden)]
 pub use rejections::Rejections;
@@ -49,6 +52,8 @@ struct Known {
     least: u64,
     most: u64,
     is_unclear: bool,
+    /// Whether the target may have dropped its row by the end of the pass.
+    is_expired: bool,
     /// Rows of the target.
     found: u64,
     /// The values of one that the view never had.
@@ -159,6 +164,21 @@ impl Comparison {
         }
     }
 
+    /// Allows the target to lack a key, because its row may have expired.
+    #[doc(hidden)]
+    pub fn expire(&mut self, key: Vec<u8>) {
+        self.keys.entry(key).or_default().is_expired = true;
+    }
+
+    /// The number of rows that are missing and may have expired. They are in none of the [`Counts`].
+    #[doc(hidden)]
+    pub fn expired(&self) -> u64 {
+        let expired = self.keys.values().filter(|known| known.is_expired);
+        expired
+            .map(|known| known.least.saturating_sub(known.found))
+            .sum()
+    }
+
     /// The result, with the first `most` differences. No difference of a key in `rejected` counts.
     pub fn finish(self, rejected: &HashSet<Vec<u8>>, most: usize) -> (Counts, Vec<Difference>) {
         self.tally(|key, _| rejected.contains(key), most)
@@ -177,7 +197,8 @@ impl Comparison {
     ) -> (Counts, Vec<Difference>) {
         let (mut counts, mut differences) = (Counts::default(), Vec::new());
         for (key, known) in self.keys {
-            let missing = known.least.saturating_sub(known.found);
+            let least = if known.is_expired { 0 } else { known.least };
+            let missing = least.saturating_sub(known.found);
             let extra = known.found.saturating_sub(known.most);
             let is_different = known.wrong.is_some() && extra == 0;
             if missing + extra == 0 && !is_different {

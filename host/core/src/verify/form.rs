@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
+use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
 use super::page::PageRow;
 use crate::chunk::{Chunk, ColumnData, Value};
@@ -49,6 +50,7 @@ pub struct Form {
     left_out: Vec<String>,
     /// By the name of the column.
     normalizations: BTreeMap<String, Vec<Normalization>>,
+    expiry: Option<Expiry>,
 }
 
 impl Form {
@@ -57,7 +59,7 @@ impl Form {
     /// # Errors
     /// [`PageError`] when these are no rows of the view.
     pub fn new(view: &View, envelope: Envelope, page: &str) -> Result<Self, PageError> {
-        let rows = rows(page)?;
+        let (expiry, rows) = elements(page)?;
         let is_there =
             |name: &str| rows.is_empty() || rows.iter().any(|row| row.get(name, 0).is_some());
         let has_key = envelope == Envelope::Upsert;
@@ -84,6 +86,7 @@ impl Form {
         }
         Ok(Self {
             normalizations,
+            expiry: expiry.and_then(|json| Expiry::parse(view, json)),
             key: if has_key { key.len() } else { columns.len() },
             has_key,
             columns,
@@ -94,6 +97,12 @@ impl Form {
     /// Columns that are not compared.
     pub fn left_out(&self) -> &[String] {
         &self.left_out
+    }
+
+    /// When the target's rows expire, if they do.
+    #[doc(hidden)]
+    pub fn expiry(&self) -> Option<&Expiry> {
+        self.expiry.as_ref()
     }
 
     /// Whether rows are told apart by a key.
@@ -140,7 +149,7 @@ impl Form {
             });
             scratch.clone()
         };
-        Ok(rows(page)?.into_iter().map(of_json).collect())
+        Ok(elements(page)?.1.into_iter().map(of_json).collect())
     }
 
     /// The key of a row of which the texts are known by column; `None` if some are not.
@@ -253,12 +262,19 @@ impl Form {
 /// # Errors
 /// [`PageError::NoRows`].
 pub fn count(page: &str) -> Result<u64, PageError> {
+    if page.contains(EXPIRY) {
+        return Ok(elements(page)?.1.len() as u64);
+    }
     let rows: Result<Vec<serde::de::IgnoredAny>, _> = serde_json::from_str(page);
     Ok(rows.map_err(|_| PageError::NoRows)?.len() as u64)
 }
 
-fn rows(page: &str) -> Result<Vec<PageRow<'_>>, PageError> {
-    serde_json::from_str(page).map_err(|_| PageError::NoRows)
+/// The expiry declaration of a page, and its rows.
+fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
+    let mut rows: Vec<PageRow<'_>> = serde_json::from_str(page).map_err(|_| PageError::NoRows)?;
+    let expiry = rows.first().and_then(PageRow::expiry);
+    rows.drain(..usize::from(expiry.is_some()));
+    Ok((expiry, rows))
 }
 
 /// Writes a value of a page in Materialize's own text form. What is not of the type stays as it is,

@@ -6,6 +6,8 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::expiry::EXPIRY;
+
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
@@ -13,6 +15,12 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 pub(super) struct PageRow<'a>(Vec<(Name<'a>, &'a RawValue)>);
 
 impl<'a> PageRow<'a> {
+    /// The JSON of the declaration, if this is one instead of a row.
+    pub(super) fn expiry(&self) -> Option<&'a str> {
+        self.get(EXPIRY, 0)
+            .filter(|json| self.0.len() == 1 && json.starts_with('{'))
+    }
+
     /// The JSON of a member. The search begins at the position where it usually is.
     pub(super) fn get(&self, name: &str, hint: usize) -> Option<&'a str> {
         let mut members = self.0.get(hint).into_iter().chain(&self.0);

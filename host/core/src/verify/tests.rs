@@ -138,6 +138,29 @@ fn a_value_has_the_same_form_on_both_sides() {
 }
 
 #[test]
+fn an_expiry_declaration_is_no_row_and_gives_each_row_its_time() {
+    let page = r#"[{"mz:expiry":{"now_ms":5,"column":"t","default_ms":7}}]"#;
+    assert_eq!(count(page), Ok(0));
+    for (ty, text, expected) in [
+        (ColumnType::Date, Some("1970-01-02"), 86_400_000),
+        (ColumnType::Date, Some("1969-01-01"), 0),
+        (
+            ColumnType::TimestampTz,
+            Some("1970-01-01 00:00:01.5+00"),
+            1500,
+        ),
+        (ColumnType::MzTimestamp, Some("9"), 9),
+        (ColumnType::Timestamp, None, 7),
+    ] {
+        let view = view(&[("k", ColumnType::Int32), ("t", ty)]);
+        let form = Form::new(&view, Envelope::Upsert, page).unwrap();
+        assert!(form.left_out().is_empty() && form.of_page(page).unwrap().is_empty());
+        let chunk = streamed(&view, &[Some("1"), text]);
+        assert_eq!(form.expiry().unwrap().of_row(&chunk, 0), Some(expected));
+    }
+}
+
+#[test]
 fn other_values_have_other_forms() {
     let view = view(&[
         ("k", ColumnType::Int32),

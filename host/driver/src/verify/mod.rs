@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use crate::open::{Opened, open, see};
 use crate::sink::Sink;
 use crate::source::Source;
-use parts::{Parts, Sample};
+use parts::{Expired, Parts, Sample};
 use view::{Reading, ViewRows};
 
 /// How often the checkpoint is looked at while the worker has to commit more.
@@ -267,6 +267,7 @@ async fn one<S: Source>(
     is_worker_still: bool,
 ) -> Result<Verified, VerifyFailure> {
     let (view, found) = (&opened.views[index], &opened.objects[index]);
+    let began = tokio::time::Instant::now();
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
     let form = Form::new(view, config.envelope, &first.rows)?;
     let mut frontier = committed(sink, config).await?;
@@ -331,12 +332,34 @@ async fn one<S: Source>(
     let rejected = crate::disk::blocking(|| (options.rejected)());
     let is_own = |entry: &&Entry| entry.sink_id == config.sink_id && entry.view == view.name;
     let rejected = Rejections::new(&form, rejected.iter().filter(is_own));
+    let expired = Expired {
+        by_ms: form.expiry().map_or(0, |expiry| {
+            expiry
+                .now_ms
+                .saturating_add(began.elapsed().as_millis() as u64)
+        }),
+        rows: AtomicU64::new(0),
+    };
     let (counts, differences) = crate::disk::blocking(|| {
-        parts::compare(of_view, of_target, end, &rejected, options.differences)
+        parts::compare(
+            of_view,
+            of_target,
+            end,
+            &rejected,
+            &expired,
+            options.differences,
+        )
     })?;
     // The target was compared with a later state of the view, so only a match is conclusive.
     if frontier <= starts_at && !counts.is_right() {
         return Err(VerifyFailure::HistoryLost(frontier));
+    }
+    if let rows @ 1.. = expired.rows.into_inner() {
+        tracing::info!(
+            view = view.name,
+            rows,
+            "ignoring missing rows that may have expired in the target"
+        );
     }
     Ok(Verified {
         view: view.clone(),

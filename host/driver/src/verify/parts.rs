@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
@@ -57,6 +58,16 @@ pub(super) struct Parts {
 enum Kind {
     Change(Change, Timestamp),
     Found,
+    /// The row of the change at the timestamp may be missing from this Unix time in milliseconds on.
+    Expires(u64, Timestamp),
+}
+
+/// The rows that have expired in the target.
+pub(super) struct Expired {
+    /// The target's time at the end of the pass.
+    pub(super) by_ms: u64,
+    /// How many are missing.
+    pub(super) rows: AtomicU64,
 }
 
 impl Parts {
@@ -94,6 +105,15 @@ impl Parts {
         self.put(row, Kind::Change(change, time))
     }
 
+    /// Keeps the time at which a row of the view expires.
+    pub(super) fn expires(&mut self, row: &Row, time_ms: u64, time: Timestamp) -> io::Result<()> {
+        let row = Row {
+            key: row.key.clone(),
+            rest: Vec::new(),
+        };
+        self.put(&row, Kind::Expires(time_ms, time))
+    }
+
     /// Keeps a row of the target.
     pub(super) fn found(&mut self, row: &Row) -> io::Result<()> {
         self.put(row, Kind::Found)
@@ -112,6 +132,7 @@ impl Parts {
             Kind::Change(Change::Delete(count), time) => (3, count, time),
             Kind::Change(Change::Violation, time) => (4, 1, time),
             Kind::Change(Change::Replace, time) => (5, 1, time),
+            Kind::Expires(time_ms, time) => (6, time_ms, time),
         };
         file.write_all(&[kind])?;
         file.write_all(&u64::to_le_bytes(count))?;
@@ -155,6 +176,7 @@ fn read(
             2 => Kind::Change(Change::Put(count), time),
             3 => Kind::Change(Change::Delete(count), time),
             5 => Kind::Change(Change::Replace, time),
+            6 => Kind::Expires(count, time),
             _ => Kind::Change(Change::Violation, time),
         };
         each(row, kind)?;
@@ -168,13 +190,15 @@ pub(super) fn compare(
     mut of_target: Parts,
     end: Frontier,
     rejected: &Rejections,
+    expired: &Expired,
     most: usize,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let halves = (of_view.split_off(), of_target.split_off());
     std::thread::scope(|scope| {
-        let other = scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, most));
+        let other =
+            scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, expired, most));
         let (mut counts, mut differences) =
-            compare_serially(of_view, of_target, end, rejected, most)?;
+            compare_serially(of_view, of_target, end, rejected, expired, most)?;
         let other = other
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
@@ -190,6 +214,7 @@ fn compare_serially(
     of_target: Parts,
     end: Frontier,
     rejected: &Rejections,
+    expired: &Expired,
     most: usize,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let Parts {
@@ -214,12 +239,16 @@ fn compare_serially(
             let (mut of_view, mut of_target) = (deeper(), deeper());
             read(view, |row, kind| of_view.put(&row, kind))?;
             read(target, |row, kind| of_target.put(&row, kind))?;
-            compare_serially(of_view, of_target, end, rejected, left)?
+            compare_serially(of_view, of_target, end, rejected, expired, left)?
         } else {
             let mut comparison = Comparison::default();
             let mut take = |row, kind| {
                 match kind {
                     Kind::Found => comparison.found(row),
+                    Kind::Expires(time_ms, time) if time < end && time_ms <= expired.by_ms => {
+                        comparison.expire(row.key)
+                    }
+                    Kind::Expires(..) => {}
                     Kind::Change(_, time) if time >= end => {}
                     Kind::Change(change, _) => comparison.change(row, change),
                 }
@@ -227,6 +256,9 @@ fn compare_serially(
             };
             read(view, &mut take)?;
             read(target, &mut take)?;
+            if expired.by_ms > 0 {
+                expired.rows.fetch_add(comparison.expired(), Relaxed);
+            }
             comparison.finish_with(rejected, left)
         };
         counts.add(these);

@@ -207,6 +207,12 @@ impl Consumer for ViewRows<'_> {
             Decoded::Change(_) => Change::Delete(chunk.count(at)),
         };
         self.form.write_chunk_row(chunk, at, &mut self.scratch);
+        if let Change::Before(_) | Change::Put(_) | Change::Replace = change
+            && let Some(time_ms) = self.form.expiry().and_then(|it| it.of_row(chunk, at))
+        {
+            self.parts
+                .expires(&self.scratch, time_ms, chunk.timestamps[at])?;
+        }
         Ok(self
             .parts
             .change(&self.scratch, change, chunk.timestamps[at])?)
