@@ -122,6 +122,19 @@ pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
 pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
     // The variable that redis-cli reads.
     const PASSWORD: &str = "REDISCLI_AUTH";
+    // These characters end the host part, so the rest of the password would be printed as a path or query.
+    let login_and_rest = target.address.split_once("://").unwrap_or_default().1;
+    if let Some((_, rest)) = login_and_rest.split_once(['/', '?', '#'])
+        && rest
+            .split("password=")
+            .next()
+            .is_some_and(|rest| rest.contains('@'))
+    {
+        return Err(TargetError::Unsupported(
+            "an unencoded /, ? or # in its password (write them as %2F, %3F and %23, or put the password \
+             in REDISCLI_AUTH instead)",
+        ));
+    }
     let mut url = target.url(&["redis", "rediss", "valkey", "valkeys"])?;
     let password = take_password(&mut url);
     let mut tables = format!(
@@ -203,6 +216,28 @@ mod tests {
             assert_eq!(preset.grant, "postgres://u@h/db?sslmode=require");
             assert_eq!(preset.credential, Some(("PGPASSWORD", "hunter@2".into())));
             assert!(!preset.tables.contains("hunter"));
+        }
+    }
+
+    #[test]
+    fn an_unencoded_redis_password_gets_advice_about_encoding() {
+        for password in [
+            "a/hunter",
+            "12/hunter",
+            "a?hunter",
+            "12#hunter",
+            "a@b/hunter",
+        ] {
+            let address = format!("redis://u:{password}@h:6379/0");
+            let error = preset("redis", &address).err().expect(password).to_string();
+            assert!(
+                error.contains("%2F") && !error.contains("hunter"),
+                "{error}"
+            );
+        }
+        for address in ["redis://:a@b@h/0", "redis://h/0?password=a@b"] {
+            let credential = preset("redis", address).unwrap().credential;
+            assert_eq!(credential, Some(("REDISCLI_AUTH", "a@b".into())));
         }
     }
 

@@ -22,9 +22,9 @@ pub struct RedisClient {
 impl Capability for RedisClient {
     const NAME: &str = "redis";
     const DESCRIPTION: &str = "use the Redis connections that you configure";
-    const NOT_GRANTED: &str = "the component asks for Redis, but there is no connection; add \
+    const NOT_GRANTED: &str = "the component needs Redis, but no connection is configured; add \
         [capabilities.redis.main] with its url";
-    const NOT_IMPORTED: &str = "there is a Redis connection, but the component does not use it; \
+    const NOT_IMPORTED: &str = "a Redis connection is configured, but the component does not use it; \
         remove [capabilities.redis]";
 
     type State = Sessions;

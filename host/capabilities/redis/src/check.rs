@@ -25,19 +25,28 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, endpoint) in endpoints {
         let budget = Budget::new(BUDGET_BYTES, Arc::default());
-        let replies = async { Session::connect(&endpoint, &budget).await?.info().await };
+        let replies = async {
+            let mut session = Session::connect(&endpoint, &budget).await?;
+            let replies = session.info().await?;
+            let topology = match session {
+                Session::Cluster(_) => format!("a cluster of {} primaries", replies.len()),
+                _ if session.is_sharded(&endpoint).await? => "sharded behind a proxy".into(),
+                _ => "one primary".into(),
+            };
+            Ok::<_, String>((topology, replies))
+        };
         match replies.await {
-            Ok(replies) => {
+            Ok((topology, replies)) => {
                 let infos: Vec<_> = replies
                     .iter()
                     .map(|info| reply::text(info).unwrap_or_default())
                     .collect();
-                findings.extend(evaluate(&name, &infos));
+                findings.extend(evaluate(&name, &topology, &infos));
             }
             Err(error) => findings.push(Finding::bad(CHECK, &name, Level::Error, error)),
         }
         if user(&endpoint).0.is_none_or(|user| user == "default") {
-            let text = "the sink acts as the default user, which may usually do anything; give it a user with the ACL below";
+            let text = "the sink connects as the default user, which usually has full access; create a dedicated user with the ACL below";
             findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
         }
     }
@@ -45,7 +54,7 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
 }
 
 /// `infos` has the reply to INFO of each primary, or an empty string if it was refused.
-fn evaluate(name: &str, infos: &[&str]) -> Vec<Finding> {
+fn evaluate(name: &str, topology: &str, infos: &[&str]) -> Vec<Finding> {
     fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
         info.lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
@@ -62,10 +71,6 @@ fn evaluate(name: &str, infos: &[&str]) -> Vec<Finding> {
             "INFO was refused, so the eviction policy is unknown; add +info to the user's ACL",
         )];
     };
-    let topology = match field(first, "cluster_enabled") {
-        Some("1") => format!("a cluster of {} primaries", infos.len()),
-        _ => "one primary".into(),
-    };
     let mut findings = vec![Finding::ok(CHECK, name, format!("{server}, {topology}"))];
     // The volatile policies evict only keys that expire.
     let evicts = infos
@@ -76,7 +81,7 @@ fn evaluate(name: &str, infos: &[&str]) -> Vec<Finding> {
         .find(|policy| policy.starts_with("allkeys"))
     {
         let text = format!(
-            "maxmemory-policy is {policy}, and an evicted key stays missing until its row changes; set it to noeviction or volatile-lru"
+            "maxmemory-policy is {policy}, and an evicted key stays missing until its row changes; set it to noeviction, or to volatile-lru if the sink's keys do not expire"
         );
         findings.push(Finding::bad(CHECK, name, Level::Warning, text));
     }
@@ -106,7 +111,7 @@ pub(crate) fn acl(endpoint: &Endpoint) -> Option<Finding> {
     rules.extend((database != 0).then_some("+select"));
     rules.extend((!observed.primaries.is_empty()).then_some(CLUSTER_ACL));
     let text = format!(
-        "the sink asks for no more than: ACL SETUSER {user} reset on >PASSWORD {}",
+        "the minimal ACL for this sink is: ACL SETUSER {user} reset on >PASSWORD {}",
         rules.join(" ")
     );
     Some(Finding::ok("redis-acl", &endpoint.name, text))

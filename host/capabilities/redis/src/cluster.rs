@@ -238,12 +238,14 @@ impl Cluster {
         let (current, primaries) = (self.layout(), self.primaries());
         if layout.is_some_and(|layout| layout != current) {
             return Err(RedisError::NotSent(
-                "slots have moved during a SCAN; start it again".into(),
+                "slots moved during a SCAN; restart the scan".into(),
             ));
         }
         let index = index.filter(|index| *index < primaries.len());
         let index = index.ok_or_else(|| {
-            RedisError::Invalid("the cursor of SCAN is not one that it returned".into())
+            RedisError::Invalid(
+                "invalid SCAN cursor; pass 0 or the cursor of the previous reply".into(),
+            )
         })?;
         let mut pipeline = Pipeline::new();
         pipeline.cmd("SCAN").arg(cursor);

@@ -77,6 +77,18 @@ pub(crate) struct Login {
     pub(crate) info: RedisConnectionInfo,
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) timeout: Duration,
+    /// The configured host that has announced the address. A certificate for it is accepted too.
+    pub(crate) announcer: Option<String>,
+}
+
+impl Login {
+    /// The login for the addresses that a configured server announces.
+    pub(crate) fn announced_by(&self, server: &Address) -> Self {
+        Self {
+            announcer: Some(server.host.clone()),
+            ..self.clone()
+        }
+    }
 }
 
 /// The servers of a connection, with the current values of its secrets.
@@ -138,6 +150,10 @@ impl Endpoint {
         usize::try_from(self.settings.max_request).unwrap_or(usize::MAX)
     }
 
+    pub(crate) fn sink_id(&self) -> &str {
+        &self.config.sink_id
+    }
+
     pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -146,7 +162,7 @@ impl Endpoint {
     pub(crate) fn resolve(&self) -> Result<Resolved, ConfigError> {
         let settings = &self.settings;
         if settings.timeout.is_zero() {
-            return Err(self.invalid("timeout", "must be above zero"));
+            return Err(self.invalid("timeout", "must be greater than zero"));
         }
         let (field, url) = match (&settings.url, &settings.url_secret) {
             (Some(url), None) => ("url", url.clone()),
@@ -158,7 +174,10 @@ impl Endpoint {
                 ));
             }
             (Some(_), Some(_)) => {
-                return Err(self.invalid("url_secret", "is given as well as url; keep one of them"));
+                return Err(self.invalid(
+                    "url_secret",
+                    "cannot be combined with url; remove one of them",
+                ));
             }
         };
         let (address, login) =
@@ -205,6 +224,7 @@ impl Endpoint {
                 info,
                 tls,
                 timeout: self.settings.timeout,
+                announcer: None,
             },
         ))
     }
@@ -260,6 +280,16 @@ fn parse_url(
 ) -> Result<(Address, RedisConnectionInfo, bool), &'static str> {
     const FORM: &str =
         "is not a Redis URL; write redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS";
+    // These characters end the host part, so such a URL can even parse, with the user as its host.
+    let login_and_rest = url.split_once("://").unwrap_or_default().1;
+    if login_and_rest
+        .split_once(['/', '?', '#'])
+        .is_some_and(|(_, rest)| rest.contains('@') && !rest.contains("password="))
+    {
+        return Err(
+            "has an unencoded /, ? or # in its password; write them as %2F, %3F and %23, or use password_secret",
+        );
+    }
     let url = Url::parse(url).map_err(|_| FORM)?;
     let is_tls = match url.scheme() {
         "redis" | "valkey" => false,
@@ -267,7 +297,9 @@ fn parse_url(
         _ => return Err(FORM),
     };
     if url.query().is_some() || url.fragment().is_some() {
-        return Err("cannot have a query or a fragment; write ? as %3F and # as %23 in a password");
+        return Err(
+            "cannot have a query or a fragment; write redis://USER@HOST:PORT/DATABASE, and set password_secret for a password",
+        );
     }
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let host = url.host_str().filter(|host| !host.is_empty()).ok_or(FORM)?;
@@ -326,6 +358,8 @@ mod tests {
             ("url = 'h:6379'", "main.url: is not a Redis URL"),
             ("url = 'redis://:hunter2@h/cache'", "database number"),
             ("url = 'redis://h?password=hunter2'", "cannot have a query"),
+            ("url = 'redis://:a/hunter2@h'", "%2F"),
+            ("url = 'redis://u:12#hunter2@h'", "%23"),
             ("url = 'redis://h'\ntimeout = '0s'", "main.timeout"),
             ("url = 'redis://h'\nca_file = 'ca.pem'", "rediss://"),
             ("url = 'rediss://h'\nca_file = 'ca.pem'", "main.ca_file: "),

@@ -229,7 +229,11 @@ impl wire::Host for RedisHost<'_> {
                 .take_session()
                 .await
                 .map_err(|error| named(&connection, error))?;
-            Ok(matches!(link.session.insert(session), Session::Cluster(_)))
+            let is_sharded = session.is_sharded(&link.endpoint).await;
+            let is_sharded =
+                is_sharded.map_err(|error| named(&connection, RedisError::NotSent(error)))?;
+            *link.session = Some(session);
+            Ok(is_sharded)
         };
         Ok(is_cluster.await)
     }

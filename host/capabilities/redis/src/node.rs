@@ -1,16 +1,19 @@
 //! One connection to one server.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_sandbox::budget::{Budget, Held};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ErrorKind, Pipeline, Value};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::bindings::wire::RedisError;
 use crate::config::{Address, Login};
@@ -34,24 +37,19 @@ impl Node {
         budget: &Budget,
     ) -> Result<Self, String> {
         let connect = async {
-            let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
-            let stream = stream.map_err(|error| {
-                format!("cannot connect ({error}); check the url, and that the server is running")
-            })?;
-            stream
-                .set_nodelay(true)
-                .map_err(|error| error.to_string())?;
+            let stream = open(address).await?;
             let Some(tls) = &login.tls else {
                 return Self::log_in(stream, login, budget).await;
             };
-            let name = ServerName::try_from(address.host.clone())
-                .map_err(|_| "the host name is not valid for TLS")?;
-            let stream = TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
-                // The details name the host.
-                let error = error.to_string();
-                let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end();
-                format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private authority")
-            })?;
+            let announcer = login
+                .announcer
+                .as_ref()
+                .filter(|host| **host != address.host);
+            let stream = match (handshake(tls, &address.host, stream).await, announcer) {
+                // A second handshake also sends the configured host as the server name, which a proxy may need.
+                (Err(_), Some(host)) => handshake(tls, host, open(address).await?).await?,
+                (stream, _) => stream?,
+            };
             Self::log_in(stream, login, budget).await
         };
         let limit = CONNECT_TIMEOUT.min(login.timeout);
@@ -128,10 +126,36 @@ impl Drop for Node {
     }
 }
 
+async fn open(address: &Address) -> Result<TcpStream, String> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
+    let stream = stream.map_err(|error| {
+        format!("cannot connect ({error}); check the url, and that the server is running")
+    })?;
+    stream
+        .set_nodelay(true)
+        .map_err(|error| error.to_string())?;
+    Ok(stream)
+}
+
+async fn handshake(
+    tls: &Arc<ClientConfig>,
+    host: &str,
+    stream: TcpStream,
+) -> Result<TlsStream<TcpStream>, String> {
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|_| "the host name is not valid for TLS")?;
+    TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
+        // The details name the host.
+        let error = error.to_string();
+        let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end();
+        format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private certificate authority")
+    })
+}
+
 /// The library's own message can quote a reply, so only its kind is used.
 fn failure(error: &redis::RedisError) -> String {
     match error.kind() {
-        ErrorKind::AuthenticationFailed => "the login was refused; check the user in the url, and password_secret",
+        ErrorKind::AuthenticationFailed => "the login was refused; check the user name and the password (password_secret, or percent-encoded in the url)",
         ErrorKind::Parse => "the server does not speak the Redis protocol; check the port in the url",
         ErrorKind::Io => "the connection was closed; if this persists, check whether the server needs rediss:// or client_cert_file",
         _ => "the database cannot be selected; check its number in the url, and that the user may run SELECT",

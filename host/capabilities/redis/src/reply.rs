@@ -40,7 +40,7 @@ fn redact(code: &str, details: &str) -> String {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphabetic() || byte == b'|')
     };
-    let quoted = [" '", " `"]
+    let quoted = [" '", " `", "='"]
         .into_iter()
         .filter_map(|quote| details.find(quote))
         .min();
@@ -101,6 +101,12 @@ pub(crate) fn is_demoted(reply: &Value) -> bool {
             .is_some_and(|details| details.contains("-READONLY"))
 }
 
+/// Whether the keys of a command were in several slots. Some proxies put `ERR` before the code.
+pub(crate) fn is_cross_slot(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error)
+        if error.code() == "CROSSSLOT" || error.details().is_some_and(|details| details.contains("CROSSSLOT")))
+}
+
 /// The elements of an array; none for any other reply.
 pub(crate) fn items(reply: &Value) -> &[Value] {
     reply.as_sequence().unwrap_or_default()
@@ -140,6 +146,10 @@ mod tests {
             (
                 "READONLY You can't write against a read only replica.",
                 "READONLY You can't write against a read only replica.",
+            ),
+            (
+                "CROSSSLOT Keys in request don't hash to the same slot (first-key='user:ann')",
+                "CROSSSLOT Keys in request don't hash to the same slot (first-key '…'",
             ),
             ("MOVED 3 10.0.0.1:6379", "MOVED the key is on another node"),
         ] {

@@ -73,7 +73,7 @@ impl Request {
         let (bytes, allowed) = (sizes.sum::<usize>(), endpoint.max_request());
         if bytes > allowed {
             return Err(RedisError::Limit(format!(
-                "the commands have {bytes} bytes, and capabilities.redis.{}.max_request allows {allowed}; raise it",
+                "the request is {bytes} bytes, but capabilities.redis.{}.max_request allows only {allowed}; raise that limit",
                 endpoint.name
             )));
         }

@@ -7,10 +7,13 @@ use redis::{Value, cmd};
 
 use crate::bindings::wire::RedisError;
 use crate::cluster::Cluster;
-use crate::config::{Address, Endpoint, Resolved};
+use crate::config::{Address, Endpoint, Login, Resolved};
 use crate::node::Node;
 use crate::reply;
 use crate::request::Request;
+
+/// Does nothing. Its flag lets it run while writes are paused; before Redis 7 it is a harmless syntax error.
+const PROBE: &str = "#!lua flags=no-writes\nreturn 1";
 
 /// The open connections of an endpoint.
 pub(crate) enum Session {
@@ -25,16 +28,19 @@ impl Session {
         let resolved = resolved
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
-        let address = if resolved.sentinels.is_empty() {
-            resolved.address.clone()
+        let (address, login) = if resolved.sentinels.is_empty() {
+            (
+                resolved.address.clone(),
+                resolved.login.announced_by(&resolved.address),
+            )
         } else {
             ask_sentinels(&resolved, budget).await?
         };
-        let mut result = Self::open(&address, &resolved, budget).await;
+        let mut result = Self::open(&address, &login, budget).await;
         let mut known = endpoint.observed().primaries.clone();
         known.retain(|other| *other != address);
         while let (Err(_), Some(other)) = (&result, known.pop()) {
-            result = Self::open(&other, &resolved, budget).await.or(result);
+            result = Self::open(&other, &login, budget).await.or(result);
         }
         if let Ok(Self::Cluster(cluster)) = &result {
             endpoint.observed().primaries = cluster.primaries();
@@ -42,8 +48,8 @@ impl Session {
         result
     }
 
-    async fn open(address: &Address, resolved: &Resolved, budget: &Budget) -> Result<Self, String> {
-        let node = Node::connect(address, &resolved.login, budget).await?;
+    async fn open(address: &Address, login: &Login, budget: &Budget) -> Result<Self, String> {
+        let node = Node::connect(address, login, budget).await?;
         // No ACL can deny HELLO. A proxy that does not know it stands for one primary.
         let hello = node.query(cmd("HELLO").arg(2)).await?;
         if reply::code(&hello) == Some("NOAUTH") {
@@ -57,9 +63,9 @@ impl Session {
             reply::text(&pairs.find(|pair| reply::text(&pair[0]) == Some(name))?[1])
         };
         match (field("mode"), field("role")) {
-            (Some("cluster"), _) => Ok(Self::Cluster(Box::new(Cluster::discover(address, node, resolved.login.clone(), budget).await?))),
-            (Some("sentinel"), _) => Err("the server is a sentinel; list it in sentinels, and write the primary's name as the host in url".into()),
-            (_, Some("replica")) => Err("the server is a replica; unless a failover is in progress, name the primary in url".into()),
+            (Some("cluster"), _) => Ok(Self::Cluster(Box::new(Cluster::discover(address, node, login.clone(), budget).await?))),
+            (Some("sentinel"), _) => Err("the server is a sentinel; list it in sentinels, and use the primary's name as the host in url".into()),
+            (_, Some("replica")) => Err("the server is a replica; unless a failover is in progress, set url to the primary".into()),
             _ => Ok(Self::Primary(node)),
         }
     }
@@ -77,6 +83,19 @@ impl Session {
             Self::Primary(node) => node.run(&request.commands).await,
             Self::Cluster(cluster) => cluster.run(request).await,
         }
+    }
+
+    /// Whether the keys of a script must be in one slot. A sharded server behind a proxy looks like one primary
+    /// until it is given keys of several slots.
+    pub(crate) async fn is_sharded(&self, endpoint: &Endpoint) -> Result<bool, String> {
+        let Self::Primary(node) = self else {
+            return Ok(true);
+        };
+        let keys = probe_keys(endpoint);
+        let reply = node
+            .query(cmd("EVAL").arg(PROBE).arg(keys.len()).arg(&keys))
+            .await?;
+        Ok(reply::is_cross_slot(&reply))
     }
 
     /// The reply to INFO of every primary.
@@ -100,8 +119,28 @@ impl Session {
     }
 }
 
-/// The address of the primary, from the first sentinel that knows it.
-async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<Address, String> {
+/// Keys that the sink's declared ACL allows, because a proxy may check permissions before slots.
+fn probe_keys(endpoint: &Endpoint) -> Vec<String> {
+    let observed = endpoint.observed();
+    let globs = observed
+        .acl
+        .iter()
+        .filter_map(|rule| rule.strip_prefix('~'));
+    let globs = globs.filter(|glob| !glob.contains(['[', '\\']));
+    let mut keys: Vec<_> = globs
+        .flat_map(|glob| ["0", "1"].map(|digit| glob.replace('*', digit)))
+        .collect();
+    keys.dedup();
+    if keys.len() < 2 {
+        keys = [0, 1]
+            .map(|tag| format!("mz-wasm-sink:{}:{{{tag}}}", endpoint.sink_id()))
+            .into();
+    }
+    keys
+}
+
+/// The address of the primary and the login for it, from the first sentinel that knows it.
+async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<(Address, Login), String> {
     let mut failure = String::new();
     for (address, login) in &resolved.sentinels {
         let asked = async {
@@ -128,9 +167,11 @@ async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<Address, 
             })
         };
         match asked.await {
-            Ok(address) => return Ok(address),
+            Ok(primary) => return Ok((primary, resolved.login.announced_by(address))),
             Err(error) => failure = error,
         }
     }
-    Err(format!("no sentinel has named the primary: {failure}"))
+    Err(format!(
+        "no sentinel returned the primary's address: {failure}"
+    ))
 }
