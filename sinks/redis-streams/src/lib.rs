@@ -6,15 +6,18 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::redis::Redis;
+use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
     Batch, Context, Description, Envelope, Error, Guarantee, Log, Op, Result, Retire, Sink, View,
     json_rows,
 };
-use redis_fence::{Action, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
+use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::delivery::{Acknowledged, Positions};
+
+mod delivery;
 #[cfg(test)]
 mod tests;
 
@@ -25,10 +28,10 @@ const PULL_BYTES: u32 = 1 << 20;
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 pub struct Settings {
-    /// The connection: `main` stands for `[capabilities.redis.main]`.
+    /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
     connection: String,
-    /// The key of each view's stream. By default it is the view's name. Views may share one.
+    /// The key of each view's stream. By default it is the view's name. Several views may share a stream.
     #[serde(default)]
     streams: BTreeMap<String, String>,
     /// Trims each stream to about this many entries, whether or not they were read.
@@ -38,7 +41,7 @@ pub struct Settings {
     #[serde(default)]
     #[schemars(extend("default" = "send"))]
     snapshot: Snapshot,
-    /// A row whose JSON has more bytes becomes a dead letter.
+    /// The maximum size of a row's JSON, in bytes. A larger row becomes a dead letter.
     #[serde(default = "default_max_row_bytes")]
     #[schemars(range(min = 1, max = 536_870_912))]
     max_row_bytes: usize,
@@ -74,6 +77,7 @@ pub struct StreamsSink<H> {
     store: Store<H>,
     context: Context<Settings>,
     streams: Vec<Pattern>,
+    acknowledged: Acknowledged,
 }
 
 impl<H: Redis + Log> Sink for StreamsSink<H> {
@@ -99,7 +103,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             .find(|name| views.iter().all(|view| view.name != **name))
         {
             return invalid(format!(
-                "sink.streams.{name} is none of the views; correct or remove it"
+                "sink.streams.{name} does not match any view of this sink; correct or remove it"
             ));
         }
         if let Some(view) = views
@@ -107,14 +111,17 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             .find(|view| settings.stream(view).starts_with(KEY_PREFIX))
         {
             return invalid(format!(
-                "keys that begin with {KEY_PREFIX} hold checkpoints; set sink.streams.{} to another",
+                "keys that begin with {KEY_PREFIX} are reserved for checkpoints; set sink.streams.{} to another key",
                 view.name
             ));
         }
         let stream = |view: &View| Pattern::stream(&view.name, settings.stream(view));
         let streams = Vec::from_iter(views.iter().map(stream));
         let keys = streams.iter().map(Pattern::acl_rule);
-        let rules = keys.chain(["+type".into(), "+xadd".into()]).collect();
+        let commands = ["+type", "+xadd"]
+            .into_iter()
+            .chain(settings.max_length.map(|_| "+xtrim"));
+        let rules = keys.chain(commands.map(String::from)).collect();
         let mut store = Store::open(host, settings.connection.clone(), &context.sink_id, rules)?;
         let checkpoint = store.checkpoint()?;
         Ok((
@@ -122,6 +129,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
                 store,
                 context,
                 streams,
+                acknowledged: Acknowledged::default(),
             },
             checkpoint,
         ))
@@ -132,87 +140,161 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        let Context {
-            sink_id,
-            config: settings,
-            views,
-        } = &self.context;
-        let info = batch.info();
-        let snapshots = info.snapshot_of;
-        // A later snapshot stands for changes that were never appended, so it cannot be ignored.
-        let ignores_snapshot = settings.snapshot == Snapshot::Ignore && info.committed.is_none();
-        let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
-        let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
-        let trim = settings
-            .max_length
-            .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
-        let mut write = Write::begin(&mut self.store, expected, next)?;
-        // An operator's command must succeed even if another sink owns a stream, or this one could not be retired.
-        let is_command = info.rows == 0 && info.lower == info.upper && snapshots.is_empty();
-        if !is_command && !write.store.holds(&self.streams)? {
-            let claim = Claim {
-                patterns: &self.streams,
-                snapshots: &[],
-                takes_over: false,
-            };
-            write.claim(&claim, |_, _, _| Ok(()))?;
-        }
-        while let Some(chunk) = batch.next_json(PULL_BYTES)? {
-            for row in json_rows(&chunk)? {
-                let (view, is_snapshot) =
-                    (&views[row.view], snapshots.contains(&(row.view as u32)));
-                if is_snapshot && ignores_snapshot {
-                    continue;
-                }
-                if row.row.get().len() > settings.max_row_bytes {
-                    batch.reject(
-                        row.position,
-                        "row-too-large",
-                        "the row exceeds sink.max_row_bytes",
-                    )?;
-                    continue;
-                }
-                let identity = (
-                    sink_id,
-                    &view.name,
-                    &origins[row.view],
-                    is_snapshot,
-                    row.timestamp,
-                    row.key(view)?,
-                    row.ordinal,
-                );
-                let fields = [
-                    ("view", view.name.clone()),
-                    (
-                        "op",
-                        if row.op == Op::Put { "put" } else { "delete" }.into(),
-                    ),
-                    ("timestamp", row.timestamp.to_string()),
-                    ("count", row.count.to_string()),
-                    (
-                        "idempotency_key",
-                        digest(&serde_json::to_string(&identity)?),
-                    ),
-                    ("row", row.row.get().into()),
-                ];
-                let fields = fields
-                    .into_iter()
-                    .chain(resyncs[row.view].then(|| ("resync", "true".into())))
-                    .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
-                let arguments = trim
-                    .iter()
-                    .flatten()
-                    .cloned()
-                    .chain(["*".into()])
-                    .chain(fields);
-                write.push(Operation {
-                    key: settings.stream(view).into(),
-                    action: Action::Append(arguments.collect()),
-                })?;
+        let (info, mut is_repeat) = (batch.info(), false);
+        self.store.attempt(|store| {
+            if std::mem::replace(&mut is_repeat, true) {
+                batch.rewind();
             }
-        }
-        write.commit(next, None)
+            self.acknowledged
+                .check(store, expected, info.rows == 0 && info.lower < info.upper)?;
+            let mut write = Write::begin(store, expected, next)?;
+            // An operator's command must succeed even if another sink owns a stream, or this one could not be retired.
+            if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
+                prepare(&mut write, &self.context, &self.streams)?;
+            }
+            let mut positions = Positions::default();
+            let result = append(&mut write, &self.context, batch, &mut positions)
+                .and_then(|()| write.commit(next, None));
+            // A snapshot is never skipped.
+            if result.is_err() && info.snapshot_of.is_empty() {
+                self.acknowledged
+                    .extend(write.store, write.receipt(), &positions, batch);
+            }
+            result
+        })
     }
+}
+
+/// Claims the streams, and makes room on a full server.
+fn prepare<H: Redis + Log>(
+    write: &mut Write<H>,
+    context: &Context<Settings>,
+    streams: &[Pattern],
+) -> Result {
+    let settings = &context.config;
+    let key = |pattern: &Pattern| {
+        settings
+            .streams
+            .get(&pattern.view)
+            .unwrap_or(&pattern.view)
+            .clone()
+    };
+    if !write.store.holds(streams)? {
+        let claim = Claim {
+            patterns: streams,
+            snapshots: &[],
+            takes_over: false,
+            expiry: &BTreeMap::new(),
+        };
+        write.claim(&claim, |store, candidate: &Candidate<'_>| {
+            // Appending destroys nothing, but trimming could delete the entries of a hidden sink.
+            let key = key(candidate.pattern);
+            if candidate.has_hidden_peers
+                && settings.max_length.is_some()
+                && store.is_used_stream(&key)?
+            {
+                let problem =
+                    format!("sink.max_length would trim existing entries of the stream `{key}`");
+                return Err(candidate.unproven(&problem, ", or remove sink.max_length"));
+            }
+            Ok(false)
+        })?;
+    }
+    // XADD trims only after it has appended, which a full server refuses.
+    if let Some(length) = settings.max_length.filter(|_| write.store.is_full()) {
+        let trim = |stream| {
+            Command::new("XTRIM")
+                .arg(key(stream))
+                .args(["MAXLEN", "~", &length.to_string()])
+        };
+        // A failure, as with an ACL without XTRIM, leaves the server full, which the write reports.
+        drop(
+            write
+                .store
+                .host
+                .pipeline(&write.store.connection, streams.iter().map(trim).collect()),
+        );
+    }
+    Ok(())
+}
+
+/// Queues an entry for each row.
+fn append<'a>(
+    write: &mut Write<impl Redis>,
+    context: &'a Context<Settings>,
+    batch: &mut impl Batch,
+    positions: &mut Positions<'a>,
+) -> Result {
+    let Context {
+        sink_id,
+        config: settings,
+        views,
+    } = context;
+    let info = batch.info();
+    let snapshots = info.snapshot_of;
+    // A later snapshot stands for changes that were never appended, so it cannot be ignored.
+    let ignores_snapshot = settings.snapshot == Snapshot::Ignore && info.committed.is_none();
+    let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
+    let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
+    let trim = settings
+        .max_length
+        .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
+    while let Some(chunk) = batch.next_json(PULL_BYTES)? {
+        for row in json_rows(&chunk)? {
+            let (view, is_snapshot) = (&views[row.view], snapshots.contains(&(row.view as u32)));
+            if is_snapshot && ignores_snapshot {
+                continue;
+            }
+            if row.row.get().len() > settings.max_row_bytes {
+                batch.reject(
+                    row.position,
+                    "row-too-large",
+                    "the row exceeds sink.max_row_bytes",
+                )?;
+                continue;
+            }
+            let identity = (
+                sink_id,
+                &view.name,
+                &origins[row.view],
+                is_snapshot,
+                row.timestamp,
+                row.key(view)?,
+                row.ordinal,
+            );
+            let fields = [
+                ("view", view.name.clone()),
+                (
+                    "op",
+                    if row.op == Op::Put { "put" } else { "delete" }.into(),
+                ),
+                ("timestamp", row.timestamp.to_string()),
+                ("count", row.count.to_string()),
+                (
+                    "idempotency_key",
+                    digest(&serde_json::to_string(&identity)?),
+                ),
+                ("row", row.row.get().into()),
+            ];
+            let fields = fields
+                .into_iter()
+                .chain(resyncs[row.view].then(|| ("resync", "true".into())))
+                .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
+            let arguments = trim
+                .iter()
+                .flatten()
+                .cloned()
+                .chain(["*".into()])
+                .chain(fields);
+            let stream = settings.stream(view);
+            positions.push(stream, row.position);
+            write.push(Operation::new(
+                stream.into(),
+                Action::Append(arguments.collect()),
+            ))?;
+        }
+    }
+    Ok(())
 }
 
 /// Streams stay, because their consumers may not have read them yet.

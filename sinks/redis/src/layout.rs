@@ -4,6 +4,7 @@ use mz_sink_guest::{Chunk, ColumnType, Error, Result, ValueRef, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use redis_fence::{Action, Pattern, Shape, split_template};
 
+use crate::expiry::ExpiryPolicy;
 use crate::settings::{RowFormat, Settings, ViewSettings};
 use crate::value::Codec;
 
@@ -23,6 +24,7 @@ pub(crate) struct Layout {
     pub key_columns: Vec<usize>,
     pub format: Format,
     pub codecs: Vec<Codec>,
+    pub expiry: ExpiryPolicy,
 }
 
 /// Why a row cannot be stored: a category, and a message.
@@ -30,7 +32,7 @@ pub(crate) type Rejection = (&'static str, &'static str);
 
 pub(crate) const TOO_LARGE: Rejection = ("row-too-large", "the row exceeds sink.max_row_bytes");
 
-fn invalid(message: String) -> Error {
+pub(crate) fn invalid(message: String) -> Error {
     Error::permanent("invalid-config", message)
 }
 
@@ -43,14 +45,15 @@ pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layou
     {
         let names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
         return Err(invalid(format!(
-            "sink.views.{name} is none of the views ({}); correct or remove it",
+            "sink.views.{name} does not match any view of this sink ({}); correct or remove it",
             names.join(", ")
         )));
     }
     let mut layouts: Vec<Layout> = Vec::new();
     for view in views {
         let own = settings.views.get(&view.name).cloned().unwrap_or_default();
-        let layout = Layout::new(view, &own, settings.format)?;
+        let expiry = ExpiryPolicy::new(&view, &own, settings)?;
+        let layout = Layout::new(view, &own, settings.format, expiry)?;
         if let Some(other) = layouts
             .iter()
             .find(|other| !other.pattern.is_disjoint(&layout.pattern))
@@ -66,7 +69,12 @@ pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layou
 }
 
 impl Layout {
-    fn new(view: View, settings: &ViewSettings, default: RowFormat) -> Result<Self> {
+    fn new(
+        view: View,
+        settings: &ViewSettings,
+        default: RowFormat,
+        expiry: ExpiryPolicy,
+    ) -> Result<Self> {
         let name = &view.name;
         if view.key.is_empty() {
             return Err(invalid(format!(
@@ -90,7 +98,7 @@ impl Layout {
                 return Err(wrong(
                     "key",
                     &format!(
-                        "must name each key column once, and no other: {}",
+                        "must name each key column once, and no other column: {}",
                         key.join(", ")
                     ),
                 ));
@@ -117,7 +125,7 @@ impl Layout {
             (Some(_), Some(_)) => {
                 return Err(wrong(
                     "column",
-                    "is given as well as format; keep one of them",
+                    "cannot be combined with `format`; remove one of them",
                 ));
             }
             (Some(wanted), None) => Format::Column(
@@ -132,6 +140,7 @@ impl Layout {
             key_columns,
             format,
             codecs,
+            expiry,
         })
     }
 

@@ -7,6 +7,7 @@
 //!
 //! The sink owns the keys that match its patterns, and touches no others. No two sinks own the same key.
 
+mod expiry;
 mod layout;
 mod read_back;
 mod settings;

@@ -9,13 +9,18 @@ use redis_fence::{Cursor, SCAN_COUNT};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::expiry::StoredExpiry;
 use crate::layout::{Format, Layout};
 use crate::settings::RowFormat;
 use crate::sink::RedisSink;
 use crate::sweep;
 
-/// Stands for every value of a key that has another type or no JSON object, so that the row differs.
+/// Stands for every value of a key that has another type, no JSON object or a wrong expiry, so that the row differs.
 const UNREADABLE: &[u8] = b"(unreadable)";
+
+/// Reads a value together with its expiry, so that a running worker cannot change one of them in between.
+const READ_WITH_EXPIRY: &str = "local time = redis.call('TIME')
+return {redis.pcall(ARGV[1], KEYS[1]), redis.call('PTTL', KEYS[1]), time[1] * 1e3 + math.floor(time[2] / 1e3)}";
 
 #[derive(Serialize, Deserialize)]
 struct Position {
@@ -54,9 +59,13 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
         };
         let mut count = position.keys.len().min(max);
         let replies = loop {
-            let commands = position.keys[..count]
-                .iter()
-                .map(|key| Command::new(name).arg(&**key));
+            let commands = position.keys[..count].iter().map(|key| {
+                if layout.expiry.is_set() {
+                    Command::eval(READ_WITH_EXPIRY, vec![key.clone()]).arg(name)
+                } else {
+                    Command::new(name).arg(&**key)
+                }
+            });
             match self
                 .store
                 .host
@@ -70,7 +79,15 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
             }
         };
         let mut rows = vec![b'['];
+        if after.is_none() && layout.expiry.is_set() {
+            serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
+        }
         for (key, reply) in position.keys.drain(..count).zip(replies) {
+            let (reply, expiry) = if layout.expiry.is_set() {
+                split_expiry(reply)?
+            } else {
+                (reply, None)
+            };
             let reply = match reply {
                 Reply::Error(error) if error.starts_with("WRONGTYPE") => None,
                 // It was deleted after the SCAN.
@@ -79,7 +96,7 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
                 reply => Some(reply.checked()?),
             };
             rows.extend((rows.len() > 1).then_some(b','));
-            push_row(layout, &key, reply, &mut rows);
+            push_row(layout, &key, reply, expiry, &mut rows);
         }
         rows.push(b']');
         let is_last = position.cursor.is_none() && position.keys.is_empty();
@@ -92,8 +109,47 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
     }
 }
 
+impl<H: Redis> RedisSink<H> {
+    /// Tells `verify` which rows may be missing.
+    fn expiry_declaration(&self, layout: &Layout) -> Result<serde_json::Value> {
+        let owner = self.store.owner()?;
+        let since_ms = owner
+            .expiry()
+            .get(&layout.view.name)
+            .map_or(0, |rule| rule.since_ms);
+        Ok(serde_json::json!({ "mz:expiry": {
+            "now_ms": self.store.now_ms()?,
+            "column": layout.expiry.column_name(&layout.view),
+            "default_ms": layout.expiry.ttl_ms.map(|ttl| since_ms + ttl),
+        } }))
+    }
+}
+
+/// Splits a reply to [`READ_WITH_EXPIRY`].
+fn split_expiry(reply: Reply) -> Result<(Reply, Option<StoredExpiry>)> {
+    match <[Reply; 3]>::try_from(reply.checked()?.into_array()) {
+        Ok([value, Reply::Int(remaining), Reply::Int(now)]) => {
+            let expiry = StoredExpiry {
+                remaining_ms: remaining.try_into().ok(),
+                now_ms: now.unsigned_abs(),
+            };
+            Ok((value, Some(expiry)))
+        }
+        _ => Err(Error::permanent(
+            "redis-refused",
+            "a Lua script returned an unexpected reply",
+        )),
+    }
+}
+
 /// The key columns come from the key, because a repair must find it again.
-fn push_row(layout: &Layout, key: &[u8], reply: Option<Reply>, out: &mut Vec<u8>) {
+fn push_row(
+    layout: &Layout,
+    key: &[u8],
+    reply: Option<Reply>,
+    expiry: Option<StoredExpiry>,
+    out: &mut Vec<u8>,
+) {
     let key_values = layout.pattern.parse(key).unwrap_or_default();
     let mut stored = reply.and_then(|reply| stored_values(layout, reply));
     let mut from_key = BTreeMap::new();
@@ -109,6 +165,18 @@ fn push_row(layout: &Layout, key: &[u8], reply: Option<Reply>, out: &mut Vec<u8>
             _ => stored = None,
         }
         from_key.insert(column, json);
+    }
+    if let (Some(values), Some(expiry)) = (&stored, expiry) {
+        let column = layout.expiry.column;
+        let time = column.and_then(|column| from_key.get(&column).or(values.get(&column)));
+        let is_unknown =
+            column.is_some() && time.is_none() && matches!(layout.format, Format::Column(_));
+        let time = time
+            .filter(|json| *json != b"null")
+            .map(|json| unquoted(json));
+        if !is_unknown && !layout.expiry.is_met(&layout.view, time, expiry) {
+            stored = None;
+        }
     }
     let start = out.len();
     for (column, codec) in layout.codecs.iter().enumerate() {

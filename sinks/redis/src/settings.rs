@@ -11,22 +11,24 @@ use serde::Deserialize;
 #[schemars(extend("mz:volatile" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = ["format", "views/{view}/key", "views/{view}/format", "views/{view}/column"]))]
 pub struct Settings {
-    /// The connection: `main` stands for `[capabilities.redis.main]`.
+    /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
     pub(crate) connection: String,
     /// How a row is stored.
     #[serde(default)]
     #[schemars(extend("default" = "json"))]
     pub(crate) format: RowFormat,
-    /// What a snapshot does if keys that the sink has not written match a new template.
+    /// Expires each key this long after the sink last wrote it, such as `90s` or `24h`. By default, keys do not expire.
+    pub(crate) ttl: Option<String>,
+    /// What a snapshot does when a new key template matches existing keys that the sink did not write.
     #[serde(default)]
     #[schemars(extend("default" = "refuse"))]
     pub(crate) existing_keys: ExistingKeys,
-    /// A row whose key and value have more bytes becomes a dead letter.
+    /// The maximum size of a row's key and value, in bytes. A larger row becomes a dead letter.
     #[serde(default = "default_max_row_bytes")]
     #[schemars(range(min = 1, max = 536_870_912))]
     pub(crate) max_row_bytes: usize,
-    /// Settings for single views, by name.
+    /// Per-view settings, by view name.
     #[serde(default)]
     pub(crate) views: BTreeMap<String, ViewSettings>,
 }
@@ -41,16 +43,20 @@ pub(crate) struct ViewSettings {
     pub format: Option<RowFormat>,
     /// Stores only this column, as a plain string.
     pub column: Option<String>,
+    /// Overrides `ttl`.
+    pub ttl: Option<String>,
+    /// The column that holds the time at which each key expires. `ttl` applies to rows where it is NULL.
+    pub expires_at: Option<String>,
 }
 
 /// How a row is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RowFormat {
-    /// As a string with a JSON object, for GET.
+    /// As a string that contains a JSON object. Read it with GET.
     #[default]
     Json,
-    /// As a hash with one field for each column that is not NULL, for HGETALL.
+    /// As a hash with one field for each column that is not NULL. Read it with HGETALL.
     Hash,
 }
 
@@ -58,7 +64,7 @@ pub(crate) enum RowFormat {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ExistingKeys {
-    /// Stop.
+    /// Stop with an error.
     #[default]
     Refuse,
     /// Overwrite or delete them, and stop a sink that owns them.

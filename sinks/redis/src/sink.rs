@@ -5,8 +5,9 @@ use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Level, Log, Op, Result, Retire, Sink, StoredView,
 };
-use redis_fence::{Action, Claim, Operation, Pattern, Store, Write};
+use redis_fence::{Action, Candidate, Claim, OUT_OF_MEMORY, Operation, Pattern, Store, Write};
 
+use crate::expiry;
 use crate::layout::{self, Format, Layout, TOO_LARGE};
 use crate::settings::{ExistingKeys, RowFormat, Settings};
 use crate::sweep::{WrittenKeys, any_key, sweep};
@@ -42,6 +43,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
                 }
                 .map(String::from),
             );
+            rules.extend(layout.expiry.acl_rules().map(String::from));
             rules.push(layout.pattern.acl_rule());
         }
         let mut store = Store::open(host, settings.connection.clone(), &context.sink_id, rules)?;
@@ -61,134 +63,180 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        let info = batch.info();
-        let (snapshots, continued): (Vec<_>, Vec<_>) = (0..)
-            .zip(&self.layouts)
-            .partition(|(view, _)| info.snapshot_of.contains(view));
-        let snapshots: Vec<_> = snapshots
-            .into_iter()
-            .map(|(_, layout)| &layout.pattern)
-            .collect();
-        // An operator's command must succeed even if another sink has taken over, or this one could not be retired.
-        if info.rows == 0 && info.lower == info.upper && snapshots.is_empty() {
-            let mut write = Write::begin(&mut self.store, expected, next)?;
-            write.detect_loss()?;
-            return write.commit(next, None);
+        let mut is_repeat = false;
+        let mut result = self.store.attempt(|store| {
+            if std::mem::replace(&mut is_repeat, true) {
+                batch.rewind();
+            }
+            write_batch(store, &self.layouts, &self.settings, batch, expected, next)
+        });
+        if let Err(Error::Retryable(failure)) = &mut result
+            && failure.code == OUT_OF_MEMORY
+        {
+            // Later deletes wait behind this batch, but a snapshot replaces it.
+            failure.message += "; to shrink the cache instead, remove rows from the view and run `mz-wasm-sink resnapshot`";
         }
-        let patterns = Vec::from_iter(self.layouts.iter().map(|layout| layout.pattern.clone()));
-        let mut owned = self.store.owner()?.owned;
-        // The keys of a removed view go one write after its entry in the checkpoint. Until then, a worker that
-        // still writes it may win.
-        let is_removed = |pattern: &Pattern| {
-            let is_stored = |checkpoint| StoredView::find(checkpoint, &pattern.view).is_some();
-            self.layouts
-                .iter()
-                .all(|layout| layout.view.name != pattern.view)
-                && expected.is_some()
-                && !is_stored(expected)
-                && !is_stored(Some(next))
-        };
-        let is_replaced = |pattern: &Pattern| {
-            is_removed(pattern) || snapshots.iter().any(|new| new.view == pattern.view)
-        };
-        let reshapes = !snapshots.is_empty() || owned.iter().any(is_removed);
+        result
+    }
+}
 
-        let mut write = Write::begin(&mut self.store, expected, next)?;
-        if reshapes || !write.store.holds(&patterns)? {
-            let claim = Claim {
-                patterns: &patterns,
-                snapshots: &snapshots,
-                takes_over: self.settings.existing_keys == ExistingKeys::Replace,
-            };
-            write.claim(&claim, |store, pattern, owned| {
-                if claim.takes_over || !snapshots.contains(&pattern) {
-                    return Ok(());
-                }
-                refuse_existing_keys(store, pattern, owned)
-            })?;
-            owned = write.store.owner()?.owned;
-        }
-        let mut stale = Vec::new();
-        if reshapes {
-            write.fence_all_slots()?;
-            for pattern in owned.iter().filter(|pattern| is_replaced(pattern)) {
-                if any_key(write.store, pattern, |_| true)? {
-                    stale.push(pattern.clone());
-                }
-            }
-        }
-        let seed = digest(next);
-        let mut written = (!stale.is_empty()).then(|| WrittenKeys::new(&seed[..16], info.rows));
-        write_rows(
-            &mut write,
-            batch,
-            &self.layouts,
-            self.settings.max_row_bytes,
-            written.as_mut(),
-        )?;
-        if let Some(written) = &mut written {
-            // Another view may have taken over keys of an earlier pattern.
-            let is_continued = |key: &[u8]| {
-                continued
-                    .iter()
-                    .any(|(_, layout)| layout.pattern.matches(key))
-            };
-            loop {
-                written.seal();
-                sweep(&mut write, &stale, |key| {
-                    written.keeps(key) || is_continued(key)
-                })?;
-                if !written.next_pass() {
-                    break;
-                }
-                collect_keys(batch, &self.layouts, written)?;
-            }
-        }
-        owned.retain(|pattern| !is_replaced(pattern) || snapshots.contains(&pattern));
+fn write_batch<H: Redis + Log>(
+    store: &mut Store<H>,
+    layouts: &[Layout],
+    settings: &Settings,
+    batch: &mut impl Batch,
+    expected: Option<&str>,
+    next: &str,
+) -> Result {
+    let info = batch.info();
+    let (snapshots, continued): (Vec<_>, Vec<_>) = (0..)
+        .zip(layouts)
+        .partition(|(view, _)| info.snapshot_of.contains(view));
+    let snapshots: Vec<_> = snapshots
+        .into_iter()
+        .map(|(_, layout)| &layout.pattern)
+        .collect();
+    // An operator's command must succeed even if another sink has taken over, or this one could not be retired.
+    if info.rows == 0 && info.lower == info.upper && snapshots.is_empty() {
+        let mut write = Write::begin(store, expected, next)?;
         write.detect_loss()?;
-        write.commit(next, reshapes.then_some(&owned))?;
-        for pattern in stale.iter().filter(|pattern| {
-            self.layouts
-                .iter()
-                .all(|layout| layout.pattern.glob() != pattern.glob())
-        }) {
-            let fields = [("view", &*pattern.view), ("keys", &pattern.glob())];
-            self.store.host.log(
-                Level::Warn,
-                "removed keys that no view uses any more",
-                &fields,
-            );
+        return write.commit(next, None);
+    }
+    let patterns = Vec::from_iter(layouts.iter().map(|layout| layout.pattern.clone()));
+    let mut owner = store.owner()?;
+    // The keys of a removed view go one write after its entry in the checkpoint. Until then, a worker that
+    // still writes it may win.
+    let is_removed = |pattern: &Pattern| {
+        let is_stored = |checkpoint| StoredView::find(checkpoint, &pattern.view).is_some();
+        layouts
+            .iter()
+            .all(|layout| layout.view.name != pattern.view)
+            && expected.is_some()
+            && !is_stored(expected)
+            && !is_stored(Some(next))
+    };
+    let is_replaced = |pattern: &Pattern| {
+        is_removed(pattern) || snapshots.iter().any(|new| new.view == pattern.view)
+    };
+    let reshapes = !snapshots.is_empty() || owner.owned.iter().any(is_removed);
+
+    let mut write = Write::begin(store, expected, next)?;
+    let claim = Claim {
+        patterns: &patterns,
+        snapshots: &snapshots,
+        takes_over: settings.existing_keys == ExistingKeys::Replace,
+        expiry: &expiry::rules(write.store, owner.expiry(), layouts, &snapshots)?,
+    };
+    let check =
+        |store: &Store<H>, candidate: &Candidate<'_>| check_existing_keys(store, candidate, &claim);
+    if reshapes || !write.store.holds(&patterns)? {
+        write.claim(&claim, check)?;
+        owner = write.store.owner()?;
+    }
+    let mut vacant = owner.vacant().to_vec();
+    let mut owned = owner.owned;
+    let mut stale = Vec::new();
+    if reshapes {
+        write.fence_all_slots()?;
+        for pattern in owned.iter().filter(|pattern| is_replaced(pattern)) {
+            if !vacant.contains(pattern) && any_key(write.store, pattern, |_| true)? {
+                stale.push(pattern.clone());
+            }
         }
-        Ok(())
+    }
+    let seed = digest(next);
+    let mut written = (!stale.is_empty()).then(|| WrittenKeys::new(&seed[..16], info.rows));
+    write_rows(
+        &mut write,
+        batch,
+        layouts,
+        settings.max_row_bytes,
+        written.as_mut(),
+        |write, pattern| match vacant.iter().position(|vacant| vacant == pattern) {
+            Some(at) => write.occupy(&vacant.swap_remove(at), &claim, check),
+            None => Ok(()),
+        },
+    )?;
+    if let Some(written) = &mut written {
+        // Another view may have taken over keys of an earlier pattern.
+        let is_continued = |key: &[u8]| {
+            continued
+                .iter()
+                .any(|(_, layout)| layout.pattern.matches(key))
+        };
+        loop {
+            written.seal();
+            sweep(&mut write, &stale, |key| {
+                written.keeps(key) || is_continued(key)
+            })?;
+            if !written.next_pass() {
+                break;
+            }
+            collect_keys(batch, layouts, written)?;
+        }
+    }
+    owned.retain(|pattern| !is_replaced(pattern) || snapshots.contains(&pattern));
+    write.detect_loss()?;
+    write.commit(next, reshapes.then_some(&owned))?;
+    for pattern in stale.iter().filter(|pattern| {
+        layouts
+            .iter()
+            .all(|layout| layout.pattern.glob() != pattern.glob())
+    }) {
+        let fields = [("view", &*pattern.view), ("keys", &pattern.glob())];
+        store.host.log(
+            Level::Warn,
+            "removed keys that no view uses any more",
+            &fields,
+        );
+    }
+    Ok(())
+}
+
+/// Fails if a pattern matches keys that the sink has not written and may not replace. Otherwise returns whether
+/// it matches no key at all.
+fn check_existing_keys(
+    store: &Store<impl Redis>,
+    candidate: &Candidate<'_>,
+    claim: &Claim<'_>,
+) -> Result<bool> {
+    let (pattern, mut is_vacant) = (candidate.pattern, true);
+    let has_foreign_keys = any_key(store, pattern, |key| {
+        is_vacant = false;
+        !candidate.written.iter().any(|own| own.matches(key))
+    })?;
+    if !has_foreign_keys {
+        return Ok(is_vacant);
+    }
+    let problem = format!(
+        "Redis has keys like `{}` that this sink has not written",
+        pattern.glob()
+    );
+    let advice = format!("choose another sink.views.{}.key", pattern.view);
+    if candidate.is_new && claim.snapshots.contains(&pattern) && !claim.takes_over {
+        let message = format!(
+            "{problem}; {advice}, or set sink.existing_keys = \"replace\" to overwrite and delete them"
+        );
+        Err(Error::permanent("keys-exist", message))
+    } else if candidate.has_hidden_peers {
+        Err(candidate.unproven(&problem, &format!(", or {advice}")))
+    } else {
+        Ok(false)
     }
 }
 
-/// Fails if a new pattern matches keys that the sink has not written.
-fn refuse_existing_keys(store: &Store<impl Redis>, pattern: &Pattern, owned: &[Pattern]) -> Result {
-    if !any_key(store, pattern, |key| {
-        !owned.iter().any(|own| own.matches(key))
-    })? {
-        return Ok(());
-    }
-    let (view, glob) = (&pattern.view, pattern.glob());
-    Err(Error::permanent(
-        "keys-exist",
-        format!(
-            "Redis has keys like `{glob}` that this sink has not written; choose another sink.views.{view}.key, or set \
-             sink.existing_keys = \"replace\" to overwrite and delete them"
-        ),
-    ))
-}
-
-fn write_rows(
-    write: &mut Write<impl Redis>,
+/// Calls `prepare` before each run of rows of one view.
+fn write_rows<H: Redis>(
+    write: &mut Write<H>,
     batch: &mut impl Batch,
     layouts: &[Layout],
     max_bytes: usize,
     mut written: Option<&mut WrittenKeys>,
+    mut prepare: impl FnMut(&mut Write<H>, &Pattern) -> Result,
 ) -> Result {
     while let Some(chunk) = batch.next(PULL_BYTES)? {
         let layout = &layouts[chunk.view()];
+        prepare(write, &layout.pattern)?;
         for row in 0..chunk.len() {
             let is_put = chunk.op(row) == Op::Put;
             let mut reject =
@@ -204,10 +252,7 @@ fn write_rows(
             if let Some(written) = &mut written {
                 written.insert(&key);
             }
-            let mut operation = Operation {
-                key,
-                action: Action::Delete,
-            };
+            let mut operation = Operation::new(key, Action::Delete);
             if is_put {
                 // A rejected row is deleted, so that readers get a miss and not its previous value.
                 match layout.action(&chunk, row, max_bytes) {
@@ -218,6 +263,9 @@ fn write_rows(
                     reject(TOO_LARGE)?;
                     operation.action = Action::Delete;
                 }
+            }
+            if !matches!(operation.action, Action::Delete) {
+                operation.expiry = layout.expiry.of_row(&layout.view, &chunk, row);
             }
             write.push(operation)?;
         }
@@ -252,14 +300,16 @@ impl<H: Redis + Log> Retire for RedisSink<H> {
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
-        if !keep_data {
-            let (owned, foreign) = self.store.removable(true)?;
-            let mut write = Write::begin(&mut self.store, Some(expected), expected)?;
-            sweep(&mut write, &owned, |key| {
-                foreign.iter().any(|other| other.matches(key))
-            })?;
-            write.confirm()?;
-        }
-        self.store.retire(expected)
+        self.store.attempt(|store| {
+            if !keep_data {
+                let (owned, foreign) = store.removable(true)?;
+                let mut write = Write::begin(store, Some(expected), expected)?;
+                sweep(&mut write, &owned, |key| {
+                    foreign.iter().any(|other| other.matches(key))
+                })?;
+                write.confirm()?;
+            }
+            store.retire(expected)
+        })
     }
 }

@@ -53,10 +53,7 @@ pub(crate) fn sweep(
         let mut cursor = start();
         while let Some(keys) = scan(write.store, pattern, &mut cursor, SCAN_COUNT)? {
             for key in keys.into_iter().filter(|key| !is_live(key)) {
-                write.push(Operation {
-                    key,
-                    action: Action::Delete,
-                })?;
+                write.push(Operation::new(key, Action::Delete))?;
             }
         }
     }

@@ -3,6 +3,8 @@
 //! Each has a temporary folder and a free port on 127.0.0.1, and persists nothing. It is killed when it is
 //! dropped, and also when the test's process is killed.
 
+mod proxy;
+
 use std::fs;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
@@ -10,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use redis::{AsyncConnectionConfig, FromRedisValue};
+
+pub use proxy::ShardingProxy;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,7 +40,7 @@ pub fn free_port() -> Result<u16> {
 }
 
 impl Server {
-    /// Starts a server with these further lines of configuration. `{port}` in one stands for a free port.
+    /// Starts a server with these further lines of configuration. Each `{port}` stands for a free port.
     ///
     /// # Errors
     /// Returns an error with the server's log if it does not start.
@@ -49,9 +53,10 @@ impl Server {
                 is_sentinel: lines.iter().any(|line| line.starts_with("sentinel ")),
                 folder: tempfile::tempdir()?,
             };
-            let lines = lines
-                .join("\n")
-                .replace("{port}", &free_port()?.to_string());
+            let mut lines = lines.join("\n");
+            while lines.contains("{port}") {
+                lines = lines.replacen("{port}", &free_port()?.to_string(), 1);
+            }
             let config = format!(
                 "bind 127.0.0.1\nport {}\npidfile pid\nsave \"\"\nrepl-diskless-sync-delay 0\n{lines}\n",
                 server.port
@@ -71,13 +76,21 @@ impl Server {
     /// # Errors
     /// Returns an error if it does not form.
     pub async fn cluster() -> Result<Vec<Self>> {
+        Self::cluster_with(&[]).await
+    }
+
+    /// Starts a cluster of three primaries with these further lines of configuration.
+    ///
+    /// # Errors
+    /// Returns an error if it does not form.
+    pub async fn cluster_with(lines: &[&str]) -> Result<Vec<Self>> {
         let mut nodes: Vec<Self> = Vec::new();
         for (epoch, [first, last]) in [
             ("1", ["0", "5460"]),
             ("2", ["5461", "10922"]),
             ("3", ["10923", "16383"]),
         ] {
-            let node = Self::start(&CLUSTER_NODE).await?;
+            let node = Self::start(&[&CLUSTER_NODE, lines].concat()).await?;
             node.query::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", epoch])
                 .await?;
             node.query::<()>(&["CLUSTER", "ADDSLOTSRANGE", first, last])

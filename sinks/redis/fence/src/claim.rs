@@ -11,11 +11,16 @@
 //!
 //! A takeover increments `takeovers` in the other sink's state. Every script of that sink compares it, so none
 //! of its writes, sweeps or removals can follow.
+//!
+//! If the ACL hides other sinks, the keys themselves are the only evidence: a pattern must have none when it is
+//! claimed. It then stays *vacant* until its first row, and is checked again before that row is written.
 
-use mz_sink_guest::redis::{Command, Redis};
+use std::collections::BTreeMap;
+
+use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{Error, Level, Log, Result};
 
-use crate::ownership::{Owner, Peers, peers_denied, unless_denied};
+use crate::ownership::{ExpiryRule, Owner, Peers, peers_denied, unless_denied};
 use crate::pattern::Pattern;
 use crate::store::{READ_PEERS, Store, outcome, state_key};
 use crate::write::Write;
@@ -30,6 +35,27 @@ pub struct Claim<'a> {
     pub snapshots: &'a [&'a Pattern],
     /// Whether a snapshot may take its keys from another sink.
     pub takes_over: bool,
+    /// How the keys of each view expire from now on.
+    pub expiry: &'a BTreeMap<String, ExpiryRule>,
+}
+
+/// A pattern that the sink has not written to, and that no visible sink owns.
+pub struct Candidate<'a> {
+    /// The pattern.
+    pub pattern: &'a Pattern,
+    /// Whether the sink claims it now. Otherwise it is vacant.
+    pub is_new: bool,
+    /// Whether the ACL hides sinks that could own it.
+    pub has_hidden_peers: bool,
+    /// The patterns that the sink has written to.
+    pub written: &'a [Pattern],
+}
+
+impl Candidate<'_> {
+    /// The error for existing data that a hidden sink may own. `advice` continues its last sentence.
+    pub fn unproven(&self, problem: &str, advice: &str) -> Error {
+        peers_denied(problem, advice)
+    }
 }
 
 impl<H: Redis> Store<H> {
@@ -48,11 +74,11 @@ impl<H: Redis> Store<H> {
 
 impl<H: Redis + Log> Write<'_, H> {
     /// Records the patterns before their first key is written, unless another sink owns some of their keys.
-    /// `check` can refuse a pattern that the sink does not own yet, and is also given those that it owns.
+    /// `check` can refuse a candidate, and otherwise returns whether it is vacant.
     pub fn claim(
         &mut self,
         claim: &Claim<'_>,
-        check: impl Fn(&Store<H>, &Pattern, &[Pattern]) -> Result,
+        check: impl Fn(&Store<H>, &Candidate<'_>) -> Result<bool>,
     ) -> Result {
         self.refresh()?;
         let mut own = self.store.with_copies(self.store.owner()?)?;
@@ -77,11 +103,13 @@ impl<H: Redis + Log> Write<'_, H> {
         match result {
             Ok(()) => {
                 let (streams, rows): (Vec<_>, _) = new.into_iter().partition(Pattern::is_stream);
+                own.record.is_exclusive |= own.owned.is_empty();
+                own.record.expiry.clone_from(claim.expiry);
                 own.record.streams.extend(streams);
                 own.owned.extend(rows);
                 own.record.displaced_by = None;
                 self.store_ownership(Some(&own.owned), &own.record)?;
-                self.store.has_claimed = true;
+                (self.has_claimed, self.store.has_claimed) = (true, true);
                 Ok(())
             }
             // A claim that stays published would block other sinks.
@@ -93,24 +121,34 @@ impl<H: Redis + Log> Write<'_, H> {
         }
     }
 
+    /// Records that a vacant pattern is about to get its first row, unless another sink has started to use it.
+    pub fn occupy(
+        &mut self,
+        pattern: &Pattern,
+        claim: &Claim<'_>,
+        check: impl Fn(&Store<H>, &Candidate<'_>) -> Result<bool>,
+    ) -> Result {
+        if !self.has_claimed {
+            self.claim(claim, check)?;
+        }
+        let mut record = self.store.owner()?.record;
+        record.vacant.retain(|vacant| vacant != pattern);
+        self.store_ownership(None, &record)
+    }
+
     /// Succeeds once no other sink has a right to the keys of `own` and `new`.
     fn contend(
         &mut self,
         claim: &Claim<'_>,
         own: &mut Owner,
         new: &[Pattern],
-        check: impl Fn(&Store<H>, &Pattern, &[Pattern]) -> Result,
+        check: impl Fn(&Store<H>, &Candidate<'_>) -> Result<bool>,
     ) -> Result {
         let Peers {
             known: peers,
             is_incomplete,
         } = self.store.peers()?;
         if is_incomplete {
-            // A sink that has appended to its streams before need not have recorded them.
-            let resumes = own.frontier().is_some() && new.iter().all(Pattern::is_stream);
-            if !new.is_empty() && !resumes {
-                return Err(peers_denied(""));
-            }
             let message = "the Redis user cannot check which keys other sinks own; add these rules to its ACL";
             let rules = format!("+scan {READ_PEERS}");
             self.store
@@ -131,8 +169,25 @@ impl<H: Redis + Log> Write<'_, H> {
                 }
             }
         }
-        for pattern in new {
-            check(self.store, pattern, &own.owned)?;
+        let mut vacant = own.record.vacant.clone();
+        vacant.retain(|pattern| own.owned.contains(pattern));
+        let mut written = own.owned.clone();
+        written.retain(|pattern| !vacant.contains(pattern));
+        // A sink that has appended to its streams before need not have recorded them.
+        let resumes =
+            own.frontier().is_some() && own.record.streams.is_empty() && !own.record.is_exclusive;
+        for pattern in claim.patterns {
+            let is_new = new.contains(pattern) && !(resumes && pattern.is_stream());
+            if is_new || vacant.contains(pattern) {
+                let candidate = Candidate {
+                    pattern,
+                    is_new,
+                    has_hidden_peers: is_incomplete,
+                    written: &written,
+                };
+                vacant.retain(|other| other != pattern);
+                vacant.extend(check(self.store, &candidate)?.then(|| pattern.clone()));
+            }
         }
         let wanted = Vec::from_iter(own.patterns().chain(new).cloned());
         for peer in &peers {
@@ -155,11 +210,12 @@ impl<H: Redis + Log> Write<'_, H> {
             own.record
                 .predecessors
                 .extend(peer.record.predecessors.clone());
-            let message = "took over the keys of another sink; retire that one";
+            let message = "took over the keys of another sink, which should now be retired";
             self.store
                 .host
                 .log(Level::Warn, message, &[("other_sink", &peer.id)]);
         }
+        own.record.vacant = vacant;
         own.record.is_verified |= !is_incomplete;
         Ok(())
     }
@@ -183,7 +239,9 @@ impl<H: Redis + Log> Write<'_, H> {
     fn rewrite(&self, peer: &mut Owner) -> Result<String> {
         let owned = serde_json::to_string(&peer.owned)?;
         let ownership = serde_json::to_string(&peer.record)?;
-        let command = Command::eval(DISPLACE, vec![state_key(&peer.id).into()])
+        let command = self
+            .store
+            .bookkeeping(DISPLACE, state_key(&peer.id).into())
             .arg(peer.state.owned.replace(owned.clone()).unwrap_or_default())
             .arg(
                 peer.state
@@ -205,6 +263,9 @@ fn outranks(own: &Owner, peer: &Owner) -> bool {
             sink.record.displaced_by.is_none(),
             !other.record.predecessors.contains(&sink.id),
             !sink.record.streams.is_empty(),
+            sink.owned
+                .iter()
+                .any(|own| other.overlaps(own) && !sink.vacant().contains(own)),
             sink.record.is_verified,
             sink.frontier(),
             sink.id.clone(),
@@ -267,7 +328,7 @@ pub(crate) fn displaced(successor: &str) -> Error {
     Error::permanent(
         "displaced",
         format!(
-            "the sink `{successor}` has taken over keys of this sink; retire this sink, or hand the keys back: stop \
+            "the sink `{successor}` has taken over keys of this sink; retire this sink, or to return the keys to it, stop \
              and retire `{successor}`, and then run `resnapshot` for this sink"
         ),
     )

@@ -13,23 +13,28 @@
 //! ```
 //!
 //! Redis does not roll back a script that fails. So each one checks everything before its first write, and
-//! stores the checkpoint last. Its first write allocates, because Redis enforces `maxmemory` only there.
+//! stores the checkpoint last. Its first write allocates, because Redis enforces `maxmemory` only there
+//! (`memory` has the exceptions).
 //! Scripts are sent whole, so a flushed script cache does not matter.
 
 mod claim;
+mod memory;
 mod operation;
 mod overlap;
 mod ownership;
 mod pattern;
+mod receipt;
 mod shape;
 mod slots;
 mod store;
 mod write;
 
-pub use claim::Claim;
-pub use operation::{Action, Operation};
-pub use ownership::Owner;
+pub use claim::{Candidate, Claim};
+pub use memory::OUT_OF_MEMORY;
+pub use operation::{Action, Expiry, Operation};
+pub use ownership::{ExpiryRule, Owner};
 pub use pattern::{Pattern, split_template};
+pub use receipt::Receipt;
 pub use shape::Shape;
 pub use store::{Cursor, KEY_PREFIX, SCAN_COUNT, Store};
 pub use write::Write;

@@ -8,6 +8,17 @@ pub struct Operation {
     pub key: Vec<u8>,
     /// What happens to it.
     pub action: Action,
+    /// When the key expires afterwards.
+    pub expiry: Option<Expiry>,
+}
+
+/// When a key expires.
+#[derive(Clone, Copy)]
+pub enum Expiry {
+    /// This many milliseconds after it is written.
+    After(u64),
+    /// At this Unix time in milliseconds. A time in the past deletes the key.
+    At(u64),
 }
 
 /// What happens to a key.
@@ -23,6 +34,19 @@ pub enum Action {
 }
 
 impl Operation {
+    /// An operation without an expiry.
+    pub fn new(key: Vec<u8>, action: Action) -> Self {
+        Self {
+            key,
+            action,
+            expiry: None,
+        }
+    }
+
+    pub(crate) fn is_append(&self) -> bool {
+        matches!(self.action, Action::Append(_))
+    }
+
     fn arguments(&self) -> &[Vec<u8>] {
         match &self.action {
             Action::Delete => &[],
@@ -38,7 +62,7 @@ impl Operation {
 
     /// The number of arguments, which decides the script's time when values are small.
     pub(crate) fn words(&self) -> usize {
-        2.max(1 + self.arguments().len())
+        2.max(1 + self.arguments().len()) + self.expiry.map_or(0, |_| 2)
     }
 }
 
@@ -51,7 +75,13 @@ pub(crate) fn eval(
     operations: Vec<Operation>,
 ) -> Command {
     let (mut keys, mut plan, mut arguments) = (vec![fence], Vec::new(), Vec::new());
-    for Operation { key, action } in operations {
+    for Operation {
+        key,
+        action,
+        expiry,
+    } in operations
+    {
+        let expiry = expiry.map(|expiry| (key.clone(), expiry));
         keys.push(key);
         let (letter, list) = match action {
             Action::Delete => (b'D', None),
@@ -66,6 +96,15 @@ pub(crate) fn eval(
         if let Some(list) = list {
             arguments.push(list.len().to_string().into());
             arguments.extend(list);
+        }
+        if let Some((key, expiry)) = expiry {
+            let (letter, milliseconds) = match expiry {
+                Expiry::After(milliseconds) => (b'T', milliseconds),
+                Expiry::At(milliseconds) => (b'A', milliseconds),
+            };
+            keys.push(key);
+            plan.push(letter);
+            arguments.push(milliseconds.to_string().into());
         }
     }
     Command::eval(script, keys)

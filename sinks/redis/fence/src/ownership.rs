@@ -1,6 +1,6 @@
 //! What each sink in a database owns, as recorded in its state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::{Error, Result};
@@ -18,6 +18,14 @@ const PEERS: &str = include_str!("lua/peers.lua");
 pub(crate) struct Record {
     /// Whether its patterns have been compared with those of all other sinks.
     pub is_verified: bool,
+    /// Whether all its patterns passed a claim. Without access to the other sinks, that shows that each had no keys.
+    pub is_exclusive: bool,
+    /// The patterns in `owned` that it has not written to. Any key there is someone else's.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub vacant: Vec<Pattern>,
+    /// How the keys of each view expire, as of its last snapshot.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub expiry: BTreeMap<String, ExpiryRule>,
     /// The streams that it appends to. They are not in `owned`, whose keys get swept.
     pub streams: Vec<Pattern>,
     /// The patterns of a claim in progress.
@@ -26,6 +34,17 @@ pub(crate) struct Record {
     pub displaced_by: Option<String>,
     /// The sinks that it has taken keys from. They cannot take them back, even if they lose their own state.
     pub predecessors: BTreeSet<String>,
+}
+
+/// How the keys of a view expire.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ExpiryRule {
+    /// The time to live, in milliseconds.
+    pub ttl_ms: Option<u64>,
+    /// The column with the expiry time.
+    pub column: Option<String>,
+    /// The server's time when the snapshot began. Every key was written after it.
+    pub since_ms: u64,
 }
 
 /// A sink and its keys.
@@ -50,6 +69,16 @@ impl Owner {
         })
     }
 
+    /// The patterns under which it has not written any row yet.
+    pub fn vacant(&self) -> &[Pattern] {
+        &self.record.vacant
+    }
+
+    /// How the stored keys expire, by view.
+    pub fn expiry(&self) -> &BTreeMap<String, ExpiryRule> {
+        &self.record.expiry
+    }
+
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.owned.iter().chain(&self.record.streams)
     }
@@ -62,6 +91,7 @@ impl Owner {
     pub(crate) fn release(&mut self, lost: &[Pattern]) {
         let is_kept = |own: &Pattern| lost.iter().all(|lost| own.is_disjoint(lost));
         self.owned.retain(is_kept);
+        self.record.vacant.retain(is_kept);
         self.record.streams.retain(is_kept);
     }
 
@@ -95,11 +125,11 @@ pub(crate) fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-pub(crate) fn peers_denied(advice: &str) -> Error {
+pub(crate) fn peers_denied(problem: &str, advice: &str) -> Error {
     Error::permanent(
         "redis-denied",
         format!(
-            "the Redis user cannot check which keys other sinks own; add `+scan {READ_PEERS}` to its ACL{advice}"
+            "{problem}, and the Redis user cannot check which keys other sinks own; add `+scan {READ_PEERS}` to its ACL{advice}"
         ),
     )
 }
@@ -168,13 +198,20 @@ impl<H: Redis> Store<H> {
     /// The patterns whose keys a removal deletes, and the overlapping ones of other sinks, whose keys it keeps.
     /// With `needs_proof`, this fails if a sink that the ACL hides could own some of the keys.
     pub fn removable(&self, needs_proof: bool) -> Result<(Vec<Pattern>, Vec<Pattern>)> {
-        let own = self.with_copies(self.owner()?)?;
+        let mut own = self.with_copies(self.owner()?)?;
         if own.owned.is_empty() {
             return Ok(Default::default());
         }
         let peers = self.peers()?;
-        if needs_proof && peers.is_incomplete && !own.record.is_verified {
-            return Err(peers_denied(", or retire the sink with --keep-data"));
+        if peers.is_incomplete {
+            if needs_proof && !own.record.is_verified && !own.record.is_exclusive {
+                return Err(peers_denied(
+                    "this sink's keys may also belong to another sink",
+                    ", or retire the sink with --keep-data",
+                ));
+            }
+            own.owned
+                .retain(|pattern| !own.record.vacant.contains(pattern));
         }
         let mut foreign = Vec::new();
         for Owner { owned, record, .. } in peers.known {
@@ -194,7 +231,7 @@ fn damaged(id: &str) -> Error {
     Error::permanent(
         "ownership-unreadable",
         format!(
-            "the hash {KEY_PREFIX}{id} does not say which keys that sink owns; upgrade this sink, or delete the hash"
+            "cannot parse the ownership record in the hash {KEY_PREFIX}{id}; upgrade this sink if a newer version wrote the record, or delete the hash"
         ),
     )
 }

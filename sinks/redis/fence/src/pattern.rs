@@ -29,7 +29,7 @@ struct Field {
 
 /// Splits a template into its literals, and the names between them.
 pub fn split_template(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
-    const BRACES: &str = "has an unmatched brace; write {{ and }} for literal ones";
+    const BRACES: &str = "has an unmatched brace; write {{ and }} for literal braces";
     let (mut literals, mut literal, mut names, mut rest) =
         (Vec::new(), String::new(), Vec::new(), template);
     while let Some(at) = rest.find(['{', '}']) {
@@ -69,7 +69,9 @@ impl Pattern {
             text.starts_with(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '%')
         };
         if !literals.iter().rev().skip(1).all(is_separator) {
-            return Err("needs a separator such as `:` directly after each column but the last");
+            return Err(
+                "needs a separator such as `:` directly after every column except the last",
+            );
         }
         if prefix.starts_with(KEY_PREFIX)
             || KEY_PREFIX.starts_with(&prefix) && shapes.first() == Some(&Shape::Any)

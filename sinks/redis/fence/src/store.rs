@@ -5,8 +5,10 @@ use mz_sink_guest::{Error, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::claim::displaced;
+use crate::memory::{self, OUT_OF_MEMORY, is_out_of_memory};
+use crate::operation::Operation;
 use crate::ownership::Record;
-use crate::slots::{self, SLOTS, Tags};
+use crate::slots::{self, HashingPolicy, SLOTS, Tags};
 
 /// The keys of the sinks' own begin with this.
 pub const KEY_PREFIX: &str = "mz-wasm-sink:";
@@ -18,6 +20,12 @@ const RETIRE: &str = concat!(
     include_str!("lua/guard.lua"),
     include_str!("lua/retire.lua")
 );
+
+const SET: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
+const TIME: &str =
+    "local time = redis.call('TIME') return time[1] * 1e3 + math.floor(time[2] / 1e3)";
+/// Only a stream that has never had an entry accepts an id that begins with 0. The entry is trimmed at once.
+const UNUSED: &str = include_str!("lua/unused.lua");
 
 /// The commands that every Redis sink needs.
 const COMMANDS: [&str; 6] = ["+eval", "+hmget", "+hset", "+scan", "+unlink", "+expire"];
@@ -94,8 +102,14 @@ pub struct Store<H> {
     pub(crate) state: State,
     /// Whether a claim has succeeded, perhaps without access to the other sinks.
     pub(crate) has_claimed: bool,
-    /// Only in a cluster.
+    /// Only in a cluster, which includes a sharded server behind a proxy.
     pub(crate) tags: Option<Tags>,
+    /// Unknown until a key needs it.
+    hashing_policy: Option<HashingPolicy>,
+    /// Whether the write in progress is the repeat of one that `maxmemory` has refused.
+    pub(crate) is_full: bool,
+    /// The ACL for one primary.
+    rules: Vec<String>,
 }
 
 impl<H: Redis> Store<H> {
@@ -110,24 +124,102 @@ impl<H: Redis> Store<H> {
         let key = state_key(&id);
         rules.extend([format!("~{key}"), READ_PEERS.into()]);
         rules.extend(COMMANDS.map(String::from));
-        let is_cluster = host.is_cluster(&connection);
-        if is_cluster == Ok(true) {
-            rules.push(format!("~{key}:*"));
-            rules.extend(CLUSTER_COMMANDS.map(String::from));
-        }
-        rules.sort_by_key(|rule| (rule.starts_with('+'), rule.clone()));
-        rules.dedup();
-        host.declare_acl(&connection, &rules);
-        let tags = is_cluster?.then(Tags::new);
-        Ok(Self {
+        let mut store = Self {
             host,
             connection,
             id,
             key,
             state: State::default(),
             has_claimed: false,
-            tags,
-        })
+            tags: None,
+            hashing_policy: None,
+            is_full: false,
+            rules,
+        };
+        store.detect_topology()?;
+        Ok(store)
+    }
+
+    fn detect_topology(&mut self) -> Result {
+        let declare = |mut rules: Vec<String>| {
+            rules.sort_by_key(|rule| (rule.starts_with('+'), rule.clone()));
+            rules.dedup();
+            self.host.declare_acl(&self.connection, &rules);
+        };
+        // The host detects a sharded server with keys that these rules allow.
+        let mut rules = self.rules.clone();
+        declare(rules.clone());
+        if self.host.is_cluster(&self.connection)? {
+            rules.push(format!("~{}:*", self.key));
+            rules.extend(CLUSTER_COMMANDS.map(String::from));
+            declare(rules);
+            self.tags = Some(Tags::new());
+        }
+        Ok(())
+    }
+
+    /// Runs `write`, and runs it again if the server turns out to be full, or to have been sharded since
+    /// [`Self::open`].
+    pub fn attempt(&mut self, mut write: impl FnMut(&mut Self) -> Result) -> Result {
+        let mut result = write(self);
+        if self.tags.is_none() && result.as_ref().is_err_and(is_cross_slot) {
+            self.detect_topology()?;
+            result = write(self);
+        }
+        if result.as_ref().is_err_and(is_out_of_memory) {
+            self.is_full = true;
+            result = write(self);
+            self.is_full = false;
+        }
+        match result {
+            Err(error) if is_cross_slot(&error) => Err(Error::permanent(
+                "redis-cross-slot",
+                "the server replied with CROSSSLOT, so it assigns keys to slots in a way that the sink does \
+                 not support; replace the database's custom hashing policy with the Redis or standard one",
+            )),
+            Err(error) if is_out_of_memory(&error) => Err(Error::retryable(
+                OUT_OF_MEMORY,
+                "Redis has reached maxmemory, and this batch needs more memory; raise maxmemory, or free \
+                 memory in Redis",
+            )),
+            result => result,
+        }
+    }
+
+    /// How the server hashes the keys of these operations.
+    pub(crate) fn hashing_policy(&mut self, operations: &[Operation]) -> Result<HashingPolicy> {
+        let matters = |operation: &Operation| HashingPolicy::matters_for(&operation.key);
+        if self.hashing_policy.is_none() && operations.iter().any(matters) {
+            let keys = ["{0}", "{0}{1}"].map(|tags| format!("{}:probe:{tags}", self.key).into());
+            self.hashing_policy = Some(match self.read(Command::eval("return 1", keys.into())) {
+                Err(error) if is_cross_slot(&error) => HashingPolicy::LastTag,
+                reply => reply.map(|_| HashingPolicy::FirstTag)?,
+            });
+        }
+        Ok(self.hashing_policy.unwrap_or(HashingPolicy::FirstTag))
+    }
+
+    /// The server's Unix time in milliseconds, which decides when keys expire.
+    pub fn now_ms(&self) -> Result<u64> {
+        match self.read(Command::eval(TIME, vec![self.key.clone().into()]))? {
+            Reply::Int(now) => Ok(now.unsigned_abs()),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    /// Whether a key is a stream that has ever had an entry. This needs no command beyond those for appending.
+    pub fn is_used_stream(&self, key: &str) -> Result<bool> {
+        Ok(self.read(self.bookkeeping(UNUSED, key.into()))? != Reply::Int(1))
+    }
+
+    /// Whether the write in progress is the repeat of one that `maxmemory` has refused.
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// A script that must also run on a full server, because it stores only a bounded amount of data.
+    pub(crate) fn bookkeeping(&self, script: &str, key: Vec<u8>) -> Command {
+        Command::eval(&memory::script(script, self.is_full), vec![key])
     }
 
     /// Reads the checkpoint, and what [`Self::owner`] returns.
@@ -170,7 +262,8 @@ impl<H: Redis> Store<H> {
     /// A script that begins with `lua/guard.lua`, and so runs only if the checkpoint is `expected` and no other
     /// sink has taken over since the state was read.
     pub(crate) fn guarded(&self, script: &str, expected: &str) -> Command {
-        Command::eval(script, vec![self.key.clone().into()]).args([expected, self.takeovers()])
+        self.bookkeeping(script, self.key.clone().into())
+            .args([expected, self.takeovers()])
     }
 
     pub(crate) fn takeovers(&self) -> &str {
@@ -198,7 +291,7 @@ impl<H: Redis> Store<H> {
     pub(crate) fn store_copies(&self, id: &str, owned: &str) -> Result {
         let keys = self.copy_keys(id).into_iter();
         self.send(
-            keys.map(|key| Command::new("SET").arg(key).arg(owned))
+            keys.map(|key| self.bookkeeping(SET, key).arg(owned))
                 .collect(),
         )
         .map(drop)
@@ -242,7 +335,7 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
         Some("conflict") => Error::Conflict(values.next().flatten()),
         Some("retired") => Error::permanent(
             "retired",
-            "this sink was retired while it was running; start it again for a new snapshot",
+            "this sink was retired while it was running; restart it to take a new snapshot",
         ),
         Some("displaced") => {
             let record = values.next().flatten().unwrap_or_default();
@@ -255,15 +348,24 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
         Some("superseded") => superseded(),
         Some("wrong-type") => Error::permanent(
             "not-a-stream",
-            "the key of a stream holds another type; delete it, or choose another name in sink.streams",
+            "the stream's key already holds a value of another type; delete that key, or choose another key in sink.streams",
         ),
-        _ => Error::permanent("redis-refused", "a script has returned an unexpected reply"),
+        _ => unexpected_reply(),
     })
+}
+
+fn unexpected_reply() -> Error {
+    Error::permanent("redis-refused", "a Lua script returned an unexpected reply")
+}
+
+/// Some proxies put `ERR` before the code.
+fn is_cross_slot(error: &Error) -> bool {
+    matches!(error, Error::Permanent(failure) if failure.code == "redis-refused" && failure.message.contains("CROSSSLOT"))
 }
 
 pub(crate) fn superseded() -> Error {
     Error::retryable(
         "superseded",
-        "another attempt has written in between, or Redis has lost part of this one",
+        "the write was interrupted by a concurrent write, or Redis lost part of it in a failover",
     )
 }

@@ -6,9 +6,11 @@ use mz_sink_guest::convergent::digest;
 use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::{Error, Result};
 
+use crate::memory::{self, is_out_of_memory};
 use crate::operation::{self, Operation};
 use crate::ownership::Record;
 use crate::pattern::Pattern;
+use crate::receipt::{Piece, Receipt, count_entries};
 use crate::slots::{self, SLOTS};
 use crate::store::{SLOTS_PER_CALL, Store, outcome, state_key, superseded};
 
@@ -52,6 +54,11 @@ pub struct Write<'a, H> {
     written: BTreeMap<u16, u64>,
     /// Whether it has had an operation, or a snapshot.
     has_changes: bool,
+    /// Whether it has run a claim.
+    pub(crate) has_claimed: bool,
+    /// Why a full server has refused some operations. The others are still sent, since they can free memory.
+    refusal: Option<Error>,
+    receipt: Receipt,
     pending: Vec<Operation>,
     words: usize,
     bytes: usize,
@@ -60,15 +67,19 @@ pub struct Write<'a, H> {
 impl<'a, H: Redis> Write<'a, H> {
     /// Begins a write that needs the checkpoint `expected`. `next` must differ between attempts.
     pub fn begin(store: &'a mut Store<H>, expected: Option<&'a str>, next: &str) -> Result<Self> {
+        let attempt = digest(next) + if store.is_full { "-full" } else { "" };
         let mut write = Self {
             store,
             expected: expected.unwrap_or_default(),
-            attempt: digest(next),
+            attempt,
             committed: String::new(),
             previous: String::new(),
             pieces: 0,
             written: BTreeMap::new(),
             has_changes: false,
+            has_claimed: false,
+            refusal: None,
+            receipt: Receipt::default(),
             pending: Vec::new(),
             words: 0,
             bytes: 0,
@@ -107,18 +118,60 @@ impl<'a, H: Redis> Write<'a, H> {
             return Ok(());
         }
         let operations = self.take();
-        if self.store.tags.is_none() {
-            let piece = self.piece(["", "", ""], operations);
-            return outcome(self.store.read(piece)?).map(drop);
+        if !self.store.is_full {
+            return self.send(operations, false);
         }
+        let (fitting, growing) = self.store.split_by_growth(operations)?;
+        self.send(fitting, true)?;
+        // A stream must not get later entries without the earlier ones.
+        let may_skip = !growing.iter().any(Operation::is_append);
+        let previous = self.previous.clone();
+        match self.send(growing, false) {
+            Err(error) if may_skip && is_out_of_memory(&error) => {
+                // This attempt will not commit, so later pieces need not follow the refused one.
+                self.refusal = Some(error);
+                self.previous = previous;
+                self.written.clear();
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Sends one piece, exempt from `maxmemory` if `is_forced`.
+    fn send(&mut self, operations: Vec<Operation>, is_forced: bool) -> Result {
+        if operations.is_empty() {
+            return Ok(());
+        }
+        if self.store.tags.is_none() {
+            let entries = count_entries(&operations);
+            let piece = self.piece(["", "", ""], operations, is_forced);
+            outcome(self.store.read(piece)?)?;
+            self.receipt.record(entries, &self.last_piece(None));
+            return Ok(());
+        }
+        let policy = self.store.hashing_policy(&operations)?;
         let mut by_slot = BTreeMap::<u16, Vec<Operation>>::new();
         for operation in operations {
             by_slot
-                .entry(slots::slot(&operation.key))
+                .entry(policy.slot(&operation.key))
                 .or_default()
                 .push(operation);
         }
-        self.write_slots(by_slot)
+        self.write_slots(by_slot, is_forced)
+    }
+
+    fn last_piece(&self, fence: Option<Vec<u8>>) -> Piece {
+        Piece {
+            attempt: self.attempt.clone(),
+            number: self.pieces,
+            fence,
+        }
+    }
+
+    /// The stream entries that Redis has accepted ahead of the commit.
+    pub fn receipt(&self) -> &Receipt {
+        &self.receipt
     }
 
     /// Fences earlier attempts out of every slot of a cluster. Otherwise one could add a key to a slot that a
@@ -131,6 +184,7 @@ impl<'a, H: Redis> Write<'a, H> {
                     (first..SLOTS)
                         .take(SLOTS_PER_CALL)
                         .map(|slot| (slot, Vec::new())),
+                    self.store.is_full,
                 )?;
             }
         }
@@ -142,9 +196,10 @@ impl<'a, H: Redis> Write<'a, H> {
         let (Some(tags), state) = (&self.store.tags, state_key(id)) else {
             return Ok(());
         };
+        let source = memory::script(SLOT, self.store.is_full);
         let script = |slot| {
             operation::eval(
-                SLOT,
+                &source,
                 tags.key(&state, "fence", slot),
                 &[ticket, ""],
                 Vec::new(),
@@ -184,6 +239,7 @@ impl<'a, H: Redis> Write<'a, H> {
         let piece = self.piece(
             ["", owned.as_deref().unwrap_or_default(), &ownership],
             Vec::new(),
+            self.store.is_full,
         );
         let reply = self.store.read(piece)?;
         self.store.state.update(reply)?;
@@ -231,7 +287,8 @@ impl<'a, H: Redis> Write<'a, H> {
             return Ok(());
         };
         let probe = |slot| {
-            Command::eval(PROBE, vec![tags.key(&self.store.key, "probe", slot)])
+            self.store
+                .bookkeeping(PROBE, tags.key(&self.store.key, "probe", slot))
                 .args([&*self.attempt, &self.committed])
         };
         let lost = Reply::Array(vec![Reply::Bytes("lost".into())]);
@@ -248,10 +305,14 @@ impl<'a, H: Redis> Write<'a, H> {
 
     /// Stores the checkpoint and, if given, the patterns that the sink owns. On one primary, this is atomic with the
     /// operations that were not sent yet.
-    pub fn commit(mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
+    pub fn commit(&mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
         if self.store.tags.is_some() {
             // After the probes, so that the next batch detects a later loss.
             self.confirm()?;
+        }
+        if let Some(refusal) = self.refusal.take() {
+            self.flush()?;
+            return Err(refusal);
         }
         if !self.has_changes {
             // A claim races with the tickets of a running worker, and needs only the expected checkpoint.
@@ -259,8 +320,19 @@ impl<'a, H: Redis> Write<'a, H> {
         }
         let owned = owned.map(serde_json::to_string).transpose()?;
         self.store_copies(owned.as_deref())?;
-        let operations = self.take();
-        let piece = self.piece([next, owned.as_deref().unwrap_or_default(), ""], operations);
+        let (mut operations, mut is_forced) = (self.take(), false);
+        if self.store.is_full {
+            let (fitting, growing) = self.store.split_by_growth(operations)?;
+            is_forced = growing.is_empty();
+            operations = if is_forced {
+                fitting
+            } else {
+                self.send(fitting, true)?;
+                growing
+            };
+        }
+        let fields = [next, owned.as_deref().unwrap_or_default(), ""];
+        let piece = self.piece(fields, operations, is_forced);
         let reply = self.store.host.command(&self.store.connection, piece)?;
         self.store.state.update(reply.checked()?)
     }
@@ -276,6 +348,7 @@ impl<'a, H: Redis> Write<'a, H> {
         &mut self,
         [next, owned, ownership]: [&str; 3],
         operations: Vec<Operation>,
+        is_forced: bool,
     ) -> Command {
         self.pieces += 1;
         let token = if self.store.tags.is_some() {
@@ -293,7 +366,8 @@ impl<'a, H: Redis> Write<'a, H> {
             owned,
             ownership,
         ];
-        operation::eval(PIECE, self.store.key.clone().into(), &header, operations)
+        let script = memory::script(PIECE, is_forced);
+        operation::eval(&script, self.store.key.clone().into(), &header, operations)
     }
 
     /// What a piece stores in a slot. The fraction is too small to change the ticket's value as a Lua number.
@@ -302,12 +376,17 @@ impl<'a, H: Redis> Write<'a, H> {
     }
 
     /// The fences chain the pieces of each slot, so that a later one cannot hide the loss of an earlier one.
-    fn write_slots(&mut self, by_slot: impl IntoIterator<Item = (u16, Vec<Operation>)>) -> Result {
+    fn write_slots(
+        &mut self,
+        by_slot: impl IntoIterator<Item = (u16, Vec<Operation>)>,
+        is_forced: bool,
+    ) -> Result {
         let Some(tags) = &self.store.tags else {
             return Ok(());
         };
         self.pieces += 1;
         let (fence, mut scripts) = (self.fence(self.pieces), Vec::new());
+        let (source, mut entries) = (memory::script(SLOT, is_forced), Vec::new());
         for (slot, operations) in by_slot {
             let has_operations = !operations.is_empty();
             let previous = has_operations
@@ -315,11 +394,24 @@ impl<'a, H: Redis> Write<'a, H> {
                 .flatten();
             let previous = previous.map(|piece| self.fence(piece)).unwrap_or_default();
             let key = tags.key(&self.store.key, "fence", slot);
-            scripts.push(operation::eval(SLOT, key, &[&fence, &previous], operations));
+            entries.push((count_entries(&operations), key.clone()));
+            scripts.push(operation::eval(
+                &source,
+                key,
+                &[&fence, &previous],
+                operations,
+            ));
         }
-        let replies = self.store.send(scripts)?;
-        replies
-            .into_iter()
-            .try_for_each(|reply| outcome(reply).map(drop))
+        let mut result = Ok(());
+        for (reply, (entries, fence)) in
+            self.store.send_unchecked(scripts)?.into_iter().zip(entries)
+        {
+            match reply.checked().and_then(outcome) {
+                Ok(_) if entries.is_empty() => {}
+                Ok(_) => self.receipt.record(entries, &self.last_piece(Some(fence))),
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
     }
 }

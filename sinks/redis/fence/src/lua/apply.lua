@@ -15,8 +15,11 @@ local function apply(plan, at)
     else
       if n > 0 then redis.call('MSET', unpack(strings, 1, n)) end
       n = 0
-      if op ~= 88 then redis.call('UNLINK', key) end -- not X
-      if op ~= 68 then -- not D
+      if op == 68 or op == 72 then redis.call('UNLINK', key) end -- D, H
+      if op == 65 or op == 84 then -- A, T
+        redis.call(op == 65 and 'PEXPIREAT' or 'PEXPIRE', key, ARGV[at])
+        at = at + 1
+      elseif op ~= 68 then
         local last = at + ARGV[at]
         redis.call(op == 88 and 'XADD' or 'HSET', key, unpack(ARGV, at + 1, last))
         at = last + 1

@@ -88,6 +88,71 @@ async fn tls_with_a_private_authority_and_a_client_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_announced_ip_address_may_have_a_certificate_for_the_configured_host() {
+    let mut redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 30).await;
+    let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let file = redis.world.file("tls.pem");
+    std::fs::write(
+        &file,
+        identity.cert.pem() + &identity.signing_key.serialize_pem(),
+    )
+    .unwrap();
+    let tls = format!(
+        "tls-cert-file {0}\ntls-ca-cert-file {0}\ntls-key-file {0}\ntls-auth-clients no\ntls-port {{port}}",
+        file.display()
+    );
+    let config = |redis: &Redis, lines: String| {
+        let url = format!("url = '{}'", redis.nodes[0].url());
+        edited(
+            &redis.config(&[&table]),
+            &url,
+            &format!("{lines}\nca_file = 'tls.pem'"),
+        )
+    };
+
+    redis.nodes = Server::cluster_with(&[&tls, "tls-cluster yes"])
+        .await
+        .unwrap();
+    let port = redis.nodes[0].setting("tls-port").await.unwrap();
+    let cluster = config(&redis, format!("url = 'rediss://localhost:{port}'"));
+    let mut host = redis.spawn("run", &cluster).unwrap();
+    redis.caught_up(&table, &mut host).await.unwrap();
+    drop(host);
+
+    redis.nodes = vec![Server::start(&[&tls]).await.unwrap()];
+    let port = redis.nodes[0].setting("tls-port").await.unwrap();
+    let monitor = |name| format!("sentinel monitor {name} 127.0.0.1 {port} 1");
+    let sentinel = Server::start(&[
+        &tls,
+        "tls-replication yes",
+        &monitor("cache"),
+        &monitor("localhost"),
+    ])
+    .await
+    .unwrap();
+    let through = |name: &str, host: &str| {
+        config(
+            &redis,
+            format!(
+                "url = 'rediss://{name}'\nsentinels = ['redis://{host}:{}']",
+                sentinel.port
+            ),
+        )
+    };
+    redis
+        .ends("check", &through("cache", "localhost"), 0)
+        .await
+        .unwrap();
+    // The primary's name is not a host name.
+    let output = redis
+        .ends("check", &through("localhost", "127.0.0.1"), 1)
+        .await
+        .unwrap();
+    contains(&output, "TLS failed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_explains_eviction_logins_and_replicas() {
     let redis = Redis::start().await.unwrap();
     let (node, config) = (&redis.nodes[0], redis.config(&[&filled(&redis, 1).await]));

@@ -35,7 +35,7 @@ async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for(
     node.cli(&["CONFIG", "SET", "maxmemory", "1"])
         .await
         .unwrap();
-    sql(&redis, &table, "DELETE FROM $t WHERE k = 0").await;
+    sql(&redis, &table, "INSERT INTO $t VALUES (-1, 'new')").await;
     logged(&mut host, "maxmemory").await;
     assert_eq!(
         redis

@@ -194,7 +194,9 @@ async fn settings_under_which_keys_could_collide_are_refused() {
             "could collide",
         ),
         ("views.$a.column = 'nope'", "is not a column"),
-        ("views.nope.key = 'u:{k}'", "is none of the views"),
+        ("views.nope.key = 'u:{k}'", "does not match any view"),
+        ("ttl = '0s'", "sink.ttl must be a duration"),
+        ("views.$a.expires_at = 'v'", "must name a column of type"),
     ] {
         let config =
             redis.config(&[&a, &b]) + &settings.replace("$a", &a.name).replace("$b", &b.name);

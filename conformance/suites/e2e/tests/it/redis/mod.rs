@@ -2,9 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod connections;
+mod expiry;
 mod faults;
 mod layouts;
+mod memory;
 mod ownership;
+mod proxy;
+mod released_acl;
+mod sink;
 mod streams;
 
 use std::time::{Duration, Instant};

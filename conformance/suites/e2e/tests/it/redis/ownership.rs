@@ -2,90 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, Redis, Table, edited};
+use e2e::{Host, PATIENCE, Redis};
 use redis_server::Server;
 
+use super::sink::{Sink, cli, stops};
 use super::{contains, filled, logged, sql};
-
-const REPLACE: &str = "existing_keys = 'replace'";
-
-/// A sink of one table.
-struct Sink<'a> {
-    redis: &'a Redis,
-    table: &'a Table,
-    state: String,
-    config: String,
-}
-
-impl<'a> Sink<'a> {
-    fn cache(redis: &'a Redis, id: &str, table: &'a Table, key: &str) -> Self {
-        let config = edited(&redis.config(&[table]), "'e2e'", &format!("'{id}'"));
-        Self {
-            redis,
-            table,
-            state: format!("mz-wasm-sink:{id}"),
-            config: format!("{config}views.{}.key = '{key}'\n", table.name),
-        }
-    }
-
-    fn stream(redis: &'a Redis, id: &str, table: &'a Table, key: &str) -> Self {
-        let name = &table.name;
-        Self::cache(redis, id, table, key)
-            .edited("builtin:redis", "builtin:redis-streams")
-            .edited(&format!("views.{name}.key"), &format!("streams.{name}"))
-    }
-
-    fn edited(mut self, from: &str, to: &str) -> Self {
-        self.config = edited(&self.config, from, to);
-        self
-    }
-
-    fn replacing(mut self) -> Self {
-        self.config += REPLACE;
-        self
-    }
-
-    fn spawn(&self) -> Host {
-        self.redis.spawn("run", &self.config).unwrap()
-    }
-
-    async fn start(&self) -> Host {
-        let mut host = self.spawn();
-        self.committed(&mut host).await;
-        host
-    }
-
-    async fn committed(&self, host: &mut Host) {
-        let committed = self.redis.committed_in(&self.state, self.table, host);
-        committed.await.unwrap();
-    }
-
-    async fn succeeds(&self, command: &str) -> String {
-        self.redis.ends(command, &self.config, 0).await.unwrap()
-    }
-
-    async fn fails(&self, command: &str, text: &str) {
-        let output = self.redis.ends(command, &self.config, 1).await.unwrap();
-        contains(&output, text);
-    }
-
-    /// Leaves only the fields that release fee698d stores.
-    async fn downgrade(&self) {
-        let command = ["HDEL", &self.state, "ownership", "takeovers"];
-        assert_eq!(cli(self.redis, &command).await, "1");
-    }
-}
-
-async fn cli(redis: &Redis, command: &[&str]) -> String {
-    let command = [&["-c"], command].concat();
-    redis.nodes[0].cli(&command).await.unwrap()
-}
-
-async fn stops(host: Host, text: &str) {
-    let ended = host.end(PATIENCE).await.unwrap();
-    assert_eq!(ended.code, Some(1), "{}", ended.output);
-    contains(&ended.output, text);
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
@@ -268,48 +189,6 @@ async fn of_two_released_sinks_on_one_template_the_later_resumes_without_a_snaps
     drop(new.start().await);
     assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0"]);
     assert_eq!(cli(&redis, &["GET", "user:0"]).await, "not rewritten");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_released_acl_resumes_and_a_new_claim_names_the_missing_rule() {
-    let redis = Redis::start().await.unwrap();
-    let table = filled(&redis, 2).await;
-    let grant = async |rules: &str| {
-        let command = format!("ACL SETUSER {rules}");
-        assert_eq!(cli(&redis, &Vec::from_iter(command.split(' '))).await, "OK");
-    };
-    let common = "on >secret +eval +expire +hmget +hset +unlink";
-    grant(&format!(
-        "cache {common} ~mz-wasm-sink:cache ~user:* +get +mset +scan"
-    ))
-    .await;
-    grant(&format!(
-        "log {common} ~mz-wasm-sink:log ~events +type +xadd"
-    ))
-    .await;
-    let cache = Sink::cache(&redis, "cache", &table, "user:{k}")
-        .edited("redis://", "redis://cache:secret@");
-    let log =
-        Sink::stream(&redis, "log", &table, "events").edited("redis://", "redis://log:secret@");
-    drop(cache.start().await);
-    log.fails("run", "add `+scan %R~mz-wasm-sink:*` to its ACL")
-        .await;
-    grant("log +scan %R~mz-wasm-sink:*").await;
-    drop(log.start().await);
-
-    grant("log -scan resetkeys ~mz-wasm-sink:log ~events").await;
-    sql(&redis, &table, "DELETE FROM $t WHERE k = 1").await;
-    for sink in [&cache, &log] {
-        sink.downgrade().await;
-        logged(
-            &mut sink.start().await,
-            "cannot check which keys other sinks own",
-        )
-        .await;
-    }
-    assert_eq!(cli(&redis, &["XLEN", "events"]).await, "3");
-    cache.fails("retire --yes", "--keep-data").await;
-    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

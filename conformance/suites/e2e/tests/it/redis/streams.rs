@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use e2e::{Redis, edited};
+use redis_server::Server;
 
+use super::sink::cli;
 use super::{contains, filled, sql};
 
 async fn entries(redis: &Redis, stream: &str) -> Vec<BTreeMap<String, String>> {
@@ -84,4 +86,49 @@ async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
         &host.end(e2e::PATIENCE).await.unwrap().output,
         "checkpoint-lost",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_undelivered_rows_of_a_skipped_batch_are_dead_letters() {
+    for nodes in [
+        vec![Server::start(&[]).await.unwrap()],
+        Server::cluster().await.unwrap(),
+    ] {
+        let redis = Redis::with(nodes).await.unwrap();
+        let table = filled(&redis, 400).await;
+        let config = redis
+            .config(&[&table])
+            .replace("builtin:redis", "builtin:redis-streams");
+        let config = edited(
+            &config,
+            "attempts = 300",
+            "attempts = 1, on_failure = 'skip'",
+        ) + "snapshot = 'ignore'";
+        let mut host = redis.spawn("run", &config).unwrap();
+        redis.committed(&table, &mut host).await.unwrap();
+        // The stream takes 8 MB, and the server fills up after a few pieces.
+        for node in &redis.nodes {
+            let info = node.cli(&["INFO", "memory"]).await.unwrap();
+            let used = info
+                .lines()
+                .find_map(|line| line.strip_prefix("used_memory:"));
+            let limit = used.unwrap().parse::<u64>().unwrap() + 4_000_000;
+            node.cli(&["CONFIG", "SET", "maxmemory", &limit.to_string()])
+                .await
+                .unwrap();
+        }
+        sql(
+            &redis,
+            &table,
+            &format!("UPDATE $t SET v = '{}'", "x".repeat(20_000)),
+        )
+        .await;
+        redis.committed(&table, &mut host).await.unwrap();
+        let stream = cli(&redis, &["XRANGE", &table.name, "-", "+"]).await;
+        let delivered =
+            BTreeSet::from_iter(stream.lines().filter(|line| line.starts_with('{'))).len();
+        let dead_letters = std::fs::read_to_string(redis.world.file("dead-letters.jsonl")).unwrap();
+        assert!((1..400).contains(&delivered), "{delivered}");
+        assert_eq!(dead_letters.lines().count(), 400 - delivered);
+    }
 }

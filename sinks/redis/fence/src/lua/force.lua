@@ -1,0 +1,1 @@
+redis.pcall('EXPIRE', KEYS[1], '')
