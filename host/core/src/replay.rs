@@ -113,6 +113,9 @@ pub enum Stays {
     /// The sink refused the same event again.
     #[doc(hidden)]
     EventRefused,
+    /// The target counts rows and cannot be read back, and its count of the row is unknown.
+    #[doc(hidden)]
+    CountUnknown,
 }
 
 impl std::fmt::Display for Stays {
@@ -128,6 +131,11 @@ impl std::fmt::Display for Stays {
             Self::EventRefused => {
                 "the sink rejected the event again; fix the receiver, or discard the event if a \
                  later one has replaced it"
+            }
+            Self::CountUnknown => {
+                "the sink cannot read its target back, and the row may have been deleted since, so \
+                 a replay could duplicate it; remove it with `mz-wasm-sink dlq discard` and run \
+                 `mz-wasm-sink resnapshot`, which writes the current rows"
             }
             Self::NullKey => {
                 "the object still holds a row with NULL in its key; change that, or discard it"

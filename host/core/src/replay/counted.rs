@@ -3,8 +3,12 @@
 //! Adding a dead letter's change would be wrong if a snapshot has brought the row since, or if the row
 //! was deleted from a target that did not have it. So a replay writes the difference between the view's
 //! count and the target's.
+//!
+//! If the target cannot be read back, that difference is the sum of the dead letters, unless the target
+//! got a delete for a row that it had rejected: it may have ignored that delete, or counted it. Only the
+//! view's history can rule this out. Without it, the dead letter stays.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{ReplayError, Replayed, Stays, kept};
 use crate::checkpoint::Checkpoint;
@@ -23,6 +27,12 @@ struct Counts {
     entries: Vec<usize>,
     /// The sum of those that the last snapshot has not superseded.
     rejected: i64,
+    /// The time of the first put among those.
+    first_put: Option<Timestamp>,
+    /// The times of the deletes among those.
+    rejected_deletes: BTreeSet<Timestamp>,
+    /// Whether the target got a delete after `first_put`.
+    was_deleted: bool,
     in_view: i64,
     in_target: i64,
 }
@@ -37,7 +47,12 @@ pub struct CountedReplay {
     reads_target: bool,
     /// The last committed time.
     last: Timestamp,
-    started: bool,
+    /// The time of the snapshot that is read, once the stream has begun.
+    as_of: Option<Timestamp>,
+    /// Whether a release that did not record snapshots may have taken one since a dead letter.
+    may_be_superseded: bool,
+    /// After a resync to another object, its history is not what the target was sent.
+    may_have_resynced: bool,
     entries: Vec<Entry>,
     counts: HashMap<Row, Counts>,
     /// Empty between calls.
@@ -88,7 +103,13 @@ impl CountedReplay {
                     let counts = counts.entry(form.of_chunk(&scratch, 0)).or_default();
                     counts.entries.push(position);
                     if !is_superseded {
-                        counts.rejected = counts.rejected.saturating_add(signed_count(&scratch, 0));
+                        let count = signed_count(&scratch, 0);
+                        counts.rejected = counts.rejected.saturating_add(count);
+                        if count > 0 {
+                            counts.first_put = Some(counts.first_put.unwrap_or(time).min(time));
+                        } else {
+                            counts.rejected_deletes.insert(time);
+                        }
                     }
                     scratch.pop();
                 }
@@ -102,7 +123,9 @@ impl CountedReplay {
             form,
             reads_target,
             last: resume_as_of(frontier),
-            started: false,
+            as_of: None,
+            may_be_superseded: snapshot_at.is_none() && found.generation > 1,
+            may_have_resynced: found.generation > 1,
             entries,
             counts,
             scratch,
@@ -113,6 +136,22 @@ impl CountedReplay {
     /// Whether every page of the target must be passed to [`Self::accept_page`].
     pub fn reads_target(&self) -> bool {
         self.reads_target
+    }
+
+    /// The time from which the view's changes are needed, if it is before the last committed one.
+    pub fn history_from(&self) -> Option<Timestamp> {
+        let first_puts = self.counts.values().filter_map(|counts| counts.first_put);
+        first_puts
+            .min()
+            .filter(|time| !self.reads_target && !self.may_have_resynced && *time < self.last)
+    }
+
+    /// Forgets a stream that has failed, so that another one can be passed to [`Self::accept`].
+    pub fn rewind(&mut self) {
+        self.as_of = None;
+        for counts in self.counts.values_mut() {
+            (counts.in_view, counts.was_deleted) = (0, false);
+        }
     }
 
     /// Counts the rows in a page of the target.
@@ -139,18 +178,20 @@ impl CountedReplay {
     ) -> Result<(), ReplayError> {
         let decoded = decoder.decode(row, &mut self.scratch);
         let time = match decoded.map_err(|e| StreamError::from(e).at(decoder, row))? {
-            Decoded::Progress(_) => {
-                self.started = true;
+            Decoded::Progress(time) => {
+                self.as_of.get_or_insert(time);
                 return Ok(());
             }
-            _ if !self.started => return Err(StreamError::NoStart.into()),
+            _ if self.as_of.is_none() => return Err(StreamError::NoStart.into()),
             Decoded::Change(time) | Decoded::KeyViolation(time) => time,
         };
         let counts = self.counts.get_mut(&self.form.of_chunk(&self.scratch, 0));
         if let Some(counts) = counts.filter(|_| time <= self.last) {
-            counts.in_view = counts
-                .in_view
-                .saturating_add(signed_count(&self.scratch, 0));
+            let count = signed_count(&self.scratch, 0);
+            counts.in_view = counts.in_view.saturating_add(count);
+            counts.was_deleted |= count < 0
+                && counts.first_put.is_some_and(|first| first < time)
+                && !counts.rejected_deletes.contains(&time);
         }
         self.scratch.pop();
         Ok(())
@@ -161,9 +202,7 @@ impl CountedReplay {
     /// # Errors
     /// Returns an error if the stream had no beginning.
     pub fn finish(mut self) -> Result<Replayed, ReplayError> {
-        if !self.started {
-            return Err(StreamError::EndedBeforeStart.into());
-        }
+        let as_of = self.as_of.ok_or(StreamError::EndedBeforeStart)?;
         let mut all: Vec<_> = self.counts.into_values().collect();
         all.sort_by_key(|counts| {
             let change = &self.entries[counts.entries[0]].change;
@@ -171,15 +210,19 @@ impl CountedReplay {
         });
         let (mut rows, mut stands_for) = (self.scratch, BTreeMap::new());
         for counts in all {
+            let ids = counts.entries.iter().map(|at| self.entries[*at].id.clone());
+            let lacks_history = counts.first_put.is_some_and(|first| first < as_of);
             let diff = if self.reads_target {
                 counts.in_view - counts.in_target
+            } else if lacks_history || counts.was_deleted || self.may_be_superseded {
+                self.stays.extend(ids.map(|id| (id, Stays::CountUnknown)));
+                continue;
             } else {
-                counts.rejected.min(counts.in_view)
+                counts.rejected
             };
             if diff == 0 {
                 continue;
             }
-            let ids = counts.entries.iter().map(|at| self.entries[*at].id.clone());
             // With a dead letter's time and ordinal, the change has an id that was never applied.
             let mut change = self.entries[counts.entries[0]].clone();
             let at = rows.rows();

@@ -307,10 +307,8 @@ fn a_replay_takes_an_epoch_and_leaves_the_frontier() {
     assert_eq!(error, ReplayError::NothingCommitted);
 }
 
-#[test]
-fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
-    use crate::decode::tests::difference;
-    let view = view(TYPES);
+/// The checkpoint of a target that counts rows, and whose last snapshot is of the time 20.
+fn counting(view: &View) -> Checkpoint {
     let mut found = Checkpoint {
         format: FORMAT,
         sink_id: "s".into(),
@@ -324,6 +322,14 @@ fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
     Annotations::update(&mut found, |it| {
         it.snapshots.insert(view.name.clone(), 20);
     });
+    found
+}
+
+#[test]
+fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
+    use crate::decode::tests::difference;
+    let view = view(TYPES);
+    let found = counting(&view);
     // Key 1 was in the snapshot, 2 is missing once, 3 was deleted since, and 4 was not deleted.
     let kept = [(10, 1, 1), (30, 1, 2), (31, 1, 3), (32, -1, 4)];
     let kept = kept.map(|(time, diff, key)| difference(time, diff, key, "v"));
@@ -336,9 +342,13 @@ fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
         replay.accept_page(page.as_deref().unwrap_or("[]")).unwrap();
         let decoder = decoder_for(TYPES, Envelope::Diff);
         for row in [
-            progress(99),
-            difference(99, 1, 1, "v"),
-            difference(99, 2, 2, "v"),
+            progress(30),
+            difference(30, 1, 1, "v"),
+            difference(30, 2, 2, "v"),
+            difference(30, 1, 4, "v"),
+            difference(31, 1, 3, "v"),
+            difference(32, -1, 4, "v"),
+            difference(33, -1, 3, "v"),
         ] {
             replay.accept(&decoder, &row).unwrap();
         }
@@ -349,9 +359,50 @@ fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
         let refusal = Refusal::new("s", &view, Envelope::Diff, &replayed.rows[0], 0);
         replayed.refuse(&refusal);
         let stays = replayed.entries.iter().map(|entry| replayed.stays(entry));
+        let deleted = page.is_none().then_some(Stays::CountUnknown);
         assert_eq!(
             Vec::from_iter(stays),
-            [None, Some(Stays::Refused), None, None]
+            [None, Some(Stays::Refused), deleted, None]
         );
     }
+}
+
+#[test]
+fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
+    use crate::decode::tests::difference;
+    let (view, decoder) = (view(TYPES), decoder_for(TYPES, Envelope::Diff));
+    let changes = |changes: &[(u64, i64)]| -> Vec<_> {
+        let row = |&(time, diff): &(u64, i64)| difference(time, diff, 1, "v");
+        changes.iter().map(row).collect()
+    };
+    // The number of rows written, or `None` if the dead letters stay.
+    let replay = |found: &Checkpoint, rejected: &[(u64, i64)], as_of, stream: &[(u64, i64)]| {
+        let entries = letters(Envelope::Diff, &changes(rejected));
+        let mut replay = CountedReplay::new(found, 0, &view, None, entries).unwrap();
+        for row in [progress(as_of)].into_iter().chain(changes(stream)) {
+            replay.accept(&decoder, &row).unwrap();
+        }
+        let replayed = replay.finish().unwrap();
+        let stays = replayed.stays(&replayed.entries[0]);
+        assert!(stays.is_none() || replayed.rows.is_empty());
+        stays.is_none().then(|| replayed.rows_written())
+    };
+    let mut found = counting(&view);
+    let again = [(30, 1), (40, -1), (50, 1)];
+    assert_eq!(replay(&found, &again[..1], 30, &again), None);
+    assert_eq!(replay(&found, &again[..1], 99, &[(99, 1)]), None);
+    assert_eq!(replay(&found, &again[..2], 30, &again), Some(0));
+    assert_eq!(replay(&found, &again, 30, &again), Some(1));
+    assert_eq!(replay(&found, &[(30, 1)], 30, &[(30, 1), (50, 1)]), Some(1));
+    assert_eq!(replay(&found, &[(99, 1)], 99, &[(99, 1)]), Some(1));
+    assert_eq!(replay(&found, &[(30, -1)], 99, &[]), Some(1));
+    assert_eq!(replay(&found, &[(10, 1)], 99, &[(99, 1)]), Some(0));
+    for (generation, history_from) in [(1, Some(30)), (2, None)] {
+        found.generation = generation;
+        let entries = letters(Envelope::Diff, &changes(&again));
+        let replay = CountedReplay::new(&found, 0, &view, None, entries).unwrap();
+        assert_eq!(replay.history_from(), history_from);
+    }
+    Annotations::update(&mut found, |it| it.snapshots.clear());
+    assert_eq!(replay(&found, &[(30, 1)], 30, &[(30, 1)]), None);
 }

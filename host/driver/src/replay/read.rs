@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog;
+use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::{Start, resume_as_of};
@@ -76,8 +77,19 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             let page = R::page(sink, index as u32, None).await.map_err(unread)?;
             let first = page.as_ref().map(|page| page.rows.as_str());
             let mut replay = CountedReplay::new(&opened.found, index as u32, view, first, entries)?;
-            let scan = scan(resume_as_of(frontier).min(latest));
-            read_view(source, scan, view, config.envelope, &mut replay).await?;
+            let last = resume_as_of(frontier).min(latest);
+            let from = replay.history_from().unwrap_or(last).min(last);
+            match read_view(source, scan(from), view, config.envelope, &mut replay).await {
+                Err(ReplayFailure::Session(SessionError::Server {
+                    class: ErrorClass::HistoryLost,
+                    ..
+                })) if from < last => {
+                    run(source, "ROLLBACK").await?;
+                    replay.rewind();
+                    read_view(source, scan(last), view, config.envelope, &mut replay).await?;
+                }
+                read => read?,
+            }
             if replay.reads_target() {
                 read_target::<S, R>(sink, index as u32, page, &mut replay).await?;
             }
