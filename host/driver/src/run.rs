@@ -21,7 +21,7 @@ use crate::ledger::{Ledger, LedgerOptions};
 use crate::names::NameWatch;
 use crate::progress::Progress;
 use crate::shared_catalog::SharedCatalog;
-use crate::sink::{self, Sink};
+use crate::sink::{self, Poll, Sink};
 use crate::source::{self, RowBlock, Source, What};
 use crate::spill::{Spill, SpillStore};
 
@@ -270,7 +270,7 @@ pub async fn run_with<S: Source>(
                 }
                 command => {
                     writing_since = Instant::now();
-                    sink.send(command);
+                    sink.send(command, Poll::of(&session));
                 }
             }
         }

@@ -4,8 +4,9 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::ledger::Report;
-use mz_sink_core::session::{Command, Event, Write};
+use mz_sink_core::session::{Command, Event, Session, Write};
 use mz_sink_core::types::{Frontier, View};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -70,9 +71,33 @@ pub async fn open_to_write(
     }
 }
 
+/// A waiting worker asks its open sink for the checkpoint before it opens the sink again. If a command
+/// has retired the sink, `open` would create its tables again, or refuse those that were kept.
+#[derive(Clone, Copy)]
+pub(crate) struct Poll {
+    /// Whether nothing is written if a command holds the sink. It may be just about to retire it.
+    waits_for_command: bool,
+}
+
+impl Poll {
+    /// `None` unless the session opens the sink to see whether it can continue.
+    pub(crate) fn of(session: &Session) -> Option<Self> {
+        session.polls_checkpoint().then(|| Self {
+            waits_for_command: session.waits_for_command(),
+        })
+    }
+
+    /// Whether the session can act on this checkpoint without a new instance of the sink.
+    fn is_settled_by(self, stored: Option<&str>, sink_id: &str) -> bool {
+        stored.is_none_or(|text| {
+            self.waits_for_command && Checkpoint::parse(text, sink_id).is_ok_and(|it| it.is_held())
+        })
+    }
+}
+
 /// The two ends of a running sink task.
 pub(crate) struct SinkTask {
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<(Command, Option<Poll>)>,
     events: mpsc::UnboundedReceiver<Event>,
     /// Whether a call has no answer yet.
     is_busy: bool,
@@ -81,9 +106,9 @@ pub(crate) struct SinkTask {
 
 impl SinkTask {
     /// Sends one call to the sink. There is only one call at a time.
-    pub(crate) fn send(&mut self, command: Command) {
+    pub(crate) fn send(&mut self, command: Command, poll: Option<Poll>) {
         // If the task has ended, `answer` notices it.
-        self.is_busy = self.commands.send(command).is_ok();
+        self.is_busy = self.commands.send((command, poll)).is_ok();
     }
 
     /// The result of the call; `None` when the task has ended.
@@ -167,17 +192,25 @@ pub(crate) fn spawn<S: Sink>(
     progress: Arc<Progress>,
     sink_id: String,
 ) -> SinkTask {
-    let (commands, mut inbox) = mpsc::unbounded_channel::<Command>();
+    let (commands, mut inbox) = mpsc::unbounded_channel::<(Command, Option<Poll>)>();
     let (outbox, events) = mpsc::unbounded_channel();
     let threads = threads.unwrap_or_else(Handle::current);
     let task = threads.spawn(async move {
-        while let Some(command) = inbox.recv().await {
+        while let Some((command, poll)) = inbox.recv().await {
             // If the run loop has ended, the result of the call notices it.
             let report = |report| drop(outbox.send(Event::Ledger(report)));
             let event = match (command, &mut ledger) {
-                (Command::OpenSink { views }, ledger) => Event::SinkOpened(
-                    open(&mut sink, ledger.as_mut(), &views, &progress, report).await,
-                ),
+                (Command::OpenSink { views }, ledger) => {
+                    let polled = match poll {
+                        Some(poll) => (sink.checkpoint().await.ok())
+                            .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
+                        None => None,
+                    };
+                    Event::SinkOpened(match polled {
+                        Some(stored) => Ok(stored),
+                        None => open(&mut sink, ledger.as_mut(), &views, &progress, report).await,
+                    })
+                }
                 (Command::ReadCheckpoint, _) => Event::CheckpointRead(sink.checkpoint().await),
                 (Command::Write(batch), ledger) => {
                     if let Some(ledger) = ledger {

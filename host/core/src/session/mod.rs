@@ -173,6 +173,18 @@ impl Session {
         self.writer.committed()
     }
 
+    /// Whether the pending [`Command::OpenSink`] ends the session if there is no checkpoint. Internal.
+    #[doc(hidden)]
+    pub fn polls_checkpoint(&self) -> bool {
+        self.writer.polls_checkpoint()
+    }
+
+    /// Whether it leads to another wait if a command holds the sink. Internal.
+    #[doc(hidden)]
+    pub fn waits_for_command(&self) -> bool {
+        self.writer.waits_for_command(self.now)
+    }
+
     /// From where history must be held.
     pub fn resume_point(&self) -> ResumePoint {
         ResumePoint {

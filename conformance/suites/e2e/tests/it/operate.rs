@@ -227,14 +227,7 @@ async fn a_retired_sink_leaves_nothing_behind_and_its_worker_stops() {
     let kept = command(world, &component, "retire -- --yes --keep-data").await;
     kept.assert_clean();
     let ended = host.end(PATIENCE).await.unwrap();
-    // A worker that opens the sink just after the retirement finds rows without a checkpoint.
-    let has_reopened = ended.output.contains("(table-not-empty)");
-    let error = if has_reopened {
-        "error[sink-permanent]"
-    } else {
-        "error[checkpoint-lost]"
-    };
-    ended.assert(1, &[error]);
+    ended.assert(1, &["error[checkpoint-lost]"]);
     let editor = postgres.connect().await.unwrap();
     let count = format!("SELECT count(*) FROM {}", table.name);
     let rows: i64 = editor.query_one(&count, &[]).await.unwrap().get(0);

@@ -20,6 +20,17 @@ impl Writer {
         self.watched.is_some()
     }
 
+    /// Whether the sink is being opened by a worker that stops if it finds no checkpoint.
+    pub(in crate::session) fn polls_checkpoint(&self) -> bool {
+        self.is_opening_to_claim() && (self.follows_command || self.is_watching())
+    }
+
+    /// Whether this worker waits, at least for a while, if it finds a command's checkpoint now.
+    pub(in crate::session) fn waits_for_command(&self, now: Now) -> bool {
+        let waited = |(_, since): &(String, Now)| now.saturating_sub(*since);
+        self.watched.as_ref().map(waited) < Some(COMMAND_PATIENCE / 2)
+    }
+
     /// Whether this worker has tried to claim the sink.
     pub(in crate::session) fn has_epoch(&self) -> bool {
         self.epoch > 0
