@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use mz_sink_connect::{ConnectSource, Connected, connect, not_connected};
+use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect, not_connected};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::classify::{ErrorClass, Phase, classify};
 use mz_sink_core::server_error::ServerError;
 use tokio::runtime::Handle;
 use tokio::time::error::Elapsed;
-use tokio_postgres::Client;
 use tokio_postgres::error::Severity;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row};
 
 use crate::failure;
 use crate::table::Table;
@@ -28,11 +29,49 @@ const CANCEL: Duration = Duration::from_secs(5);
 pub(crate) enum Trouble {
     /// The server refused it, and nothing was changed.
     Refused(ServerError),
-    /// It was not sent.
+    /// It was not sent, or only to a server that cannot write.
     NotSent(SinkError),
     /// It may have been carried out.
     Lost(String),
 }
+
+/// An open session.
+#[derive(Clone, Copy)]
+pub(crate) struct Session<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) info: SessionInfo,
+}
+
+impl Session<'_> {
+    /// Runs and commits one statement, to which the timeouts of the role or database do not apply.
+    pub(crate) async fn query(
+        self,
+        sql: &str,
+        params: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, Error> {
+        let query = self.client.query_typed(sql, params);
+        if !self.info.has_timeouts() {
+            return query.await;
+        }
+        let begin = format!(
+            "{}; SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = {}",
+            self.info.begin(),
+            PATIENCE.as_millis()
+        );
+        // The first poll queues all three in order, so a cancelled call leaves no transaction open.
+        let (begun, rows, committed) = tokio::join!(
+            biased;
+            self.client.batch_execute(&begin),
+            query,
+            self.client.batch_execute("COMMIT")
+        );
+        begun.and(rows).and_then(|rows| committed.map(|()| rows))
+    }
+}
+
+/// The advice for a server that refuses writes.
+pub(crate) const USE_PRIMARY: &str = "the server is read-only: it is a standby, or \
+    default_transaction_read_only is on. Connect to the primary, or list all hosts in the URL";
 
 pub(crate) struct Connection {
     pub(crate) table: Table,
@@ -41,7 +80,9 @@ pub(crate) struct Connection {
     /// them.
     runtime: Handle,
     connected: Option<Connected>,
+    info: SessionInfo,
     has_worked: bool,
+    has_used_primary: bool,
 }
 
 impl Connection {
@@ -51,18 +92,24 @@ impl Connection {
             connect,
             runtime: Handle::current(),
             connected: None,
+            info: SessionInfo::default(),
             has_worked: false,
+            has_used_primary: false,
         }
     }
 
-    pub(crate) async fn client(&mut self) -> Result<&Client, Trouble> {
+    pub(crate) async fn client(&mut self) -> Result<Session<'_>, Trouble> {
         let open = self.connected.take();
-        let open = open.filter(|connected| !connected.client.is_closed());
+        // After a switchover, only a new connection finds the primary.
+        let open = open.filter(|it| !it.client.is_closed() && !self.info.is_read_only);
         let connected = match open {
             Some(connected) => connected,
             None => self.connect().await.map_err(Trouble::NotSent)?,
         };
-        Ok(&self.connected.insert(connected).client)
+        Ok(Session {
+            client: &self.connected.insert(connected).client,
+            info: self.info,
+        })
     }
 
     /// Classifies the result of a statement, and closes the connection if its state is unknown.
@@ -78,12 +125,16 @@ impl Connection {
                     error.parsed_severity() == Some(Severity::Error) || error.severity() == "ERROR"
                 });
                 let told = connected.lost.explain(&error);
+                if is_refusal && told.code.as_deref() == Some(READ_ONLY) {
+                    self.connected = None;
+                    return Err(Trouble::NotSent(self.read_only()));
+                }
                 if is_refusal {
                     return Err(Trouble::Refused(told));
                 }
                 told.to_string()
             }
-            _ => format!("the server gave no answer within {PATIENCE:?}"),
+            _ => format!("the server did not respond within {PATIENCE:?}"),
         };
         if let Some(connected) = self.connected.take() {
             // If this fails, the server notices the closed connection after the statement.
@@ -96,28 +147,42 @@ impl Connection {
         )))
     }
 
+    fn read_only(&self) -> SinkError {
+        SinkError::Retryable(failure(format!(
+            "{}: {USE_PRIMARY}",
+            self.table.connection()
+        )))
+    }
+
     async fn connect(&mut self) -> Result<Connected, SinkError> {
         let source = self.connect.clone();
         // A password may come from a file that is a pipe, or from a command.
         let options = self.runtime.spawn_blocking(move || source()).await;
-        let options = options
-            .unwrap_or_else(|_| Err("the password was not read".into()))
+        let mut options = options
+            .unwrap_or_else(|_| Err("failed to read the password".into()))
             .map_err(|text| SinkError::Retryable(failure(text)))?;
         let table = self.table.clone();
+        if matches!(table, Table::Postgres { .. }) {
+            options.prefer_primary();
+        }
         let connecting = self.runtime.spawn(async move {
             let connected = connect(&options).await?;
-            tokio::time::timeout(PATIENCE, table.configure(&connected.client))
+            let info = tokio::time::timeout(PATIENCE, table.configure(&connected.client))
                 .await
                 .map_err(|_| not_connected(format!("no response within {PATIENCE:?}")))?
                 .map_err(|error| connected.lost.explain(&error))?;
-            Ok(connected)
+            Ok((connected, info))
         });
         let connected = connecting
             .await
             .unwrap_or_else(|_| Err(not_connected("the connection was abandoned".into())));
         match connected {
-            Ok(connected) => {
+            // It may lack what this store has written or seen.
+            Ok((_, info)) if info.is_standby && self.has_used_primary => Err(self.read_only()),
+            Ok((connected, info)) => {
+                self.info = info;
                 self.has_worked = true;
+                self.has_used_primary |= !info.is_standby;
                 Ok(connected)
             }
             // A password that never worked is a mistake. One that has worked is being changed.

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use mz_sink_connect::{ConnectSource, Connected, connect};
+use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
 use mz_sink_core::dead_letter::{Letters, ReadError, Refused};
 use mz_sink_core::keys;
 use mz_sink_core::server_error::ServerError;
@@ -16,6 +16,8 @@ use mz_sink_driver::{DeadLetters, LogDeadLetters};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
+
+use crate::connection::{Session, USE_PRIMARY};
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
     position bigint GENERATED ALWAYS AS IDENTITY, letter text NOT NULL, PRIMARY KEY (sink_id, id))";
@@ -34,13 +36,18 @@ const SIZE: &str = "SELECT coalesce(sum(octet_length(letter)), 0)::bigint \
 const DELETE: &str = "DELETE FROM mz_wasm_sink_dead_letters \
     WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' '))";
 
-const LOCK: &str =
-    "SELECT 1 WHERE pg_try_advisory_lock(hashtextextended('mz_wasm_sink_dead_letters ' || $1, 0))";
+/// The lock ends with the session, which is idle during a replay.
+const LOCK: &str = "SELECT CASE WHEN current_setting('idle_session_timeout', true) <> '0' \
+        THEN set_config('idle_session_timeout', '0', false) END \
+    WHERE pg_try_advisory_lock(hashtextextended('mz_wasm_sink_dead_letters ' || $1, 0))";
 
 const UNDEFINED_TABLE: &str = "42P01";
 
 /// The time limit for connecting, and for each statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause between a worker's attempts to reach the database.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Callers block, possibly on the only thread of their runtime, so connections need another one.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -96,7 +103,7 @@ impl Error {
 pub struct DeadLetterTable {
     sink_id: String,
     connect: ConnectSource,
-    connected: Option<Arc<Connected>>,
+    connected: Option<(Arc<Connected>, SessionInfo)>,
     /// The ids of the last [`Self::read`], including superseded ones.
     read_ids: Vec<String>,
 }
@@ -188,28 +195,38 @@ impl DeadLetterTable {
     }
 
     fn execute(&mut self, sql: &'static str, parameters: Vec<String>) -> Result<Vec<Row>, Error> {
-        let connected = match self.connected.take() {
+        let (connected, info) = match self.connected.take() {
             Some(connected) => connected,
             None => {
-                let options = (self.connect)().map_err(Error::Unavailable)?;
-                let connected = block_on(async move { connect(&options).await })?;
-                Arc::new(connected.map_err(|error| Error::Unavailable(error.to_string()))?)
+                let mut options = (self.connect)().map_err(Error::Unavailable)?;
+                options.prefer_primary();
+                let connected = block_on(async move {
+                    let connected = connect(&options).await?;
+                    let info = SessionInfo::read(&connected.client).await;
+                    let info = info.map_err(|error| connected.lost.explain(&error))?;
+                    Ok((Arc::new(connected), info))
+                })?;
+                connected.map_err(|error: ServerError| Error::Unavailable(error.to_string()))?
             }
         };
         let connection = connected.clone();
         let rows = block_on(async move {
             let typed: Vec<_> = parameters.iter().map(|it| (it as _, Type::TEXT)).collect();
-            let rows = connection.client.query_typed(sql, &typed).await;
+            let client = &connection.client;
+            let rows = Session { client, info }.query(sql, &typed).await;
             rows.map_err(|error| {
                 let explained = connection.lost.explain(&error);
                 match error.as_db_error() {
+                    Some(refusal) if refusal.code().code() == READ_ONLY => {
+                        Error::Unavailable(USE_PRIMARY.into())
+                    }
                     Some(refusal) if refusal.severity() == "ERROR" => Error::Refused(explained),
                     _ => Error::Unavailable(explained.message),
                 }
             })
         })?;
         if !matches!(rows, Err(Error::Unavailable(_))) {
-            self.connected = Some(connected);
+            self.connected = Some((connected, info));
         }
         rows
     }
@@ -270,8 +287,16 @@ impl DeadLetters for TableDeadLetters {
         let sink_id = &self.log.sink_id;
         let id = keys::idempotency_key(sink_id, view, chunk, row, refused.is_snapshot);
         let line = refused.line(sink_id);
-        self.insert(&id, String::from_utf8_lossy(&line).trim_end())
-            .map_err(io::Error::other)?;
+        let (letter, started) = (String::from_utf8_lossy(&line), Instant::now());
+        loop {
+            match self.insert(&id, letter.trim_end()) {
+                // An error stops the worker, which a switchover should not.
+                Err(Error::Unavailable(_)) if started.elapsed() < TIMEOUT => {
+                    std::thread::sleep(RETRY_INTERVAL);
+                }
+                inserted => break inserted.map_err(io::Error::other)?,
+            }
+        }
         self.log.keep(refused)?;
         Ok(line.len() as u64)
     }

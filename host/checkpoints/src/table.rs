@@ -1,9 +1,12 @@
 //! The SQL of a checkpoint table, in PostgreSQL and in Materialize.
 
+use mz_sink_connect::SessionInfo;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::statements::{identifier, literal};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
+
+use crate::connection::Session;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink (sink_id text PRIMARY KEY, \
     checkpoint text NOT NULL, frontier numeric(20), committed_at timestamptz NOT NULL DEFAULT now())";
@@ -57,30 +60,33 @@ pub(crate) enum Table {
 
 impl Table {
     /// Prepares a new connection.
-    pub(crate) async fn configure(&self, client: &Client) -> Result<(), Error> {
-        if let Self::Materialize { cluster, .. } = self {
-            // A role's default may allow stale reads, which would defeat fencing.
+    pub(crate) async fn configure(&self, client: &Client) -> Result<SessionInfo, Error> {
+        let Self::Materialize { cluster, .. } = self else {
+            return SessionInfo::read(client).await;
+        };
+        // A role's default may allow stale reads, which would defeat fencing.
+        client
+            .batch_execute("SET transaction_isolation = 'strict serializable'")
+            .await?;
+        if let Some(cluster) = cluster {
             client
-                .batch_execute("SET transaction_isolation = 'strict serializable'")
+                .batch_execute(&format!("SET cluster = {}", identifier(cluster)))
                 .await?;
-            if let Some(cluster) = cluster {
-                client
-                    .batch_execute(&format!("SET cluster = {}", identifier(cluster)))
-                    .await?;
-            }
         }
-        Ok(())
+        Ok(SessionInfo::default())
     }
 
     pub(crate) async fn execute(
         &self,
-        client: &Client,
+        session: Session<'_>,
         sink_id: &str,
         statement: Statement<'_>,
     ) -> Result<Rows, Error> {
         match self {
-            Self::Postgres { .. } => postgres(client, sink_id, statement).await,
-            Self::Materialize { name, .. } => materialize(client, name, sink_id, statement).await,
+            Self::Postgres { .. } => postgres(session, sink_id, statement).await,
+            Self::Materialize { name, .. } => {
+                materialize(session.client, name, sink_id, statement).await
+            }
         }
     }
 
@@ -111,7 +117,11 @@ impl Table {
     }
 }
 
-async fn postgres(client: &Client, sink_id: &str, statement: Statement<'_>) -> Result<Rows, Error> {
+async fn postgres(
+    session: Session<'_>,
+    sink_id: &str,
+    statement: Statement<'_>,
+) -> Result<Rows, Error> {
     let id = Some(sink_id);
     let (sql, values) = match statement {
         Statement::CreateTable => (CREATE, vec![]),
@@ -132,7 +142,7 @@ async fn postgres(client: &Client, sink_id: &str, statement: Statement<'_>) -> R
         .iter()
         .map(|value| (value as &(dyn ToSql + Sync), Type::TEXT))
         .collect();
-    let rows = client.query_typed(sql, &params).await?;
+    let rows = session.query(sql, &params).await?;
     Ok(Rows {
         count: rows.len() as u64,
         checkpoint: rows.first().and_then(|row| row.try_get(0).ok()),

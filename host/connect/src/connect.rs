@@ -1,5 +1,6 @@
 //! Opens a connection, and remembers why it ended.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -86,16 +87,32 @@ impl Lost {
     }
 }
 
-/// Connects and authenticates, within the connect timeout (10 s unless the URL has another). Must be
-/// called on a tokio runtime.
+/// Connects and authenticates, within the connect timeout (10 s unless the URL has another) for each
+/// host. Must be called on a tokio runtime.
 ///
 /// # Errors
 /// What the server reported, or why it could not be reached or trusted.
 pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError> {
-    match (negotiate(options).await, options.for_any_server()) {
-        (Err(_), Some(any)) => negotiate(&any).await,
-        (result, _) => result,
+    let mut hosts = VecDeque::from(options.per_host());
+    let mut failure: Option<ServerError> = None;
+    while let Some(host) = hosts.pop_front() {
+        let mut error = match negotiate(&host).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error,
+        };
+        if let Some(any) = host
+            .for_any_server()
+            .filter(|_| error::is_wrong_kind(&error))
+        {
+            hosts.push_back(any);
+            continue;
+        }
+        if let Some(earlier) = failure.filter(|earlier| earlier.message != error.message) {
+            error.message = format!("{}; {}", error.message, earlier.message);
+        }
+        failure = Some(error);
     }
+    Err(failure.unwrap_or_else(|| error::connection("the URL has no host".into())))
 }
 
 async fn negotiate(options: &ConnectOptions) -> Result<Connected, ServerError> {

@@ -19,6 +19,17 @@ const INVALID_PASSWORD: &str = "28P01";
 /// "Protocol violation": the settings of client and server do not match.
 const NO_AGREEMENT: &str = "08P01";
 
+/// How the library reports a server that does not match `target_session_attrs`.
+const WRONG_KIND: [&str; 2] = [
+    "database does not allow writes",
+    "database is not read only",
+];
+
+/// Whether the server is up, but does not match `target_session_attrs`.
+pub(crate) fn is_wrong_kind(error: &ServerError) -> bool {
+    WRONG_KIND.iter().any(|text| error.message.contains(text))
+}
+
 /// An error of the network or the server that may go away by itself.
 pub fn connection(message: String) -> ServerError {
     ServerError {
@@ -100,6 +111,10 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
                  {url}"
             ),
         ),
+        (_, cause) if WRONG_KIND.contains(&cause) => connection(format!(
+            "cannot use {target}: {cause}; check the hosts and target_session_attrs in {url}, or \
+             wait for the failover to finish"
+        )),
         _ => {
             let remedy = if error.is_closed() {
                 format!("the server closed the connection; check that {url} names the right one")

@@ -5,14 +5,17 @@
 //!                                         └────> ServerError, with a text that says what to do
 //! ```
 //!
-//! This crate must not send statements or decide what an error means.
+//! This crate must not send statements, except to learn a session's settings, or decide
+//! what an error means.
 
 mod connect;
 mod error;
+mod hosts;
 mod messages;
 mod options;
 mod passfile;
 mod refusal;
+mod session;
 pub mod tls;
 mod url;
 
@@ -21,3 +24,5 @@ pub use error::connection as not_connected;
 pub use messages::TooLong;
 pub use options::{ConnectOptions, ConnectSource, Names};
 pub use refusal::OptionsError;
+#[doc(hidden)]
+pub use session::{READ_ONLY, SessionInfo};

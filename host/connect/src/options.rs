@@ -10,7 +10,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::messages::Connector;
 use crate::refusal::{OptionsError, Problem};
 use crate::url::Parameters;
-use crate::{passfile, tls};
+use crate::{hosts, passfile, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const DEFAULT_PORT: u16 = 5432;
@@ -52,7 +52,8 @@ pub struct ConnectOptions {
     target: String,
     connector: Connector,
     is_tls_optional: bool,
-    is_standby_optional: bool,
+    /// Whether any server will do if none matches `target_session_attrs`.
+    accepts_any_server: bool,
 }
 
 /// Shows the target only: the rest may hold credentials.
@@ -120,7 +121,7 @@ impl ConnectOptions {
         Ok(Self {
             target: target(&config),
             is_tls_optional: config.get_ssl_mode() == SslMode::Prefer,
-            is_standby_optional: parameters.get("target_session_attrs") == Some("prefer-standby"),
+            accepts_any_server: parameters.get("target_session_attrs") == Some("prefer-standby"),
             names,
             config,
             connector: Connector::new(MakeRustlsConnect::new(tls)),
@@ -149,6 +150,31 @@ impl ConnectOptions {
         self.config.ssl_negotiation(SslNegotiation::Direct);
     }
 
+    /// Prefers the host that accepts writes, if the URL has several and asks for no kind. Internal.
+    #[doc(hidden)]
+    pub fn prefer_primary(&mut self) {
+        if self.config.get_hosts().len() > 1
+            && self.config.get_target_session_attrs() == TargetSessionAttrs::Any
+        {
+            self.config
+                .target_session_attrs(TargetSessionAttrs::ReadWrite);
+            self.accepts_any_server = true;
+        }
+    }
+
+    /// The options for each host, in the order in which to try them.
+    pub(crate) fn per_host(&self) -> Vec<Self> {
+        let with = |config: Config| Self {
+            target: target(&config),
+            config,
+            ..self.clone()
+        };
+        hosts::split(&self.config).map_or_else(
+            || vec![self.clone()],
+            |all| all.into_iter().map(with).collect(),
+        )
+    }
+
     /// Host and port, for messages.
     pub fn target(&self) -> &str {
         &self.target
@@ -166,9 +192,9 @@ impl ConnectOptions {
         Some(plain)
     }
 
-    /// The same options for any kind of server, if a standby is only preferred.
+    /// The same options for any kind of server, if one kind is only preferred.
     pub(crate) fn for_any_server(&self) -> Option<Self> {
-        let mut any = self.is_standby_optional.then(|| self.clone())?;
+        let mut any = self.accepts_any_server.then(|| self.clone())?;
         any.config.target_session_attrs(TargetSessionAttrs::Any);
         Some(any)
     }

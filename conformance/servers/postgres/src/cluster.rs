@@ -87,6 +87,40 @@ impl Cluster {
         Ok(standby)
     }
 
+    /// Switches over as an administrator would: stops this server, promotes `standby`, and starts
+    /// this one again as its standby.
+    ///
+    /// # Errors
+    /// When a server does not run or refuses to start.
+    pub async fn switch_over_to(&mut self, standby: &Self) -> anyhow::Result<()> {
+        let follow = format!(
+            "ALTER SYSTEM SET primary_conninfo = 'host={} port={} user={SUPERUSER}'",
+            standby.socket_folder().display(),
+            standby.port
+        );
+        let admin = self.connect().await?;
+        admin.batch_execute(&follow).await?;
+        // A clean shutdown sends the rest of the log, but only to a standby that is connected.
+        let (start, streaming) = (
+            Instant::now(),
+            "SELECT FROM pg_stat_replication WHERE state = 'streaming'",
+        );
+        while admin.query(streaming, &[]).await?.is_empty() {
+            ensure!(
+                start.elapsed() < START_LIMIT,
+                "the standby does not connect"
+            );
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        self.stop().await?;
+        let promote = "SELECT pg_promote()";
+        standby.connect().await?.batch_execute(promote).await?;
+        let signal = self.server.folder().join("data/standby.signal");
+        File::create(&signal)?;
+        self.account.own(&signal)?;
+        self.restart().await
+    }
+
     /// The address of the server, which stays the same after a restart.
     #[must_use]
     pub fn address(&self) -> SocketAddr {

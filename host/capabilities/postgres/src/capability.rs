@@ -12,9 +12,9 @@ use crate::host::{PostgresHost, Transactions};
 impl Capability for PostgresClient {
     const NAME: &str = "postgres";
     const DESCRIPTION: &str = "use the PostgreSQL connections that you configure";
-    const NOT_GRANTED: &str = "the component asks for PostgreSQL, but there is no connection; add \
+    const NOT_GRANTED: &str = "the component requires PostgreSQL, but no connection is configured; add \
         [postgres.NAME] with its url";
-    const NOT_IMPORTED: &str = "there is a PostgreSQL connection, but the component does not use it; \
+    const NOT_IMPORTED: &str = "a PostgreSQL connection is configured, but the component does not use it; \
         remove [postgres]";
     const HAS_SECTION: bool = false;
 

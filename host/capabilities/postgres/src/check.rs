@@ -30,23 +30,23 @@ fn evaluate(name: &str, facts: &ServerFacts) -> Vec<Finding> {
     bad(
         facts.is_superuser,
         Level::Warning,
-        "the role is a superuser, so the sink can do anything on this server; give it a role of \
-         its own",
+        "the role is a superuser, so the sink has unrestricted access to this server; use a \
+         dedicated role",
     );
     bad(
         facts.is_read_only,
         Level::Error,
-        "nothing can be written there; name the primary and not a standby, and see \
+        "the session is read-only; connect to the primary instead of a standby, or turn off \
          default_transaction_read_only",
     );
     bad(
         facts.may_lose_commits,
         Level::Warning,
-        "synchronous_commit is off, so a crash of the server can lose the last commits, and the \
-         sink then stops; start it again after that, or turn it on for the role",
+        "synchronous_commit is off, so a server crash can lose recent commits, which stops the \
+         sink until it is restarted; turn synchronous_commit on for the role",
     );
     if findings.is_empty() {
-        let text = format!("PostgreSQL {version} answers, as the role {role}");
+        let text = format!("connected to PostgreSQL {version} as the role {role}");
         findings.push(Finding::ok("postgres", name, text));
     }
     findings

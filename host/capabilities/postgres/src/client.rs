@@ -10,6 +10,9 @@ use super::transaction::Transaction;
 use crate::bindings::wire::{Outcome, Statement};
 use mz_sink_sandbox::budget::{Budget, Held};
 
+/// The SQLSTATEs of statements that cannot run in a transaction, such as VACUUM or a procedure that commits.
+const NOT_IN_TRANSACTION: [&str; 2] = ["25001", "2D000"];
+
 /// Gives transactions on the connections that the operator has named. Clones share them.
 #[derive(Clone)]
 pub struct PostgresClient {
@@ -67,20 +70,34 @@ impl PostgresClient {
         budget: &Budget,
     ) -> Result<Held<Outcome>, PostgresError> {
         let pool = self.pool(name)?;
-        // An empty statement shows whether the server still answers.
-        let (mut connection, _slot) = pool.connection("").await?;
-        let outcome = connection
-            .run(&[statement], budget, pool.result_bytes)
-            .await;
-        match outcome {
+        let (mut connection, _slot) = pool.connection(|_| String::new()).await?;
+        let statements = [statement];
+        let outcome = async {
+            // Only a transaction can override the role's timeouts without changing the session.
+            if connection.session.has_timeouts() {
+                let begin = pool.begin_sql(&connection.session);
+                connection.execute(&begin).await?;
+                match connection.run(&statements, budget, pool.result_bytes).await {
+                    Ok(outcomes) => return connection.execute("COMMIT").await.map(|()| outcomes),
+                    Err(PostgresError::Refused(refusal))
+                        if NOT_IN_TRANSACTION.contains(&refusal.code.as_str()) =>
+                    {
+                        connection.execute("ROLLBACK").await?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            connection.run(&statements, budget, pool.result_bytes).await
+        };
+        match outcome.await {
             Ok(mut outcomes) => {
                 pool.put(connection);
                 outcomes.pop().ok_or_else(|| {
-                    PostgresError::OutcomeUnknown("the statement has no outcome".into())
+                    PostgresError::OutcomeUnknown("the statement returned no result".into())
                 })
             }
             Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(format!(
-                "nobody knows whether the statement had an effect: {why}"
+                "it is unknown whether the statement took effect: {why}"
             ))),
             Err(error) => Err(error),
         }
@@ -89,7 +106,7 @@ impl PostgresClient {
     fn pool(&self, name: &str) -> Result<&Arc<Pool>, PostgresError> {
         self.pools.get(name).ok_or_else(|| {
             PostgresError::Denied(format!(
-                "there is no PostgreSQL connection with the name {name:?}; add \
+                "no PostgreSQL connection is named {name:?}; add \
                  [postgres.{name}] with its url to the configuration"
             ))
         })

@@ -1,14 +1,16 @@
 //! One connection: sends statements, and knows whether it is still clean.
 
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::maybe_done;
 use futures::{SinkExt as _, TryStreamExt as _};
-use mz_sink_connect::{ConnectOptions, Connected, Lost, connect, not_connected};
+use mz_sink_connect::{
+    ConnectOptions, Connected, Lost, READ_ONLY, SessionInfo, connect, not_connected,
+};
 use tokio::runtime::Handle;
-use tokio_postgres::{Client, CopyInSink, Error};
+use tokio_postgres::{Client, CopyInSink, Error, SimpleQueryMessage};
 
 use super::error::{self, PostgresError};
 use super::value::{self, Param};
@@ -18,6 +20,9 @@ use mz_sink_sandbox::{Exceeded, Limit};
 
 /// How long a request to cancel a statement may take.
 const CANCEL: Duration = Duration::from_secs(5);
+
+/// How long a read-only connection is reused. After a switchover, only a new one finds the primary.
+const READ_ONLY_LIFETIME: Duration = Duration::from_secs(1);
 
 /// A running `COPY FROM STDIN`.
 pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
@@ -31,6 +36,9 @@ pub(super) struct Connection {
     patience: Duration,
     /// The server may still be working on something.
     is_busy: bool,
+    pub(super) session: SessionInfo,
+    connected_at: Instant,
+    has_refused_write: bool,
 }
 
 impl Connection {
@@ -59,12 +67,36 @@ impl Connection {
                 None => PostgresError::Lost(error.to_string()),
             })?;
         tracing::debug!(connection = name, "connected to PostgreSQL");
-        Ok(Self {
+        let session = tokio::time::timeout(patience, SessionInfo::read(&connected.client)).await;
+        let mut connection = Self {
             connected: Some(connected),
             name: name.into(),
             patience,
             is_busy: false,
-        })
+            session: SessionInfo::default(),
+            connected_at: Instant::now(),
+            has_refused_write: false,
+        };
+        connection.session = connection.answered(session.ok())?;
+        Ok(connection)
+    }
+
+    /// Runs `sql` on an idle connection. Returns false if a new connection should be used instead.
+    pub(super) async fn resume(&mut self, sql: &str) -> bool {
+        let (false, Ok(client)) = (self.has_refused_write, self.client()) else {
+            return false;
+        };
+        // Behind a pooler, or after a reload, a session can turn read-only without being closed. Unlike
+        // a query, SHOW lets the sink still set the isolation level.
+        let sql = format!("{sql}; SHOW transaction_read_only");
+        let Ok(Ok(messages)) = tokio::time::timeout(self.patience, client.simple_query(&sql)).await
+        else {
+            return false;
+        };
+        let is_read_only = messages.iter().any(|message| {
+            matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))))
+        });
+        !is_read_only || self.connected_at.elapsed() < READ_ONLY_LIFETIME
     }
 
     /// Whether the server may still be working for it.
@@ -154,13 +186,14 @@ impl Connection {
         let Some(answer) = answer else {
             let (name, patience) = (&self.name, self.patience);
             return Err(PostgresError::Lost(format!(
-                "the server gave no answer within {patience:?}; see what it is waiting for, or \
+                "the server did not respond within {patience:?}; check pg_stat_activity, or \
                  raise postgres.{name}.statement_timeout"
             )));
         };
         self.is_busy = false;
         answer.map_err(|error| {
             if let Some(refusal) = error::refused(&error) {
+                self.has_refused_write |= refusal.code == READ_ONLY;
                 return PostgresError::Refused(refusal);
             }
             error::invalid(&error).unwrap_or_else(|| {

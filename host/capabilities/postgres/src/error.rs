@@ -53,7 +53,7 @@ pub(super) fn invalid(error: &tokio_postgres::Error) -> Option<PostgresError> {
 fn refusal(error: &DbError) -> Refusal {
     let code = error.code().code();
     let message = match error.routine() {
-        Some(RAISE) => "a function of the database has raised an error".into(),
+        Some(RAISE) => "a database function raised an error".into(),
         _ => without_values(code, error.message()),
     };
     Refusal {

@@ -43,13 +43,13 @@ impl Transactions {
 
     fn of_copy(&mut self, handle: u32) -> Result<&mut Transaction, PostgresError> {
         let transaction = self.copies.get(&handle).copied();
-        let over = || PostgresError::Invalid("this COPY is over: start a new one".into());
+        let over = || PostgresError::Invalid("the COPY has ended: start a new one".into());
         self.of(transaction.ok_or_else(over)?)
     }
 }
 
 fn over() -> PostgresError {
-    let text = "this transaction is over: it lasts at most as long as the call that began it";
+    let text = "the transaction has ended: a transaction cannot outlive the call that began it";
     PostgresError::Invalid(text.into())
 }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mz_sink_connect::SessionInfo;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -23,9 +24,10 @@ const AUTHORIZATION: &str = "28";
 /// The connections of one name.
 pub(super) struct Pool {
     target: PostgresTarget,
-    /// Begins a transaction with its limits. `SET LOCAL` also works through a pooler that changes
-    /// the connection after each transaction.
-    begin: String,
+    /// Sets the limits of a transaction. `SET LOCAL` also works through a pooler that changes
+    /// the connection after each transaction. The host enforces `statement_timeout` itself, because
+    /// the server would apply it to a whole COPY.
+    limits: String,
     /// Clean and not in use.
     idle: Mutex<Vec<Connection>>,
     slots: Arc<Semaphore>,
@@ -41,7 +43,7 @@ impl Pool {
     /// No connection is made yet.
     pub(super) fn new(target: PostgresTarget, transactions: usize, result_bytes: usize) -> Self {
         Self {
-            begin: begin(&target),
+            limits: limits(&target),
             idle: Mutex::default(),
             has_worked: AtomicBool::new(false),
             runtime: Handle::try_current().ok(),
@@ -53,19 +55,24 @@ impl Pool {
 
     /// A connection with a new transaction, which may be used until the permit is dropped.
     pub(super) async fn begin(&self) -> Result<(Connection, OwnedSemaphorePermit), PostgresError> {
-        self.connection(&self.begin).await
+        self.connection(|session| self.begin_sql(session)).await
+    }
+
+    /// The statements that begin a transaction.
+    pub(super) fn begin_sql(&self, session: &SessionInfo) -> String {
+        format!("{}; {}", session.begin(), self.limits)
     }
 
     /// A connection that has just run `first` and may be used until the permit is dropped.
     pub(super) async fn connection(
         &self,
-        first: &str,
+        first: impl Fn(&SessionInfo) -> String,
     ) -> Result<(Connection, OwnedSemaphorePermit), PostgresError> {
         let slot = self.slots.clone().acquire_owned().await;
         let slot = slot.map_err(|closed| PostgresError::Lost(closed.to_string()))?;
         // The server may have closed an idle connection, or it may be a standby by now.
         while let Some(mut connection) = self.take() {
-            if connection.execute(first).await.is_ok() {
+            if connection.resume(&first(&connection.session)).await {
                 return Ok((connection, slot));
             }
         }
@@ -79,13 +86,14 @@ impl Pool {
         // A password may come from a file that is a pipe, or from a command.
         let options = tokio::task::spawn_blocking(move || connect()).await;
         let mut options = options
-            .unwrap_or_else(|_| Err("the password was not read".into()))
+            .unwrap_or_else(|_| Err("failed to read the password".into()))
             .map_err(PostgresError::Lost)?;
+        options.prefer_primary();
         options.limit_messages(self.result_bytes.max(LEAST_MESSAGE));
         let connected = Connection::new(name, options, *statement_timeout, &self.runtime).await;
         let mut connection = connected.map_err(|error| self.judge(error))?;
         self.has_worked.store(true, Relaxed);
-        connection.execute(first).await?;
+        connection.execute(&first(&connection.session)).await?;
         Ok((connection, slot))
     }
 
@@ -115,10 +123,10 @@ impl Pool {
     }
 }
 
-fn begin(target: &PostgresTarget) -> String {
+fn limits(target: &PostgresTarget) -> String {
     let (idle, interval) = KEEPALIVE;
     format!(
-        "BEGIN; SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}; \
+        "SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}; \
          SET LOCAL tcp_keepalives_idle = {idle}; SET LOCAL tcp_keepalives_interval = {interval}; \
          SET LOCAL tcp_keepalives_count = 3",
         target.lock_timeout.as_millis(),

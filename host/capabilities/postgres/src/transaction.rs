@@ -125,7 +125,7 @@ impl Transaction {
                 Ok(())
             }
             Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(format!(
-                "nobody knows whether the transaction was committed: {why}"
+                "it is unknown whether the transaction was committed: {why}"
             ))),
             Err(refused) => Err(refused),
         }
@@ -190,9 +190,9 @@ impl Drop for Transaction {
 }
 
 fn over() -> PostgresError {
-    PostgresError::Invalid("this transaction is over: begin a new one".into())
+    PostgresError::Invalid("the transaction has ended: begin a new one".into())
 }
 
 fn no_copy() -> PostgresError {
-    PostgresError::Invalid("this COPY is over: start a new one".into())
+    PostgresError::Invalid("the COPY has ended: start a new one".into())
 }

@@ -13,7 +13,7 @@ const VALUE: usize = size_of::<Value>();
 
 /// A column of a result that the contract has no case for.
 #[derive(Debug, thiserror::Error)]
-#[error("a column of the result has the type {0}: cast it to text in the statement")]
+#[error("a result column has the unsupported type {0}: cast it to text in the statement")]
 pub(super) struct Unreadable(String);
 
 /// A parameter. It is sent as text, and the server reads it as the type that the statement needs

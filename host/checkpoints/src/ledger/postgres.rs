@@ -72,8 +72,8 @@ impl PostgresLedger {
         let own = (sql != CREATE).then_some(sink_id);
         let params: Vec<_> = own.into_iter().chain(params.iter().cloned()).collect();
         let result = match self.connection.client().await {
-            Ok(client) => {
-                let result = tokio::time::timeout(PATIENCE, client.query_typed(sql, &params)).await;
+            Ok(session) => {
+                let result = tokio::time::timeout(PATIENCE, session.query(sql, &params)).await;
                 self.connection.finish(result)
             }
             Err(error) => Err(error),

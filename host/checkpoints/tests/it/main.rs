@@ -9,3 +9,4 @@ mod ledger;
 mod materialize;
 mod model;
 mod postgres;
+mod sessions;

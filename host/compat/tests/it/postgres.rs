@@ -451,3 +451,24 @@ async fn a_pooler_may_change_the_connection_after_each_transaction() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_timeout_of_a_role_does_not_apply_to_a_statement_outside_of_a_transaction() {
+    let database = database().await.expect("a database");
+    let admin = database.connect().await.expect("a connection");
+    let name = database.name();
+    let setup = format!("CREATE TABLE t (a int); ALTER ROLE {name} SET statement_timeout = '1s'");
+    admin.batch_execute(&setup).await.expect("a timeout");
+    let told = steps(
+        &to(database.url()),
+        json!([
+            { "alone": ["INSERT INTO t SELECT 1 FROM pg_sleep(1.1)", []] },
+            { "alone": ["VACUUM t", []] },
+            "begin", run(&["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"]), "commit",
+        ]),
+    )
+    .await;
+    assert_eq!(told[1]["affected"], 0, "{told:?}");
+    assert_eq!(told[4], "committed", "{told:?}");
+    assert_eq!(count(&admin, "SELECT count(*) FROM t").await, 1);
+}

@@ -27,6 +27,7 @@ mod policies;
 mod postgres;
 mod postgres_failures;
 mod postgres_servers;
+mod postgres_sessions;
 mod redis;
 mod registry;
 mod renewal;
