@@ -90,7 +90,7 @@ SELECT json_build_object(
           SELECT FROM pg_catalog.pg_constraint k
           WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
       'has_default', a.atthasdef OR a.attidentity <> '',
-      'is_computed', a.attidentity = 'a' OR a.attgenerated <> '',
+      'is_always_identity', a.attidentity = 'a',
       'is_generated', a.attgenerated <> '',
       'is_exact', NOT EXISTS (
         SELECT FROM pg_catalog.pg_collation l
@@ -219,8 +219,8 @@ pub(crate) struct Column {
     /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
     pub has_default: bool,
-    /// Whether the database computes every value.
-    pub is_computed: bool,
+    /// Whether it is `GENERATED ALWAYS AS IDENTITY`, so that it can be inserted but not updated.
+    pub is_always_identity: bool,
     /// Whether it is computed from other columns.
     pub is_generated: bool,
     /// Whether only the same texts are equal. Not so with some collations.

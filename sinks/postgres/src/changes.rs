@@ -54,6 +54,8 @@ pub(crate) enum Why {
     Spaces(usize),
     /// The type of the column cannot hold the value, or would change it.
     DoesNotFit,
+    /// The server cannot parse the key.
+    InvalidKey,
 }
 
 impl Changes {
@@ -270,7 +272,8 @@ impl Suspect {
             (Why::NegativeZero, Some(ValueRef::Text(text))) => text
                 .split(['{', '}', '[', ']', ','])
                 .any(|part| part == "-0"),
-            (Why::Nul | Why::NegativeZero | Why::Spaces(_) | Why::DoesNotFit, _) => false,
+            (Why::Nul | Why::NegativeZero | Why::Spaces(_), _)
+            | (Why::DoesNotFit | Why::InvalidKey, _) => false,
         }
     }
 }

@@ -106,6 +106,13 @@ impl Checkpoint {
         Statement::new(sql).param(self.sink_id.as_str())
     }
 
+    /// Reads the stored text or NULL, and whether the server is a standby, which may be behind.
+    pub fn read_latest(&self) -> Statement {
+        let mut read = self.read();
+        read.sql = format!("SELECT ({}), pg_is_in_recovery()", read.sql);
+        read
+    }
+
     /// Reads all other rows of these checkpoint tables.
     pub fn read_others(&self, schema: &str, tables: &[String]) -> Statement {
         let select = |name: &String| {

@@ -11,8 +11,8 @@ use mz_sink_guest::{Error, Info, Level, Log, Result, StoredView};
 use crate::catalog::Relation;
 use crate::checkpoint::{self, OtherSink};
 use crate::config::OnExisting;
-use crate::ddl::Ddl;
 use crate::names::{literal, qualified, quoted};
+use crate::schema_change::Ddl;
 use crate::sink::TableSink;
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -101,7 +101,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let owner = mark::owner(found).filter(|owner| *owner != self.checkpoint.identity)?;
             let view = StoredView::find(stored, &table.view)?;
             let message = format!(
-                "the sink {:?} has taken over the table {}, so this sink has stopped writing. End it \
+                "the sink {:?} has taken over the table {}, so this sink has stopped writing. Remove it \
                  with `mz-wasm-sink retire`, which keeps that table. To take the table back, use \
                  `mz-wasm-sink retire --keep-data`, and start this sink with `on_existing = \"replace\"`",
                 checkpoint::sink_id(owner),

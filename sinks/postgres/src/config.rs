@@ -17,14 +17,13 @@ const TYPES: &str = "tables/{view}/types/{column}";
 #[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
 #[non_exhaustive]
 pub struct Settings {
-    /// The connection: `main` stands for the table `[postgres.main]` of the configuration.
+    /// The name of the connection: `main` refers to `[postgres.main]` in the configuration.
     #[serde(default = "default_connection")]
     pub connection: String,
-    /// The schema of all tables of the sink. It must exist.
+    /// The schema that holds the sink's tables. It must exist.
     #[serde(default = "default_schema")]
     pub schema: String,
-    /// The table of each view, by the name of the view. A view that is not here gets a table of its
-    /// own name.
+    /// Table settings, by view name. By default, a table has the name of its view.
     #[serde(default)]
     pub tables: BTreeMap<String, TableSettings>,
     /// What to do at the first start with a table that has rows or belongs to another sink.
@@ -37,7 +36,7 @@ pub struct Settings {
     /// What to do with the character U+0000, which PostgreSQL cannot store in text.
     #[serde(default)]
     pub on_nul: OnNul,
-    /// What to do with a column that has left its view.
+    /// What to do with a column that was removed from its view.
     #[serde(default)]
     pub on_removed_column: OnRemovedColumn,
     /// How long a schema change waits for its table's lock before it is retried, in milliseconds.
@@ -45,7 +44,7 @@ pub struct Settings {
     #[serde(default = "default_lock_timeout_ms")]
     #[schemars(range(min = 1, max = 3600000))]
     pub lock_timeout_ms: u32,
-    /// The table with the checkpoints, in the same schema. Several sinks can share it.
+    /// The table that stores checkpoints, in the same schema. Several sinks can share it.
     #[serde(default = "default_checkpoint_table")]
     pub checkpoint_table: String,
 }
@@ -55,9 +54,9 @@ pub struct Settings {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TableSettings {
-    /// Its name; the name of the view when absent.
+    /// The table's name. Defaults to the name of the view.
     pub name: Option<String>,
-    /// Columns with another name in the table: `{ id = "order_id" }`.
+    /// Maps view columns to table columns: `{ id = "order_id" }`.
     #[serde(default)]
     pub rename: BTreeMap<String, String>,
     /// Column types that replace the defaults, by the name of the
@@ -73,7 +72,7 @@ pub enum OnExisting {
     /// Stop.
     #[default]
     Refuse,
-    /// Replace the rows by those of the view. Another sink that writes the table stops.
+    /// Replace the rows with those of the view. Another sink that writes the table stops.
     Replace,
 }
 
@@ -85,7 +84,7 @@ pub enum OnViolation {
     #[default]
     Stop,
     /// Write all other rows. The row becomes a dead letter. An older row of its key is deleted,
-    /// unless a foreign key refers to the table or the table has further columns.
+    /// unless a foreign key refers to the table or the table has columns that the sink does not write.
     Reject,
 }
 
@@ -94,14 +93,14 @@ pub enum OnViolation {
 #[serde(rename_all = "lowercase")]
 pub enum OnNul {
     /// The row becomes a dead letter. An older row of its key is deleted,
-    /// unless a foreign key refers to the table or the table has further columns.
+    /// unless a foreign key refers to the table or the table has columns that the sink does not write.
     #[default]
     Reject,
-    /// Store U+FFFD in its place. In a key, the row is rejected all the same.
+    /// Store U+FFFD in its place. A row with U+0000 in its key is still rejected.
     Replace,
 }
 
-/// What to do with a column that has left its view.
+/// What to do with a column that was removed from its view.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]

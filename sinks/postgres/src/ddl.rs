@@ -2,68 +2,15 @@
 //!
 //! Tables are altered in place, so that their indexes, grants, views and further columns stay.
 
-use mz_sink_guest::postgres::{PostgresError, Refusal};
 use mz_sink_guest::{ColumnType, Error, Result, StoredView, View};
 
 use crate::catalog::{Column, Relation, Type};
 use crate::config::{OnRemovedColumn, Settings, TableSettings};
 use crate::form::Form;
 use crate::names::quoted;
+use crate::schema_change::Ddl;
 use crate::table::{COUNT, ROW_ID, Table};
-use crate::work::Stop;
-use crate::{fit, mark, refusal};
-
-/// The SQLSTATE for a table that cannot be altered because deferred triggers are pending.
-pub(crate) const IN_USE: &str = "55006";
-
-/// A schema change.
-#[derive(Debug)]
-pub(crate) struct Ddl {
-    pub statements: Vec<String>,
-    /// The table to lock first, if it exists and is written.
-    pub lock: Option<String>,
-    pub lock_timeout_ms: u32,
-}
-
-impl Ddl {
-    /// Explains a failure with the statements that an operator can run instead.
-    pub fn failed(&self, error: PostgresError) -> Stop {
-        match error {
-            PostgresError::Refused(refused) if refused.code != IN_USE => {
-                self.refused(refused).into()
-            }
-            other => other.into(),
-        }
-    }
-
-    fn refused(&self, refused: Refusal) -> Error {
-        let (reason, advice) = if refusal::is_about_rows(&refused) {
-            // The server's message may quote a value.
-            (
-                format!("SQLSTATE {}", refused.code),
-                "Delete the rows that do not fit the new key or types",
-            )
-        } else if ["0A000", "2BP01", "42804"].contains(&refused.code.as_str()) {
-            (
-                refused.message.clone(),
-                "Drop the views, defaults or constraints that prevent it",
-            )
-        } else {
-            (refused.message.clone(), "Connect as the owner")
-        };
-        match Error::from(PostgresError::Refused(refused)) {
-            Error::Permanent(_) => {
-                let message = format!(
-                    "the sink cannot change a table ({reason}), and has left it as it was. {advice}, and \
-                     before you start the sink again, run {};",
-                    self.statements.join("; ")
-                );
-                Error::permanent("ddl-refused", message)
-            }
-            temporary => temporary,
-        }
-    }
-}
+use crate::{fit, mark};
 
 /// Collects the statements for one table, and applies each to a copy of its catalog entry.
 pub(crate) struct Planner<'a> {
@@ -465,7 +412,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let message = format!(
-            "the table {table} has columns of yours or is referenced, and has rows without a value for \
+            "the table {table} has application columns or is referenced, and has rows without a value for \
              the new key ({}). Either delete these rows, or set their key with UPDATE after you run {};",
             self.table.names(self.table.key.iter().copied()),
             statements.join("; ")

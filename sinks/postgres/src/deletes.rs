@@ -188,12 +188,12 @@ impl Blocked {
     /// Rejects the deletes, or stops, as configured.
     pub fn reject<B: Batch>(&self, batch: &mut B, on_violation: OnViolation) -> Result<(), Stop> {
         let reason = format!(
-            "rows of the sink still refer to it through the foreign keys {:?}",
+            "other rows of the sink still reference it through the foreign keys {:?}",
             self.constraints
         );
         if self.rows > 0 && on_violation == OnViolation::Stop {
             let message = format!(
-                "a row has left its view and cannot be deleted: {reason}. They are still in their \
+                "a row was deleted from its view but cannot be deleted from its table: {reason}. They are still in their \
                  views, or are stale because an update was rejected. If they have moved or left \
                  since, use `mz-wasm-sink resnapshot` to skip this state. If the views do not always \
                  satisfy the foreign key, drop it. Or set `on_violation = \"reject\"` in [sink] to \

@@ -45,7 +45,7 @@ impl<H: Postgres + Log> TableSink<H> {
         if let Some(table) = dropped {
             let name = &table.sql;
             return Err(changed(&format!(
-                "{name} is gone. Start the sink again: it then says what to do"
+                "{name} no longer exists. Start the sink again to see how to recover"
             )));
         }
         let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
@@ -152,6 +152,6 @@ fn has_lost_data(table: &Table, old: &Relation, new: &Relation) -> bool {
 }
 
 fn changed(detail: &str) -> Error {
-    let message = format!("a table was dropped or changed under the sink: {detail}");
+    let message = format!("a table was dropped or altered while the sink was running: {detail}");
     Error::permanent("table-changed", message)
 }

@@ -32,9 +32,12 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         }
     }
     if !missing.is_empty() {
+        if let Err(error) = table.check_system_columns() {
+            return Ok(Fit::MissingColumns(error));
+        }
         let message = format!(
             "the table {} lacks columns of the view {:?}: run ALTER TABLE {} ADD COLUMN {}. If the \
-             sink has already written rows, then use `mz-wasm-sink resnapshot` to fill these columns",
+             sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these columns",
             table.sql,
             table.view,
             table.sql,
@@ -50,8 +53,8 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     {
         if extra.is_not_null && !extra.has_default {
             return Err(misfit(format!(
-                "the table {} has a column {:?} that is not in the view {:?}, may not be NULL and \
-                 has no default: give it a default, or drop NOT NULL",
+                "the table {} has a column {:?} that is not in the view {:?}, is NOT NULL and \
+                 has no default: add a default, or drop NOT NULL",
                 table.sql, extra.name, table.view
             )));
         }
@@ -76,13 +79,13 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Resu
         'v' => Some("a view"),
         'm' => Some("a materialized view"),
         'f' => Some("a foreign table"),
-        _ => Some("no table"),
+        _ => Some("not a table"),
     };
     let problem = if let Some(kind) = kind {
         format!("{name} is {kind}, and the sink needs a table: {remedy}")
     } else if found.is_unlogged {
         format!(
-            "the table {name} is UNLOGGED, so a crash of the server would empty it: run ALTER TABLE \
+            "the table {name} is UNLOGGED, so a server crash would empty it: run ALTER TABLE \
              {name} SET LOGGED"
         )
     } else if !found.missing_privileges.is_empty() {
@@ -111,10 +114,19 @@ fn check_column(
     is_key: bool,
 ) -> Result<(), Error> {
     let name = &column.name;
-    if there.is_computed {
+    if there.is_generated {
         return Err(misfit(format!(
-            "the database computes the column {name:?} of the table {table} (GENERATED ALWAYS): use \
-             another column, with `rename`, or make it an ordinary one"
+            "the column {name:?} of the table {table} is computed (GENERATED ALWAYS): choose another \
+             column with `rename`, or run ALTER TABLE {table} ALTER COLUMN {} DROP EXPRESSION",
+            column.sql
+        )));
+    }
+    if there.is_always_identity && !is_key {
+        return Err(misfit(format!(
+            "the column {name:?} of the table {table} is GENERATED ALWAYS AS IDENTITY and not in the \
+             key, so the sink cannot update it: run ALTER TABLE {table} ALTER COLUMN {} SET GENERATED \
+             BY DEFAULT",
+            column.sql
         )));
     }
     let (natural, ty) = (column.form.sql_type(), &there.ty);
@@ -129,7 +141,7 @@ fn check_column(
     if !is_wide || !keeps_digits(&column.form, ty) {
         let (conversion, form) = Conversion::new(&column.form, ty, is_key);
         let problem = if !matches!(column.source, Source::View(_)) {
-            "but the sink counts rows with it"
+            "but the sink uses it to count rows"
         } else if is_key && conversion.merges_values() {
             "in which different keys of the view can be equal"
         } else {
@@ -189,8 +201,8 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
     };
     if let Some(column) = found.columns.iter().find(is_inexact) {
         return Err(misfit(format!(
-            "the key column {:?} of the table {} has a collation for which different texts are equal: \
-             give it another one, such as COLLATE \"C\"",
+            "the key column {:?} of the table {} has a nondeterministic collation, under which different \
+             keys can be equal: use a deterministic one, such as COLLATE \"C\"",
             column.name, table.sql
         )));
     }
@@ -198,8 +210,8 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
     let mut indexes = found.indexes.iter();
     if let Some(index) = indexes.find(|index| is_key(table, index) && !index.is_exact) {
         return Err(misfit(format!(
-            "the index {} on the key of the table {} has a collation for which different texts are \
-             equal: create it with another one, such as COLLATE \"C\"",
+            "the index {} on the key of the table {} has a nondeterministic collation, under which \
+             different keys can be equal: recreate it with a deterministic one, such as COLLATE \"C\"",
             index.sql, table.sql
         )));
     }
@@ -216,8 +228,8 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
         _ => "",
     };
     Err(misfit(format!(
-        "the table {} has no primary key or unique constraint on exactly ({names}) that is checked \
-         at once: run ALTER TABLE {} ADD PRIMARY KEY ({names}){partitioned}",
+        "the table {} has no non-deferrable primary key or unique constraint on exactly ({names}): \
+         run ALTER TABLE {} ADD PRIMARY KEY ({names}){partitioned}",
         table.sql, table.sql
     )))
 }

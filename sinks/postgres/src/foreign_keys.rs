@@ -47,7 +47,7 @@ pub(crate) fn check(
             return Err(misfit(format!(
                 "a change of {} can cascade through tables that the sink does not write, and from \
                  there through the foreign key {:?} into {}, which would then differ from its view: \
-                 create this foreign key again with NO ACTION and DEFERRABLE",
+                 recreate this foreign key with NO ACTION and DEFERRABLE",
                 parent.sql, key.name, tables[child].sql
             )));
         }
@@ -126,7 +126,7 @@ fn check_actions(
         ("but not to its key", format!("refer to ({names})"))
     };
     Err(misfit(format!(
-        "{subject}, {problem}. Its ON {event} action could hit rows whose parent is still in the \
-         view: create it again with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
+        "{subject}, {problem}. Its ON {event} action could affect rows whose parent is still in the \
+         view: recreate it with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
     )))
 }

@@ -80,6 +80,12 @@ impl Form {
         }
     }
 
+    /// Whether the server can parse every value, whatever its encoding is.
+    pub fn always_parses(&self) -> bool {
+        use ColumnType::{Boolean, Int16, Int32, Int64, Uuid};
+        matches!(self, Form::Scalar(Boolean | Int16 | Int32 | Int64 | Uuid))
+    }
+
     /// Whether the text of a value never needs quotes in an array, or a backslash in COPY.
     pub fn is_plain(&self) -> bool {
         !matches!(

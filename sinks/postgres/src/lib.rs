@@ -47,6 +47,7 @@ mod rejected;
 mod relation;
 mod removal;
 mod retire;
+mod schema_change;
 mod sink;
 mod staging;
 mod statements;

@@ -67,7 +67,7 @@ impl<H: Postgres + Log> TableSink<H> {
                     ddl.statements
                         .push(mark::set_creator(&table.sql, identity, true));
                 }
-                let message = "changing a table together with its snapshot";
+                let message = "altering a table in the transaction of its snapshot";
                 self.host
                     .log(Level::Info, message, &[("ddl", &ddl.statements.join("; "))]);
             }
@@ -85,6 +85,7 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// How the catalog would describe a new table. Only the server can resolve configured types.
     fn model(&self, table: &Table) -> Result<Relation> {
+        table.check_system_columns()?;
         self.check_configured_types(table)?;
         let look = || {
             let transaction = self.host.begin(&self.config.connection)?;

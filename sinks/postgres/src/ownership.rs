@@ -151,9 +151,9 @@ impl<H: Postgres + Log> TableSink<H> {
             );
             if self.run(Statement::new(has_values))?.rows == [[Value::Bool(true)]] {
                 let message = format!(
-                    "the column {name} of the table {} has values that may be yours, and the column \
+                    "the column {name} of the table {} has values that the sink did not write, and the column \
                      {source:?} of the view would replace them. To keep them, rename your column, or \
-                     choose another one with `rename` in [sink.tables.{:?}]. To give them up, run {}",
+                     choose another one with `rename` in [sink.tables.{:?}]. To discard them, run {}",
                     table.sql,
                     table.view,
                     mark::statement(&table.sql, column, &column.ty.sql())

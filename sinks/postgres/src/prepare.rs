@@ -129,7 +129,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 let natural = column.form.sql_type();
                 return Err(fit::misfit(format!(
                     "the column {:?} of the table {} has the type {}, into which PostgreSQL cannot \
-                     read a value of the type {natural}: make it {natural}, or cast the value in the view",
+                     read a value of the type {natural}: change it to {natural}, or cast the value in the view",
                     column.name, table.sql, column.declared_type
                 )));
             }
@@ -146,8 +146,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 .all(|c| c.is_alphanumeric() || "_ .,()[]\"".contains(c));
             if !is_name || !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
                 let message = format!(
-                    "`types` in [sink.tables.{:?}] has {ty:?} for the column {column:?}, and the \
-                     database has no such type: correct it, or install its extension, such as with \
+                    "`types` in [sink.tables.{:?}] sets the column {column:?} to {ty:?}, and the \
+                     database has no such type: correct it, or install its extension, for example with \
                      CREATE EXTENSION vector",
                     table.view
                 );
@@ -180,27 +180,26 @@ impl<H: Postgres + Log> TableSink<H> {
         let schema = names::quoted(&self.config.schema);
         let outcome = self.run(Statement::new(asked).param(schema.as_str()))?;
         let Some([read_only, has_usage, encoding]) = outcome.rows.first().map(Vec::as_slice) else {
-            return Err(Error::retryable("no-answer", "the server gave no answer"));
+            return Err(Error::retryable(
+                "no-answer",
+                "the server returned no result",
+            ));
         };
         if *read_only == Value::Bool(true) {
-            let message = "the server only reads: it is a standby, or `default_transaction_read_only` \
-                           is on. Connect to the primary, such as with \
-                           `target_session_attrs=read-write`";
-            return Err(Error::retryable("read-only", message));
+            return Err(refusal::read_only());
         }
         if *has_usage != Value::Bool(true) {
             let grant = self.grant_on_schema()?;
             if *has_usage == Value::Bool(false) {
-                let message = format!("the role may not use the schema {schema}: run {grant}");
+                let message = format!("the role lacks USAGE on the schema {schema}: run {grant}");
                 return Err(Error::permanent("missing-privilege", message));
             }
             let message =
-                format!("there is no schema {schema}: run CREATE SCHEMA {schema}; {grant}");
+                format!("the schema {schema} does not exist: run CREATE SCHEMA {schema}; {grant}");
             return Err(Error::permanent("no-schema", message));
         }
         if *encoding != Value::Text("UTF8".into()) {
-            let message =
-                "the database does not have the encoding UTF8, so it cannot store every text";
+            let message = "the database encoding is not UTF8, so some strings cannot be stored";
             self.host.log(Level::Warn, message, &[]);
         }
         Ok(())
@@ -217,8 +216,8 @@ impl<H: Postgres + Log> TableSink<H> {
             return Err(Error::permanent(
                 "table-gone",
                 format!(
-                    "the table {} is gone, but the checkpoint of this sink is still there. To start \
-                     again with a snapshot, {replace}run DELETE FROM {} WHERE sink_id = '{}'",
+                    "the table {} no longer exists, but this sink's checkpoint does. To start \
+                     over with a snapshot, {replace}run DELETE FROM {} WHERE sink_id = '{}'",
                     table.sql,
                     self.checkpoint.table,
                     self.checkpoint.sink_id.replace('\'', "''")
@@ -226,6 +225,7 @@ impl<H: Postgres + Log> TableSink<H> {
             ));
         }
         if found.is_none() {
+            table.check_system_columns()?;
             self.check_configured_types(table)?;
             let mark = mark::set_creator(&table.sql, &self.checkpoint.identity, false);
             self.create(&[table.create(), mark])?;

@@ -6,6 +6,8 @@
 use mz_sink_guest::Error;
 use mz_sink_guest::postgres::{PostgresError, Refusal};
 
+use crate::config::OnViolation;
+
 /// A unique value that another row has, and two rows that an exclusion constraint keeps apart.
 const COLLISIONS: [&str; 2] = ["23505", "23P01"];
 
@@ -22,6 +24,11 @@ pub(crate) fn is_about_rows(refusal: &Refusal) -> bool {
     // Values that do not fit, constraints, and values that are too long for an index.
     let mut classes = ["22", "23", "54"].into_iter();
     classes.any(|class| refusal.code.starts_with(class)) || is_raised(&refusal.code)
+}
+
+/// Whether a value is out of range, malformed or outside of the database's encoding.
+pub(crate) fn is_about_value(refusal: &Refusal) -> bool {
+    refusal.code.starts_with("22")
 }
 
 /// Whether a cast has failed because of its value. Some types report that as a syntax error
@@ -55,66 +62,84 @@ pub(crate) fn reason(refusal: &Refusal) -> String {
         return format!("the column {column:?} of the table {table:?} (SQLSTATE {code})");
     }
     match is_raised(code) || code.starts_with("23") {
-        true => format!("a trigger or function of the database (SQLSTATE {code})"),
+        true => format!("a trigger or function in the database (SQLSTATE {code})"),
         false => format!("the server: {} (SQLSTATE {code})", refusal.message),
     }
 }
 
+/// The error for a server that cannot be written to. The host reconnects before it retries.
+pub(crate) fn read_only() -> Error {
+    let message = "the server is read-only: it is a standby, or `default_transaction_read_only` is on. \
+                   Connect to the primary, or list all hosts in the URL";
+    Error::retryable("read-only", message)
+}
+
 /// The error of a write that the database refuses for good.
+pub(crate) fn of_write(refusal: Refusal, on_violation: OnViolation) -> Error {
+    if !is_about_rows(&refusal) {
+        return error(refusal);
+    }
+    let (advice, limit) = if is_collision(&refusal) {
+        (
+            ", because another row has the same values. If rows swap such values, make the constraint \
+             DEFERRABLE: for an expression or partial index, use EXCLUDE ((expression) WITH =) WHERE \
+             (condition) DEFERRABLE. A foreign key to these columns must first be dropped, or reference \
+             the primary key. Otherwise, correct the rows and run `mz-wasm-sink resnapshot`",
+            "the view has no key or the constraint is checked at commit",
+        )
+    } else if refusal.code == "23503" {
+        (
+            ": its parent is missing, or it is still referenced. Remove the rows that reference it, \
+             drop the foreign key, or correct the view and run `mz-wasm-sink resnapshot` to skip this \
+             state",
+            "the change is a delete or the foreign key is DEFERRABLE",
+        )
+    } else {
+        (
+            ". Change the table to accept it, or correct the row and run `mz-wasm-sink resnapshot`",
+            "the change is a delete or the rule is checked at commit",
+        )
+    };
+    let setting = match on_violation {
+        OnViolation::Stop => format!(
+            "To write all other rows, set `on_violation = \"reject\"` in [sink], unless {limit}"
+        ),
+        OnViolation::Reject => format!("A row cannot become a dead letter if {limit}"),
+    };
+    let message = format!(
+        "a row is refused by {}{advice}. {setting}",
+        reason(&refusal)
+    );
+    Error::permanent("row-refused", message)
+}
+
+/// The error of any other statement that the database refuses.
 pub(crate) fn error(refusal: Refusal) -> Error {
     let permanent = |code, message: String| Error::permanent(code, message);
-    if is_collision(&refusal) {
-        return permanent(
-            "row-refused",
-            format!(
-                "a row is refused by {}, because another row has the same values. If rows exchange \
-                 such values, make it a DEFERRABLE constraint: for an index with an expression or a \
-                 condition, EXCLUDE ((expression) WITH =) WHERE (condition) DEFERRABLE. A foreign key \
-                 to these columns must first be dropped, or refer to the primary key. Otherwise \
-                 correct the rows and use `mz-wasm-sink resnapshot`, or, if the view has a key, set \
-                 `on_violation = \"reject\"` in [sink] to write all others",
-                reason(&refusal)
-            ),
-        );
-    }
-    if refusal.code == "23503" {
-        return permanent(
-            "row-refused",
-            format!(
-                "a row is refused by {}: its parent is missing, or it is still referenced. Correct \
-                 the rows and use `mz-wasm-sink resnapshot` to skip this state, or drop the foreign \
-                 key. `on_violation = \"reject\"` in [sink] skips a row without a parent only if the \
-                 foreign key is not DEFERRABLE",
-                reason(&refusal)
-            ),
-        );
-    }
-    if is_about_rows(&refusal) {
-        return permanent(
-            "row-refused",
-            format!(
-                "a row is refused by {}. Change the rule, or correct the row and use `mz-wasm-sink \
-                 resnapshot`, or set `on_violation = \"reject\"` in [sink] to write all other rows",
-                reason(&refusal)
-            ),
-        );
-    }
     match refusal.code.as_str() {
+        _ if is_about_rows(&refusal) => permanent(
+            "row-refused",
+            format!("a statement is refused by {}", reason(&refusal)),
+        ),
+        "25006" => read_only(),
         "42P01" | "42703" | "42P10" | "42804" => permanent(
             "table-changed",
             format!(
-                "a table was dropped or changed while the sink was running: {} (SQLSTATE {}). Start \
-                 the sink again: it then says what is missing",
+                "a table was dropped or altered while the sink was running: {} (SQLSTATE {}). \
+                 Start the sink again to see what is missing",
                 refusal.message, refusal.code
             ),
         ),
         "42501" => permanent(
             "missing-privilege",
-            format!("{}: grant the privilege to the role of the connection", refusal.message),
+            format!(
+                "{}: grant the privilege to the connection's role",
+                refusal.message
+            ),
         ),
         "21000" => permanent(
             "equal-keys",
-            "two rows of a view have keys that are equal in PostgreSQL, though not in Materialize: \
+            "two rows of a view have keys that are equal in PostgreSQL but not in Materialize: \
              cast the key to text in Materialize"
                 .into(),
         ),

@@ -31,14 +31,14 @@ pub(crate) fn reject<B: Batch>(
             Why::NullInKey => (
                 "null-in-key",
                 format!(
-                    "the key column {column:?} is NULL, which a primary key cannot have. Remove \
+                    "the key column {column:?} is NULL, which a primary key does not allow. Remove \
                      `source.key` and set `source.envelope = \"diff\"`, or replace NULL in Materialize"
                 ),
             ),
             Why::Nul => (
                 "nul-character",
                 format!(
-                    "the column {column:?} has the character U+0000, which PostgreSQL cannot store"
+                    "the column {column:?} contains the character U+0000, which PostgreSQL cannot store"
                 ),
             ),
             Why::NegativeZero => (
@@ -46,7 +46,7 @@ pub(crate) fn reject<B: Batch>(
                 format!(
                     "the key column {column:?} has a negative zero, which is the same key as zero in \
                      PostgreSQL but not in Materialize. Add 0 to the value before the view groups by \
-                     it, or make the column text"
+                     it, or change the column to text"
                 ),
             ),
             Why::DoesNotFit => (
@@ -56,11 +56,18 @@ pub(crate) fn reject<B: Batch>(
                      changing it: change the type, or round or cast the value in the view"
                 ),
             ),
+            Why::InvalidKey => (
+                "does-not-fit",
+                format!(
+                    "the key column {column:?} has a value that is out of range for the type {ty}, or \
+                     a character that the database encoding lacks: filter or convert it in the view"
+                ),
+            ),
             Why::Spaces(most) => (
                 "too-long",
                 format!(
-                    "the column {column:?} is a varchar({most}), and PostgreSQL would cut off the \
-                     spaces at the end of a longer text: make the column text"
+                    "the column {column:?} is a varchar({most}), and PostgreSQL would truncate the \
+                     trailing spaces of a longer string: change the column to text"
                 ),
             ),
         };

@@ -6,9 +6,9 @@ use mz_sink_guest::{Info, Level, Log, Result, StoredView};
 
 use crate::catalog::Relation;
 use crate::config::TABLE_NAME;
-use crate::ddl::Ddl;
 use crate::mark;
 use crate::names::{qualified, quoted};
+use crate::schema_change::Ddl;
 use crate::sink::TableSink;
 
 /// How much of a name fits before the suffix of a removed table, in bytes.
@@ -89,7 +89,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let from = qualified(&self.config.schema, name);
             if self.is_foreign(name, &removed)? {
                 let message =
-                    "a view was removed: its table stays, because it belongs to another sink";
+                    "a view was removed: its table is kept, because it belongs to another sink";
                 self.host.log(Level::Warn, message, &[("table", &from)]);
                 continue;
             }
@@ -109,7 +109,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 .log(Level::Warn, message, &[("table", &from), ("to", &to)]);
             let views = self.run(Statement::new(DEPENDENT_VIEWS).param(from.as_str()))?;
             if let Some(views) = views.text() {
-                let message = "views read the table of a removed view, and now serve frozen rows: drop or \
+                let message = "views read the table of a removed view, and now return stale rows: drop or \
                                replace them";
                 self.host
                     .log(Level::Warn, message, &[("table", &from), ("views", views)]);

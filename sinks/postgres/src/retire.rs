@@ -108,7 +108,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 Some("another sink created it. Drop it yourself if you no longer need it")
             }
             Some(_) if has_user_columns => Some("it has columns that are not the sink's"),
-            Some(_) if !found.is_owned => Some("the role of the connection does not own it"),
+            Some(_) if !found.is_owned => Some("the connection's role does not own it"),
             Some(_) => None,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement};
+use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
 };
@@ -12,11 +12,11 @@ use crate::checkpoint::{self, Checkpoint};
 use crate::claim::Claim;
 use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
-use crate::ddl::Ddl;
 use crate::names::{self, qualified};
+use crate::schema_change::Ddl;
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{careful, ddl, fast, ownership, prepare, refusal};
+use crate::{careful, fast, ownership, prepare, refusal, schema_change};
 
 /// How often one write starts again because a table was altered.
 const MAX_RELOADS: usize = 3;
@@ -100,7 +100,10 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
         self.obstacle.clone().map_or(Ok(()), Err)?;
-        let outcome = self.run(self.checkpoint.read())?;
+        let outcome = self.run(self.checkpoint.read_latest())?;
+        if outcome.rows.first().and_then(|row| row.get(1)) == Some(&Value::Bool(true)) {
+            return Err(refusal::read_only());
+        }
         Ok(outcome.text().map(str::to_owned))
     }
 
@@ -138,7 +141,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                         return Err(Error::Conflict(found));
                     }
                     if !self.has_drifted()? {
-                        return Err(refusal::error(refused));
+                        return Err(refusal::of_write(refused, self.config.on_violation));
                     }
                 }
                 Err(Stop::Drifted) => {}
@@ -150,7 +153,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         }
         Err(Error::retryable(
             "changing",
-            "the tables were altered during each attempt to write",
+            "the tables were altered during every write attempt",
         ))
     }
 }
@@ -168,17 +171,17 @@ impl<H: Postgres + Log> TableSink<H> {
         let info = batch.info();
         let begin = || self.begin(&info, expected, next, claims, removals);
         let blocked = match fast::write(begin()?, &self.tables, batch, &self.config) {
-            Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal) => {
+            Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal, &info) => {
                 let reason = refusal::reason(&refusal);
-                let text = "writing the batch again with more care, because a row was refused";
+                let text = "the database refused a row; retrying the batch to isolate it";
                 self.host.log(Level::Warn, text, &[("by", &reason)]);
                 careful::write(begin, &self.tables, batch, &self.config)?
             }
             outcome => outcome?,
         };
         if blocked.rows > 0 {
-            let text = "stale rows are kept: they have left their views, but other rows of the sink \
-                        still refer to them";
+            let text = "keeping stale rows: they were deleted from their views, but other rows of the \
+                        sink still reference them";
             let (rows, by) = (blocked.rows.to_string(), blocked.constraints.join(", "));
             self.host
                 .log(Level::Warn, text, &[("rows", &rows), ("by", &by)]);
@@ -228,9 +231,12 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(work)
     }
 
-    fn can_be_careful(&self, refusal: &Refusal) -> bool {
+    fn can_be_careful(&self, refusal: &Refusal, info: &Info) -> bool {
+        let may_delete = info.snapshot_of.len() < self.tables.len();
         refusal::is_collision(refusal)
-            || refusal.code == ddl::IN_USE
+            // It may be the delete of a key that was never stored.
+            || refusal::is_about_value(refusal) && may_delete
+            || refusal.code == schema_change::IN_USE
             || refusal::is_about_rows(refusal) && self.config.on_violation == OnViolation::Reject
     }
 }

@@ -46,8 +46,8 @@ pub(crate) fn has_rows(table: &Table) -> String {
 /// The error for a table that has rows before the sink has written any.
 pub(crate) fn not_empty(table: &Table) -> Error {
     let message = format!(
-        "the table {} has rows, and this sink has no checkpoint for it yet: set `on_existing = \"replace\"` \
-         in [sink] to replace them by those of the view {:?}, or choose another table",
+        "the table {} is not empty, and this sink has no checkpoint for it: set `on_existing = \"replace\"` \
+         in [sink] to replace its rows with those of the view {:?}, or choose another table",
         table.sql, table.view
     );
     Error::permanent("table-not-empty", message)
@@ -204,7 +204,7 @@ impl<'t> Staging<'t> {
         }
         let values: Vec<_> = self.columns.iter().map(|at| format!("n.c{at}")).collect();
         work.push(Statement::new(format!(
-            "INSERT INTO {} ({}) SELECT {} FROM {name} AS n \
+            "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {name} AS n \
              WHERE NOT EXISTS (SELECT FROM {} AS t WHERE {matches})",
             table.sql,
             table.names(self.columns.iter().copied()),

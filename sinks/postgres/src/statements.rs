@@ -37,7 +37,8 @@ impl Table {
         };
         Statement {
             sql: format!(
-                "INSERT INTO {} AS t ({}) SELECT {} FROM {} ON CONFLICT ({}) DO {conflict}",
+                "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {} \
+                 ON CONFLICT ({}) DO {conflict}",
                 self.sql,
                 self.names(all()),
                 values.join(", "),

@@ -7,16 +7,19 @@ use mz_sink_guest::{Column as ViewColumn, ColumnType, Error, View};
 use crate::catalog::Reference;
 use crate::config::{OnNul, Settings, TableSettings};
 use crate::conversion::Conversion;
-use crate::ddl::Ddl;
 use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::names::{self, qualified, quoted};
+use crate::schema_change::Ddl;
 
 /// In the table of a view without a key: how often the row is there.
 pub(crate) const COUNT: &str = "mz_count";
 
 /// In the same table: a digest of the row, which finds it again.
 pub(crate) const ROW_ID: &str = "mz_row_id";
+
+/// The columns that PostgreSQL adds to every table.
+const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
 
 /// The table of a view.
 #[derive(Debug)]
@@ -118,8 +121,8 @@ impl Table {
                 return Err(Error::permanent(
                     "same-name",
                     format!(
-                        "two columns of the table of the view {:?} have the name {:?}: give one of \
-                         them another name with `rename` in [sink.tables.{:?}]",
+                        "the table for the view {:?} would have two columns named {:?}: change one of \
+                         them with `rename` in [sink.tables.{:?}]",
                         view.name, column.name, view.name
                     ),
                 ));
@@ -140,6 +143,22 @@ impl Table {
             deferred: Vec::new(),
             ddl: None,
         })
+    }
+
+    /// Refuses a column that cannot be created. [`Table::new`] does not, because the host may be
+    /// about to leave a new column out.
+    pub fn check_system_columns(&self) -> Result<(), Error> {
+        let mut names = self.columns.iter().map(|column| column.name.as_str());
+        let Some(name) = names.find(|name| SYSTEM_COLUMNS.contains(name)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the table {} cannot have a column {name:?}, because PostgreSQL has a system column of \
+             that name: choose another name in [sink.tables.{:?}], such as \
+             `rename = {{ {name} = \"{name}_\" }}`",
+            self.sql, self.view
+        );
+        Err(Error::permanent("invalid-name", message))
     }
 
     /// Whether a column belongs to the key.
@@ -257,7 +276,7 @@ pub(crate) fn check_settings(config: &Settings, views: &[View]) -> Result<(), Er
     for (name, own) in &config.tables {
         let Some(view) = views.iter().find(|view| view.name == *name) else {
             let message =
-                format!("[sink.tables.{name:?}] is for a view that the sink does not read");
+                format!("[sink.tables.{name:?}] names a view that the sink does not read");
             return Err(Error::permanent("no-view", message));
         };
         check_columns("rename", &own.rename, view)?;
@@ -276,8 +295,8 @@ fn check_columns(
         Some(name) => Err(Error::permanent(
             "no-column",
             format!(
-                "`{setting}` in [sink.tables.{:?}] has the column {name:?}, and the view has none of \
-                 this name: correct or remove it",
+                "`{setting}` in [sink.tables.{:?}] names the column {name:?}, which the view does not \
+                 have: correct or remove it",
                 view.name
             ),
         )),

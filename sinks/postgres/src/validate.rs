@@ -20,8 +20,43 @@ pub(crate) fn changes<T: Transaction>(
     chunk: &Chunk,
     range: Range<usize>,
 ) -> Result<Changes, Stop> {
+    let checks = table
+        .checks()
+        .map(|(at, check)| (at, check, Why::DoesNotFit));
+    checked(work, table, chunk, range, checks)
+}
+
+/// The same, and also checks keys that normally fit. A statement fails as a whole on a key that the
+/// server cannot parse, even if it only deletes that key.
+pub(crate) fn changes_with_valid_keys<T: Transaction>(
+    work: &mut Work<T>,
+    table: &Table,
+    chunk: &Chunk,
+) -> Result<Changes, Stop> {
+    let keys = table.key.iter().filter_map(|at| {
+        let column = &table.columns[*at];
+        let check = format!("v::{}::text IS NOT NULL", column.sql_type);
+        (column.conversion.is_none() && !column.form.always_parses()).then_some((
+            *at,
+            check,
+            Why::InvalidKey,
+        ))
+    });
+    let checks = table
+        .checks()
+        .map(|(at, check)| (at, check, Why::DoesNotFit));
+    checked(work, table, chunk, 0..chunk.len(), keys.chain(checks))
+}
+
+fn checked<T: Transaction>(
+    work: &mut Work<T>,
+    table: &Table,
+    chunk: &Chunk,
+    range: Range<usize>,
+    checks: impl Iterator<Item = (usize, String, Why)>,
+) -> Result<Changes, Stop> {
     let mut changes = Changes::new(table, chunk, range.clone());
-    for (column, check) in table.checks() {
+    for (column, check, why) in checks {
         let mut rows = changes.puts.clone();
         if table.is_key(column) {
             rows.extend(changes.gone.iter().chain(&changes.stale));
@@ -42,7 +77,7 @@ pub(crate) fn changes<T: Transaction>(
         changes.refused.extend(refused.iter().map(|change| Refused {
             row: change.row,
             column,
-            why: Why::DoesNotFit,
+            why,
         }));
     }
     Ok(changes)

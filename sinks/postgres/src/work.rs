@@ -5,9 +5,9 @@ use mz_sink_guest::postgres::{Outcome, PostgresError, Refusal, Statement, Transa
 use mz_sink_guest::{Error, PullError};
 
 use crate::catalog::Fingerprint;
-use crate::ddl::Ddl;
 use crate::read_back::FORMATS;
 use crate::refusal;
+use crate::schema_change::Ddl;
 
 /// Statements wait until they have this many bytes, and are then sent together.
 const MOST_BYTES: usize = 4 << 20;

@@ -1,0 +1,61 @@
+//! A planned schema change, and the advice for when it fails.
+
+use mz_sink_guest::Error;
+use mz_sink_guest::postgres::{PostgresError, Refusal};
+
+use crate::refusal;
+use crate::work::Stop;
+
+/// The SQLSTATE for a table that cannot be altered because deferred triggers are pending.
+pub(crate) const IN_USE: &str = "55006";
+
+/// A schema change.
+#[derive(Debug)]
+pub(crate) struct Ddl {
+    pub statements: Vec<String>,
+    /// The table to lock first, if it exists and is written.
+    pub lock: Option<String>,
+    pub lock_timeout_ms: u32,
+}
+
+impl Ddl {
+    /// Explains a failure with the statements that an operator can run instead.
+    pub fn failed(&self, error: PostgresError) -> Stop {
+        match error {
+            PostgresError::Refused(refused) if refused.code != IN_USE => {
+                self.refused(refused).into()
+            }
+            other => other.into(),
+        }
+    }
+
+    fn refused(&self, refused: Refusal) -> Error {
+        let (reason, advice) = if refusal::is_about_rows(&refused) {
+            // The server's message may quote a value.
+            (
+                format!("SQLSTATE {}", refused.code),
+                "Delete the rows that do not fit the new key or types",
+            )
+        } else if ["0A000", "2BP01", "42804"].contains(&refused.code.as_str()) {
+            (
+                refused.message.clone(),
+                "Drop the views, defaults or constraints that prevent it",
+            )
+        } else if refused.code == "42501" {
+            (refused.message.clone(), "Connect as the owner")
+        } else {
+            (refused.message.clone(), "Fix this error")
+        };
+        match Error::from(PostgresError::Refused(refused)) {
+            Error::Permanent(_) => {
+                let message = format!(
+                    "the sink cannot alter a table ({reason}), and has left it unchanged. {advice}, and \
+                     before you start the sink again, run {};",
+                    self.statements.join("; ")
+                );
+                Error::permanent("ddl-refused", message)
+            }
+            temporary => temporary,
+        }
+    }
+}
