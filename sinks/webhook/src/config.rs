@@ -24,6 +24,7 @@ pub struct Config {
     max_events: Option<f64>,
     max_bytes: Option<f64>,
     in_flight: Option<f64>,
+    max_retries: Option<f64>,
     #[serde(default)]
     pub(crate) snapshot: Selection,
     #[serde(default)]
@@ -133,6 +134,10 @@ impl Config {
             .max(1)
     }
 
+    pub(crate) fn max_retries(&self) -> Option<u32> {
+        self.max_retries.map(|retries| retries as u32)
+    }
+
     /// Refuses settings that contradict each other or the views.
     pub(crate) fn validate(&self, views: &[View]) -> Result {
         for (name, is_set) in [
@@ -142,7 +147,7 @@ impl Config {
         ] {
             if is_set && self.request_per != RequestPer::Batch {
                 return Err(wrong_setting(format!(
-                    "sink.{name} needs sink.request_per = \"batch\": add that, or remove it"
+                    "sink.{name} needs sink.request_per = \"batch\": set both, or neither"
                 )));
             }
         }
@@ -150,12 +155,12 @@ impl Config {
             && let Some(View { name, .. }) = views.iter().find(|view| view.key.is_empty())
         {
             return Err(wrong_setting(format!(
-                "sink.request_per = \"key\" needs a key, and {name} has none: add it"
+                "sink.request_per = \"key\" needs a key, and {name} has none: set source.key"
             )));
         }
         if self.deletes == Selection::Ignore && self.delete.is_some() {
             return Err(wrong_setting(
-                "sink.delete is for deletions, and sink.deletes = \"ignore\": remove one of them",
+                "sink.delete has no effect with sink.deletes = \"ignore\": remove one of them",
             ));
         }
         Ok(())

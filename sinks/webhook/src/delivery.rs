@@ -2,6 +2,9 @@
 //!
 //! A failed request is retried after a short backoff. When the endpoint fails for longer, the host
 //! takes over: it calls `write` again later, and what was accepted is not sent again.
+//!
+//! That backoff pauses all keys. With `max_retries`, requests go through a [`Queue`] instead, in which
+//! a failed one waits without pausing other keys.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -14,6 +17,7 @@ use crate::change::{Change, digest};
 use crate::config::{Action, Config, RequestPer};
 use crate::endpoint::Event;
 use crate::progress::{Progress, Rejection};
+use crate::queue::Queue;
 use crate::responses::{self, Statuses};
 
 /// How many backoffs may follow each other without a success.
@@ -42,6 +46,11 @@ pub(crate) struct Delivery<'a, H: Http> {
     busy: HashSet<Rc<str>>,
     backoffs: u64,
     consecutive_backoffs: u32,
+    /// Empty without `max_retries`.
+    queue: Queue<'a>,
+    /// The time until which the sink has slept. The host's clock may be coarser.
+    slept_until_ms: u64,
+    has_logged_split: bool,
 }
 
 impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
@@ -64,22 +73,42 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             busy: HashSet::new(),
             backoffs: 0,
             consecutive_backoffs: 0,
+            queue: Queue::default(),
+            slept_until_ms: 0,
+            has_logged_split: false,
         }
     }
 
     /// Starts a request once there is a free slot and earlier changes of its keys are settled.
     pub fn send(&mut self, mut events: Vec<Event<'a>>) -> Result {
+        if self.progress.was_halved(&events) {
+            let halves = self.progress.halve(events);
+            return halves.into_iter().try_for_each(|half| self.send(half));
+        }
         events.retain(|event| !self.progress.is_settled(&event.change));
         if events.is_empty() {
             return Ok(());
         }
-        while self.flights.len() >= self.config.in_flight()
+        if self.config.max_retries().is_some() {
+            self.queue.push_back(events);
+            return self
+                .run_while(|it| it.queue.is_full() || !it.has_free_slot() && !it.queue.is_empty());
+        }
+        while !self.has_free_slot()
             || events
                 .iter()
                 .any(|event| self.busy.contains(&event.change.correlation_key))
         {
             self.settle_oldest()?;
         }
+        self.launch(events)
+    }
+
+    fn has_free_slot(&self) -> bool {
+        self.flights.len() < self.config.in_flight()
+    }
+
+    fn launch(&mut self, events: Vec<Event<'a>>) -> Result {
         if let Some(flight) = self.start(events)? {
             self.busy.extend(
                 flight
@@ -94,10 +123,32 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
 
     /// Waits for everything that was sent.
     pub fn finish(mut self) -> Result {
-        while !self.flights.is_empty() {
-            self.settle_oldest()?;
+        self.run_while(|it| !it.flights.is_empty() || !it.queue.is_empty())
+    }
+
+    /// Starts the queued requests that are ready, and waits for responses or retries in between.
+    fn run_while(&mut self, must_wait: fn(&Self) -> bool) -> Result {
+        loop {
+            let now_ms = self.now_ms();
+            while self.has_free_slot()
+                && let Some(events) = self.queue.pop_ready(now_ms, &self.busy)
+            {
+                self.launch(events)?;
+            }
+            if !must_wait(self) {
+                return Ok(());
+            }
+            if !self.flights.is_empty() {
+                self.settle_oldest()?;
+            } else if let Some(due_ms) = self.queue.next_due_ms(now_ms) {
+                self.host.sleep_ms((due_ms - now_ms) as u32);
+                self.slept_until_ms = due_ms;
+            }
         }
-        Ok(())
+    }
+
+    fn now_ms(&self) -> u64 {
+        (self.host.monotonic_ns() / 1_000_000).max(self.slept_until_ms)
     }
 
     pub fn reject(&mut self, change: &Change, why: &Rejection) -> Result {
@@ -163,7 +214,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             HttpError::Denied(_) if endpoint.has_ambiguous_url(change, self.host) => {}
             _ => return Err(error.into()),
         }
-        let message = "the URL or a header cannot be sent for this row";
+        let message = "this row produces an invalid URL or header";
         self.reject_all(events, &Rejection::new("invalid-request", message))
     }
 
@@ -183,7 +234,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         }
     }
 
-    /// Waits for the response. Returns the events to retry, and why.
+    /// Waits for the response. Returns the events to retry after a shared backoff, and why.
     fn receive(&mut self, flight: Flight<'a, H>) -> Result<Option<(Vec<Event<'a>>, Failure)>> {
         let events = flight.events;
         let response = match flight.exchange.wait() {
@@ -191,8 +242,9 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             Err(HttpError::NotSent(why)) => {
                 return Ok(Some((events, Failure::new("not-sent", why))));
             }
+            // An event can make the endpoint hang or crash.
             Err(HttpError::MaybeSent(why)) => {
-                return Ok(Some((events, Failure::new("maybe-sent", why))));
+                return self.retry(events, Failure::new("maybe-sent", why));
             }
             Err(error) => return self.reject_or_fail(&events, error).map(|()| None),
         };
@@ -200,25 +252,29 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         let action_of = |status, event: &Event| responses::action(config, status, event.change.op);
         let statuses = match responses::statuses(config, &response, events.len())? {
             Statuses::Whole(status)
+                if events.len() > 1 && responses::splits(config, status, events[0].change.op) =>
+            {
+                self.log_too_large(events.len());
+                let halves = self.progress.halve(events);
+                return self.resend(halves).map(|()| None);
+            }
+            Statuses::Whole(status)
                 if events.len() > 1 && action_of(status, &events[0]) == Action::Reject =>
             {
                 // Only some of the events may be at fault.
-                for event in events {
-                    let alone = self.start(vec![event])?;
-                    self.settle(alone)?;
-                }
-                return Ok(None);
+                let singles: Vec<_> = events.into_iter().map(|event| vec![event]).collect();
+                return self.resend(singles).map(|()| None);
             }
             Statuses::Whole(status) => vec![status; events.len()],
             Statuses::PerEvent(statuses) => statuses,
         };
-        let mut retry = None;
+        let (mut retry, mut is_throttled) = (None, false);
         for (event, status) in events.into_iter().zip(statuses) {
-            let action = action_of(status, &event);
+            let (action, op) = (action_of(status, &event), event.change.op);
             let failure = || {
                 Failure::new(
                     format!("http-{status}"),
-                    responses::describe(status, action),
+                    responses::describe(status, response.status, action, op),
                 )
             };
             match action {
@@ -238,11 +294,80 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
                         )
                     };
                     retry.get_or_insert_with(first).0.push(event);
+                    is_throttled |= status == 429;
                 }
                 Action::Stop => return Err(Error::Permanent(failure())),
             }
         }
-        Ok(retry)
+        match retry {
+            Some((events, failure)) if !is_throttled => self.retry(events, failure),
+            retry => Ok(retry),
+        }
+    }
+
+    /// Sends the parts of a request that was refused as a whole.
+    fn resend(
+        &mut self,
+        parts: impl IntoIterator<Item = Vec<Event<'a>>, IntoIter: DoubleEndedIterator>,
+    ) -> Result {
+        if self.config.max_retries().is_some() {
+            for part in parts.into_iter().rev() {
+                self.queue.push_front(part, 0);
+            }
+            return Ok(());
+        }
+        for part in parts {
+            let flight = self.start(part)?;
+            self.settle(flight)?;
+        }
+        Ok(())
+    }
+
+    /// Counts a failure towards `max_retries`. Returns the events if that does not apply.
+    fn retry(
+        &mut self,
+        events: Vec<Event<'a>>,
+        failure: Failure,
+    ) -> Result<Option<(Vec<Event<'a>>, Failure)>> {
+        let requested = failure.retry_after_ms.unwrap_or(0);
+        let max_retries = self.config.max_retries();
+        let Some(max_retries) = max_retries.filter(|_| requested <= MAX_RETRY_AFTER_MS) else {
+            return Ok(Some((events, failure)));
+        };
+        let counts = events
+            .iter()
+            .map(|it| self.progress.count_failure(&it.change));
+        let failures = counts.min().unwrap_or(1);
+        if failures <= max_retries {
+            let pause = requested.max(FIRST_BACKOFF_MS << (failures.min(MAX_BACKOFFS) - 1));
+            self.log_retry(&failure, pause);
+            let due_ms = self.now_ms() + u64::from(pause);
+            self.queue.push_front(events, due_ms);
+        } else if events.len() > 1 {
+            // An event becomes a dead letter only when it has failed alone.
+            for half in self.progress.halve(events).into_iter().rev() {
+                let due_ms = self.now_ms() + u64::from(requested);
+                self.queue.push_front(half, due_ms);
+            }
+        } else {
+            let message = format!("{}; sink.max_retries is exhausted", failure.message);
+            self.reject_all(&events, &Rejection::new(failure.code, message))?;
+        }
+        Ok(None)
+    }
+
+    fn log_retry(&self, failure: &Failure, pause_ms: u32) {
+        let message = format!("{}; retrying in {pause_ms} ms", failure.message);
+        self.host.log(Level::Info, &message, &[]);
+    }
+
+    fn log_too_large(&mut self, events: usize) {
+        if !std::mem::replace(&mut self.has_logged_split, true) {
+            let message = "the endpoint answered with 413; splitting the request. To avoid this, \
+                           lower sink.max_bytes or sink.max_events";
+            self.host
+                .log(Level::Warn, message, &[("events", &events.to_string())]);
+        }
     }
 
     fn back_off(&mut self, failure: Failure) -> Result {
@@ -255,8 +380,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             return Err(Error::Retryable(failure));
         }
         let pause = requested.max(FIRST_BACKOFF_MS << self.consecutive_backoffs);
-        let message = format!("{}; retrying in {pause} ms", failure.message);
-        self.host.log(Level::Info, &message, &[]);
+        self.log_retry(&failure, pause);
         self.host.sleep_ms(pause);
         self.backoffs += 1;
         self.consecutive_backoffs += 1;

@@ -54,7 +54,7 @@ impl Endpoint {
             let name = name.to_lowercase();
             if KEY_HEADERS.contains(&name.as_str()) {
                 return Err(wrong_setting(format!(
-                    "the sink sets the header {name}: remove it"
+                    "the sink itself sets the header {name}: remove it"
                 )));
             } else if name == "content-type" {
                 content_type.get_or_insert(text.as_str());
@@ -113,7 +113,7 @@ impl Endpoint {
         let variables = self.head_variables(change, row);
         if !url::is_absolute(&self.url.render_example(&variables, clock)?) {
             return Err(wrong_template(format!(
-                "{} does not make a URL",
+                "{} does not produce an absolute URL",
                 self.url.setting
             )));
         }
@@ -127,14 +127,14 @@ impl Endpoint {
         let (setting, length) = (&body.setting, text.chars().count());
         if length > self.max_bytes {
             return Err(wrong_template(format!(
-                "{setting} makes {length} characters, more than sink.max_bytes"
+                "{setting} produces {length} characters, more than sink.max_bytes"
             )));
         }
         if self.has_json_body
             && let Err(error) = serde_json::from_str::<IgnoredAny>(&text)
         {
             return Err(wrong_template(format!(
-                "{setting} does not make JSON: {error}"
+                "{setting} does not produce valid JSON: {error}"
             )));
         }
         Ok(())
@@ -185,7 +185,8 @@ impl Endpoint {
                 let row = change.row().ok_or_else(|| body.rejection())?;
                 let text = body.render(&change.variables(&row), clock)?;
                 if self.has_json_body && !is_json(&text) {
-                    let message = format!("{} does not make JSON for this row", body.setting);
+                    let message =
+                        format!("{} does not produce valid JSON for this row", body.setting);
                     return Err(Rejection::new("template", message));
                 }
                 text
@@ -308,7 +309,7 @@ impl Endpoint {
         };
         let redirected = || {
             let message = format!(
-                "{} would name another resource for this row: a value is null, empty or a \
+                "{} would address a different resource for this row: a value is null, empty or a \
                  relative path",
                 self.url.setting
             );

@@ -17,6 +17,7 @@ mod endpoint;
 mod group;
 mod liquid;
 mod progress;
+mod queue;
 mod responses;
 mod sink;
 mod template;

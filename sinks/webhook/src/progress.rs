@@ -1,8 +1,11 @@
 //! Remembers which changes are settled, in case the host writes the same batch again.
 
+use std::collections::{HashMap, HashSet};
+
 use mz_sink_guest::{Batch, Info, Result};
 
 use crate::change::Change;
+use crate::endpoint::Event;
 
 /// Why a change becomes a dead letter. It contains no row values.
 pub(crate) struct Rejection {
@@ -26,6 +29,10 @@ pub(crate) struct Progress {
     resyncs: Vec<bool>,
     /// By position in the batch.
     settled: Vec<bool>,
+    /// The failed attempts that count towards `max_retries`, by position.
+    failures: HashMap<u64, u32>,
+    /// The requests that were halved, by their first position and their length.
+    halved: HashSet<(u64, usize)>,
 }
 
 impl Progress {
@@ -36,8 +43,31 @@ impl Progress {
                 batch,
                 resyncs: resyncs.into(),
                 settled: vec![false; info.rows as usize],
+                ..Self::default()
             };
         }
+    }
+
+    /// Records a failed attempt, and returns how many there have been.
+    pub fn count_failure(&mut self, change: &Change) -> u32 {
+        let failures = self.failures.entry(change.position).or_default();
+        *failures += 1;
+        *failures
+    }
+
+    /// Splits a request. A later attempt must split it in the same way, or an event whose response was
+    /// lost would come again under another request's key.
+    pub fn halve<'a>(&mut self, mut events: Vec<Event<'a>>) -> [Vec<Event<'a>>; 2] {
+        self.halved
+            .insert((events[0].change.position, events.len()));
+        let second = events.split_off(events.len() / 2);
+        [events, second]
+    }
+
+    pub fn was_halved(&self, events: &[Event]) -> bool {
+        let is_halved =
+            |first: &Event| self.halved.contains(&(first.change.position, events.len()));
+        events.first().is_some_and(is_halved)
     }
 
     pub fn is_settled(&self, change: &Change) -> bool {

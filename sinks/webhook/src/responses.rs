@@ -10,14 +10,20 @@ pub(crate) enum Statuses {
     PerEvent(Vec<u16>),
 }
 
-pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
+fn configured(config: &Config, key: &str, op: Op) -> Option<Action> {
     let overrides = config.delete.as_ref().filter(|_| op == Op::Delete);
-    let configured = |key: String| {
-        overrides
-            .and_then(|delete| delete.statuses.get(&key))
-            .or(config.statuses.get(&key))
-            .copied()
-    };
+    overrides
+        .and_then(|delete| delete.statuses.get(key))
+        .or(config.statuses.get(key))
+        .copied()
+}
+
+/// Whether a request with several events is sent again in halves.
+pub(crate) fn splits(config: &Config, status: u16, op: Op) -> bool {
+    status == 413 && matches!(configured(config, "413", op), None | Some(Action::Reject))
+}
+
+pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
     // These concern the endpoint and not a change, so a setting for `4xx` does not include them.
     let specific = match status {
         // Some endpoints answer 409 while they still process the request that is repeated.
@@ -27,13 +33,14 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
     };
     let fallback = match status {
         200..=299 => Action::Done,
+        413 => Action::Reject,
         // Routers answer 404 during a deployment.
         404 | 500..=599 => Action::Retry,
         _ => Action::Stop,
     };
-    configured(status.to_string())
+    configured(config, &status.to_string(), op)
         .or(specific)
-        .or_else(|| configured(format!("{}xx", status / 100)))
+        .or_else(|| configured(config, &format!("{}xx", status / 100), op))
         .unwrap_or(fallback)
 }
 
@@ -53,8 +60,8 @@ pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> R
     };
     let mismatch = |setting: &str, pointer: &str, expected: &str| {
         let message = format!(
-            "sink.results.{setting} is {pointer}, and there the response does not have \
-             {expected}: correct the setting, or remove it"
+            "sink.results.{setting} is {pointer}, but the response does not have {expected} \
+             there: correct the setting, or remove it"
         );
         Error::permanent("wrong-answer", message)
     };
@@ -114,22 +121,59 @@ fn corrected(config: &Config, status: u16, document: &Value) -> u16 {
     }
 }
 
-/// What happened, and what the operator can do about it.
-pub(crate) fn describe(status: u16, action: Action) -> String {
-    let hint = match status {
-        _ if action == Action::Reject => "",
-        401 | 403 => ": check the secret or the signature, and the clock of this machine",
-        404 => {
-            ": check sink.url; if this means that the row is deleted already, set \
+/// What happened, and what the operator can do about it. `status` differs from `http_status` if it
+/// comes from the response's body.
+pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) -> String {
+    let treat_as = |action: &str| format!("set sink.statuses = {{ {status} = \"{action}\" }}");
+    let reject = || format!("to make such changes dead letters, {}", treat_as("reject"));
+    let advice = match status {
+        413 => {
+            Some("the request is too large; raise the endpoint's limit, or shrink sink.body".into())
+        }
+        _ if action == Action::Reject => None,
+        401 | 403 => Some("check the secret or the signature, and the system clock".into()),
+        404 if op == Op::Delete => Some(
+            "check the URL; if this means that the row is already deleted, set \
              sink.delete.statuses = { 404 = \"done\" }"
+                .into(),
+        ),
+        404 => Some("check sink.url".into()),
+        410 => {
+            Some("the endpoint is permanently gone; remove this sink, or change sink.url".into())
         }
-        410 => ": the endpoint is gone for good; remove this sink, or change sink.url",
-        301 | 302 | 307 | 308 => ": redirects are not followed; set sink.url to the new address",
-        _ if action == Action::Stop => {
-            ": correct the request; or say what this status means, for example sink.statuses = \
-             { 4xx = \"reject\" }, which makes dead letters of such changes"
+        301 | 302 | 307 | 308 => {
+            Some("redirects are not followed; set sink.url to the new address".into())
         }
-        _ => "",
+        _ if action != Action::Stop => None,
+        303 => Some(format!(
+            "redirects are not followed; if this means that the event was accepted, {}, and \
+             otherwise set sink.url to the new address",
+            treat_as("done")
+        )),
+        100..=399 => Some(format!(
+            "check sink.url; if this means that the event was accepted, {}",
+            treat_as("done")
+        )),
+        405 => Some(match op {
+            Op::Delete => "check sink.method and sink.delete.method".into(),
+            _ => "check sink.method".into(),
+        }),
+        407 => Some("a proxy requires authentication; check its credentials".into()),
+        406 | 415 => Some("check accept and content-type in sink.headers".into()),
+        414 | 431 => Some(format!("shorten sink.url or sink.headers; {}", reject())),
+        408 | 409 | 425 | 429 | 500..=599 => Some(format!(
+            "sink.statuses stops the sink for this status; to retry instead, {}",
+            treat_as("retry")
+        )),
+        _ => Some(format!("correct the request; {}", reject())),
     };
-    format!("the endpoint answered with {status}{hint}")
+    let source = if status == http_status {
+        format!("the endpoint answered with {status}")
+    } else {
+        format!("the body of the endpoint's {http_status} response counts as {status}")
+    };
+    match advice {
+        Some(advice) => format!("{source}: {advice}"),
+        None => source,
+    }
 }

@@ -37,7 +37,7 @@ impl Template {
         let after = |marker| source.split(marker).skip(1).map(str::trim_start);
         if after("{{").any(is_host_placeholder) {
             return Err(wrong_template(format!(
-                "{setting} has a placeholder of the host, and the host fills in only headers: add \
+                "{setting} has a secret or signature placeholder, which only works in headers: add \
                  it to sink.headers, alone or as `Bearer {{{{secret:NAME}}}}`"
             )));
         }
@@ -49,7 +49,7 @@ impl Template {
         };
         if matches!(escaping, Escaping::Header | Escaping::Json) && after("|").any(is_raw) {
             return Err(wrong_template(format!(
-                "{setting} has the filter raw, which is only for URLs and texts; for a value that \
+                "{setting} uses the filter raw, which only works in URLs and plain text; for a value that \
                  is JSON, use as_json"
             )));
         }
@@ -94,7 +94,7 @@ impl Template {
     pub fn rejection(&self) -> Rejection {
         Rejection::new(
             "template",
-            format!("{} cannot be used for this row", self.setting),
+            format!("{} cannot be rendered for this row", self.setting),
         )
     }
 

@@ -1,6 +1,6 @@
 //! A host that answers from a script, and records what the sink does.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use mz_sink_guest::testing::JsonBatch;
@@ -11,8 +11,14 @@ use mz_sink_guest::{
 use serde_json::{Value, json};
 use webhook_sink::Webhook;
 
+/// Chooses the response to a request body.
+pub type Responder = Box<dyn FnMut(&str) -> Value>;
+
 #[derive(Default)]
 pub struct Host {
+    /// Takes precedence over `responses`.
+    pub responder: RefCell<Option<Responder>>,
+    pub slept_ms: Cell<u64>,
     /// After the last one, every response is 204.
     pub responses: RefCell<VecDeque<Value>>,
     pub transcript: RefCell<Vec<Value>>,
@@ -95,10 +101,9 @@ impl<'a> Http for &'a Host {
         } = request;
         let body = String::from_utf8(body).unwrap();
         self.record(json!({ "method": method, "url": url, "headers": headers, "body": body }));
-        let response = self
-            .responses
-            .borrow_mut()
-            .pop_front()
+        let response = (self.responder.borrow_mut().as_mut())
+            .map(|respond| respond(&body))
+            .or_else(|| self.responses.borrow_mut().pop_front())
             .unwrap_or(json!(204));
         match response.as_str() {
             Some("denied") => Err(HttpError::Denied("denied".into())),
@@ -134,10 +139,11 @@ impl Clock for &Host {
     }
 
     fn monotonic_ns(&self) -> u64 {
-        0
+        self.slept_ms.get() * 1_000_000
     }
 
     fn sleep_ms(&self, milliseconds: u32) {
+        self.slept_ms.update(|ms| ms + u64::from(milliseconds));
         self.record(json!({ "sleep": milliseconds }));
     }
 }

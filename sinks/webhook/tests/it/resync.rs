@@ -74,7 +74,10 @@ fn every_template_can_use_resync() {
 fn a_template_that_fails_only_in_a_resync_is_refused_at_the_start() {
     let config = json!({ "url": "https://h", "body": "{}{% if resync %},{% endif %}" });
     let error = Host::default().open(&config, &views()).err().unwrap();
-    assert!(error.to_string().contains("does not make JSON"), "{error}");
+    assert!(
+        error.to_string().contains("does not produce valid JSON"),
+        "{error}"
+    );
 }
 
 #[test]

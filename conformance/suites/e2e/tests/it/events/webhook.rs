@@ -94,7 +94,7 @@ async fn a_clock_that_is_a_day_behind_is_told_and_changes_no_key() {
     });
     events.insert(2).await;
     let ended = events.host(&config).end(e2e::PATIENCE).await.unwrap();
-    ended.assert(1, &["http-401", "the clock of this machine"]);
+    ended.assert(1, &["http-401", "the system clock"]);
 
     events.receiver.refuse(|_| None);
     let mut host = events.host(&config);

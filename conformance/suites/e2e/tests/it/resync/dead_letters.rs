@@ -210,3 +210,93 @@ async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
     let listed = site.command("dlq list", 0).await;
     assert!(listed.contains("key-violation"), "{listed}");
 }
+
+/// `verify` cannot compare text in a `tsvector` column, so a replay cannot read this table back.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_cannot_be_read_back_never_gets_a_row_twice() {
+    for has_history in [true, false] {
+        let site = Site::with_stock_flags(false).await;
+        site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+            .await;
+        let database = postgres_server::database().await.unwrap();
+        let config = format!(
+            "sink_id = 's'\ncomponent.file = 'builtin:postgres'\nsink.on_violation = 'reject'\n\
+             sink.tables.orders.types.v = 'tsvector'\n{FAST}\n[postgres.main]\nurl = '{}'\n\
+             [source]\nobject = 'public.orders'\nenvelope = 'diff'\n",
+            database.url()
+        );
+        fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
+        let postgres = database.connect().await.unwrap();
+        let alter = async |action: &str| {
+            let alter = format!("ALTER TABLE orders {action}");
+            postgres.batch_execute(&alter).await.unwrap();
+        };
+        let counts = async || -> String {
+            let rows =
+                "SELECT string_agg(k || 'x' || mz_count, ' ' ORDER BY k) FROM orders WHERE k > 5";
+            postgres.query_one(rows, &[]).await.unwrap().get(0)
+        };
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        alter("ADD CONSTRAINT good CHECK (v <> 'bad')").await;
+        for statement in [
+            "INSERT INTO data.blue VALUES (7, 'bad'), (9, 'bad')",
+            "DELETE FROM data.blue WHERE k = 9",
+        ] {
+            site.sql(&[statement]).await;
+            site.committed(&mut host).await;
+        }
+        alter("DROP CONSTRAINT good").await;
+        if !has_history {
+            let retain = |time| {
+                format!("ALTER MATERIALIZED VIEW public.orders SET (RETAIN HISTORY FOR '{time}')")
+            };
+            site.sql(&[&retain("1s")]).await;
+            site.world.lose_history(super::ORDERS).await.unwrap();
+            site.sql(&[&retain("1h")]).await;
+        }
+        site.sql(&["INSERT INTO data.blue VALUES (9, 'bad')"]).await;
+        site.committed(&mut host).await;
+        terminate(host).await;
+
+        let output = site.command("dlq replay --all --yes", 1).await;
+        assert!(output.contains("could duplicate it"), "{output}");
+        assert_eq!(counts().await, if has_history { "7x1 9x1" } else { "9x1" });
+        site.command("resnapshot --yes", 0).await;
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        terminate(host).await;
+        site.command("dlq replay --all --yes", 0).await;
+        assert_eq!(counts().await, "7x1 9x1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_too_large_or_keeps_failing_is_a_dead_letter_that_can_be_replayed() {
+    for (settings, status) in [("", 413), ("max_retries = 2", 500)] {
+        let site = Site::new().await;
+        site.init(&site.webhook(), "").await;
+        site.edit(
+            "[sink]",
+            &format!("[sink]\nrequest_per = 'batch'\n{settings}"),
+        );
+        let refused = site.refuse_bad(status);
+        site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 3"])
+            .await;
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        terminate(host).await;
+        let replayed = site.replayed().await;
+        assert!(matches!(&replayed[..], [event] if refused.lock().unwrap().contains(event)));
+        assert_eq!(replayed[0].1.matches("idempotency_key").count(), 1);
+        let received = site.receiver.received();
+        let bodies: String = received.iter().map(|it| event(it).1).collect();
+        for k in 1..=5 {
+            assert_eq!(
+                bodies.matches(&format!("\"k\":{k},")).count(),
+                1,
+                "{bodies}"
+            );
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Requests that wait for a retry, or for an earlier change of one of their keys.
+
+use std::collections::{HashSet, VecDeque};
+use std::rc::Rc;
+
+use crate::endpoint::Event;
+
+/// Beyond either limit, the sink pulls no more rows until requests have left the queue.
+const MAX_REQUESTS: usize = 1000;
+const MAX_BYTES: usize = 8 << 20;
+
+struct Waiting<'a> {
+    events: Vec<Event<'a>>,
+    /// On the monotonic clock.
+    due_ms: u64,
+}
+
+/// The changes of each key leave it in their order.
+#[derive(Default)]
+pub(crate) struct Queue<'a> {
+    waiting: VecDeque<Waiting<'a>>,
+    bytes: usize,
+}
+
+fn size(events: &[Event]) -> usize {
+    let sizes = events.iter().map(|it| it.text.len() + it.change.json.len());
+    sizes.sum()
+}
+
+impl<'a> Queue<'a> {
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.waiting.len() > MAX_REQUESTS || self.bytes > MAX_BYTES
+    }
+
+    /// Adds events that have not been sent.
+    pub fn push_back(&mut self, events: Vec<Event<'a>>) {
+        self.bytes += size(&events);
+        self.waiting.push_back(Waiting { events, due_ms: 0 });
+    }
+
+    /// Adds events that were in flight, and so precede all other changes of their keys.
+    pub fn push_front(&mut self, events: Vec<Event<'a>>, due_ms: u64) {
+        self.bytes += size(&events);
+        self.waiting.push_front(Waiting { events, due_ms });
+    }
+
+    /// Removes the first request that is due, and shares no key with an earlier one or with `busy`.
+    pub fn pop_ready(&mut self, now_ms: u64, busy: &HashSet<Rc<str>>) -> Option<Vec<Event<'a>>> {
+        let mut blocked = HashSet::new();
+        let ready = self.waiting.iter().position(|waiting| {
+            let keys = waiting.events.iter().map(|it| &it.change.correlation_key);
+            let is_free = |key| !busy.contains(key) && !blocked.contains(key);
+            let is_ready = waiting.due_ms <= now_ms && keys.clone().all(is_free);
+            blocked.extend(keys);
+            is_ready
+        })?;
+        let events = self.waiting.remove(ready)?.events;
+        self.bytes -= size(&events);
+        Some(events)
+    }
+
+    /// When the next retry is due.
+    pub fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
+        let times = self.waiting.iter().map(|waiting| waiting.due_ms);
+        times.filter(|due_ms| *due_ms > now_ms).min()
+    }
+}
