@@ -299,7 +299,7 @@ async fn limits_and_mistakes_are_told_with_what_to_do() {
         told[6]["invalid"]
             .as_str()
             .expect("a text")
-            .contains("over")
+            .contains("has ended")
     );
     assert_eq!(told[7]["affected"], 1);
     assert_eq!(told[8]["refused"], "P0001");

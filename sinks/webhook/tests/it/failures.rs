@@ -219,3 +219,15 @@ fn the_advice_fits_the_status() {
     let error = run(config, &[0], fails(0, response)).errors[0].to_string();
     assert!(error.contains("200 response counts as 400"), "{error}");
 }
+
+#[test]
+fn a_delete_that_finds_nothing_gets_advice_about_deletes() {
+    let host = Host::default();
+    host.responder.replace(Some(Box::new(|_| json!(404))));
+    let views = json!([["v", [0], ["id int64"]]]);
+    let mut sink = host.open(&json!({ "url": "https://h" }), &views).unwrap();
+    let delete = r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"delete","n":1,"row":{"id":8}}]"#;
+    let written = sink.write(&mut JsonBatch::new([delete]), None, "");
+    let error = written.unwrap_err().to_string();
+    assert!(error.contains("sink.delete.statuses"), "{error}");
+}

@@ -70,13 +70,13 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
     };
     for (fault, sink, code, says) in [
         (redirect, "", 1, "answered with 302"),
-        (Fault::Status(410), "", 1, "gone for good"),
-        (Fault::Status(404), "", 3, "sink.delete.statuses"),
+        (Fault::Status(410), "", 1, "permanently gone"),
+        (Fault::Status(404), "", 3, "404: check sink.url"),
         (
             slack,
             "failure = { field = '/ok', value = false }",
             1,
-            "answered with 400",
+            "200 response counts as 400",
         ),
         (Fault::Status(500), "", 3, "answered with 500"),
         (Fault::large_answer(1 << 20), "", 3, "limits.http_response"),

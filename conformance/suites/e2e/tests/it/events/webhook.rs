@@ -198,7 +198,7 @@ async fn settings_that_cannot_work_are_told_before_anything_is_sent() {
         ),
         (
             "body = '{\"key\": \"{{secret:hook_key}}\"}'",
-            "the host fills in only headers",
+            "only works in headers",
         ),
         ("headers = { x-key = \"{{secret:hook_key}}\" }", "hook_key"),
     ] {

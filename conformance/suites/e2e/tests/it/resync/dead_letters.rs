@@ -31,7 +31,8 @@ impl Site {
         let record = refused.clone();
         self.receiver.refuse(move |request| {
             let event = event(request);
-            event.1.contains("bad").then(|| {
+            // The word alone also occurs in hexadecimal keys.
+            event.1.contains(r#""v":"bad"#).then(|| {
                 record.lock().unwrap().insert(event);
                 status
             })
@@ -287,7 +288,11 @@ async fn an_event_that_is_too_large_or_keeps_failing_is_a_dead_letter_that_can_b
         site.committed(&mut host).await;
         terminate(host).await;
         let replayed = site.replayed().await;
-        assert!(matches!(&replayed[..], [event] if refused.lock().unwrap().contains(event)));
+        let refused = refused.lock().unwrap();
+        assert!(
+            matches!(&replayed[..], [event] if refused.contains(event)),
+            "{replayed:?} {refused:?}"
+        );
         assert_eq!(replayed[0].1.matches("idempotency_key").count(), 1);
         let received = site.receiver.received();
         let bodies: String = received.iter().map(|it| event(it).1).collect();
