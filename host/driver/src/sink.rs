@@ -196,12 +196,14 @@ pub(crate) fn spawn<S: Sink>(
     let (outbox, events) = mpsc::unbounded_channel();
     let threads = threads.unwrap_or_else(Handle::current);
     let task = threads.spawn(async move {
+        // After an error, the instance may be gone until the sink is opened again.
+        let mut has_instance = false;
         while let Some((command, poll)) = inbox.recv().await {
             // If the run loop has ended, the result of the call notices it.
             let report = |report| drop(outbox.send(Event::Ledger(report)));
             let event = match (command, &mut ledger) {
                 (Command::OpenSink { views }, ledger) => {
-                    let polled = match poll {
+                    let polled = match poll.filter(|_| has_instance) {
                         Some(poll) => (sink.checkpoint().await.ok())
                             .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
                         None => None,
@@ -229,6 +231,12 @@ pub(crate) fn spawn<S: Sink>(
                 }
                 _ => continue,
             };
+            has_instance = matches!(
+                event,
+                Event::SinkOpened(Ok(_))
+                    | Event::CheckpointRead(Ok(_))
+                    | Event::Written(Ok(()) | Err(SinkError::Conflict(_)))
+            );
             if outbox.send(event).is_err() {
                 break;
             }
