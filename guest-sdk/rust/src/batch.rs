@@ -66,4 +66,17 @@ pub trait Batch {
     /// be committed. The rejection is durable when this returns. `category` is
     /// lower-case-with-dashes. Neither text may contain a row value.
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<(), PullError>;
+
+    /// Like [`Batch::reject`], with the target's own error message, which may quote row values. The host
+    /// stores it with the row for `dlq show`, and never logs it.
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: &str,
+    ) -> Result<(), PullError> {
+        let _ = server_message;
+        self.reject(row, category, message)
+    }
 }

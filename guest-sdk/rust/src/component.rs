@@ -6,7 +6,7 @@ use crate::capability::{Clock, Level, Log, Random};
 use crate::chunk::{Chunk, ChunkParts, ColumnData, PackedBytes, PackedTexts, Values};
 use crate::error::{Error, Failure, PullError};
 use crate::http::{Exchange, Http, HttpError, Request, Response};
-use crate::sink::{Context, Envelope, Guarantee, Maintain, ReadBack, Retire, Sink};
+use crate::sink::{Context, Diagnose, Envelope, Guarantee, Maintain, ReadBack, Retire, Sink};
 use crate::view::{Column, ColumnType, View};
 
 mod postgres;
@@ -68,7 +68,23 @@ pub mod retirable {
     });
 }
 
+/// The additional export of a sink that also implements `Diagnose`.
+#[allow(missing_docs, unsafe_code, clippy::all)]
+pub mod diagnosable {
+    wit_bindgen::generate!({
+        path: "wit/v0.1.2",
+        world: "diagnosable",
+        pub_export_macro: true,
+        export_macro_name: "export_diagnostics",
+        default_bindings_module: "mz_sink_guest::component::diagnosable",
+        with: {
+            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
+        },
+    });
+}
+
 pub use bindings::exports::materialize::sink::sink::Guest;
+pub use diagnosable::exports::materialize::sink::diagnostics::Guest as Diagnostics;
 pub use maintained::exports::materialize::sink::maintenance::Guest as Maintenance;
 pub use readable::exports::materialize::sink::read_back::Guest as Readable;
 pub use retirable::exports::materialize::sink::retirement::Guest as Retirement;
@@ -155,6 +171,10 @@ pub fn rows<S: ReadBack>(
     })
 }
 
+pub fn diagnose<S: Diagnose>(opened: &mut Option<S>) -> Result<Vec<String>, wire::Error> {
+    Ok(ready(opened)?.diagnose()?)
+}
+
 pub fn belongings<S: Retire>(opened: &mut Option<S>) -> Result<Vec<String>, wire::Error> {
     Ok(ready(opened)?.belongings()?)
 }
@@ -222,6 +242,22 @@ impl Batch for wire::Batch {
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<(), PullError> {
         Ok(changes::Batch::reject(self, row, category, message)?)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: &str,
+    ) -> Result<(), PullError> {
+        Ok(changes::Batch::reject_with_server_message(
+            self,
+            row,
+            category,
+            message,
+            server_message,
+        )?)
     }
 }
 

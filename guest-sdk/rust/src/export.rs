@@ -1,7 +1,8 @@
 //! The macro that makes a component.
 
 /// Makes a component from a sink type: `export!(MySink<mz_sink_guest::Imports>);`, once per crate.
-/// If the sink also implements [`Maintain`], [`ReadBack`] or [`Retire`], list these after the type.
+/// If the sink also implements [`Maintain`], [`ReadBack`], [`Retire`] or
+/// [`Diagnose`](crate::Diagnose), list these after the type.
 ///
 /// Expands to nothing when the target is not wasm32, so that native tests can use the same crate as
 /// a library.
@@ -56,6 +57,20 @@ macro_rules! export {
 
         $crate::component::retirable::export_retirement!(
             Component with_types_in $crate::component::retirable
+        );
+    };
+    (@also Diagnose) => {
+        impl $crate::component::Diagnostics for Component {
+            fn diagnose() -> ::std::result::Result<
+                ::std::vec::Vec<::std::string::String>,
+                $crate::component::wire::Error,
+            > {
+                OPENED.with_borrow_mut($crate::component::diagnose)
+            }
+        }
+
+        $crate::component::diagnosable::export_diagnostics!(
+            Component with_types_in $crate::component::diagnosable
         );
     };
     ($sink:ty $(, $extra:ident)* $(,)?) => {

@@ -109,7 +109,9 @@ pub use json_rows::{JsonRow, json_rows};
 /// Materialize's own text form of values.
 pub use mz_sink_text as text;
 pub use panics::log_panics;
-pub use sink::{Context, Description, Envelope, Guarantee, Maintain, Page, ReadBack, Retire, Sink};
+pub use sink::{
+    Context, Description, Diagnose, Envelope, Guarantee, Maintain, Page, ReadBack, Retire, Sink,
+};
 pub use stored_view::StoredView;
 pub use versioned::Version;
 pub use view::{Column, ColumnType, View};

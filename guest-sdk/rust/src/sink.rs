@@ -117,7 +117,8 @@ pub trait Maintain: Sink {
 
 /// Reads the target back, to compare it with the views: `export!(MySink<Imports>, ReadBack)`.
 pub trait ReadBack: Sink {
-    /// Returns a page of the live rows of one view, `max` rows at most.
+    /// Returns a page of the live rows of one view, `max` rows at most. The host asks for fewer rows
+    /// after a page has exceeded one of its limits, or has failed with the code `page-too-large`.
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error>;
 }
 
@@ -130,6 +131,14 @@ pub trait Retire: Sink {
     /// Removes these things, unless `keep_data` is true, and the checkpoint `expected` last. No
     /// worker writes meanwhile. After a failure, this is called again.
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error>;
+}
+
+/// Checks that only `mz-wasm-sink check` runs, such as missing permissions: `export!(MySink<Imports>,
+/// Diagnose)`.
+pub trait Diagnose: Sink {
+    /// Returns warnings, each in the form "problem; remedy". An error means that the sink cannot run.
+    /// This must not change the target.
+    fn diagnose(&mut self) -> Result<Vec<String>, Error>;
 }
 
 /// Rows read back from the target.

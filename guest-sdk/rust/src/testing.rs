@@ -129,6 +129,8 @@ pub struct ChunkBatch {
     pub chunks: Vec<Chunk>,
     /// The rows that the sink rejected.
     pub rejected: Vec<Rejected>,
+    /// The server's messages for rejected rows, by position.
+    pub server_messages: std::collections::BTreeMap<u64, String>,
     next: usize,
 }
 
@@ -186,5 +188,16 @@ impl Batch for ChunkBatch {
             message: message.into(),
         });
         Ok(())
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: &str,
+    ) -> Result<(), PullError> {
+        self.server_messages.insert(row, server_message.into());
+        self.reject(row, category, message)
     }
 }

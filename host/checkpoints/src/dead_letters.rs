@@ -264,12 +264,20 @@ impl TableDeadLetters {
 
 impl DeadLetters for TableDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.keep_with_server_message(refused, None)
+    }
+
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
         let Refused {
             view, chunk, row, ..
         } = *refused;
         let sink_id = &self.log.sink_id;
         let id = keys::idempotency_key(sink_id, view, chunk, row, refused.is_snapshot);
-        let line = refused.line(sink_id);
+        let line = refused.line_with_server_message(sink_id, server_message);
         self.insert(&id, String::from_utf8_lossy(&line).trim_end())
             .map_err(io::Error::other)?;
         self.log.keep(refused)?;

@@ -111,6 +111,22 @@ pub trait BatchRows: Send {
     /// [`PullError::NotKept`] when it could not be made durable, and another [`PullError`] when
     /// there is no such row.
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError>;
+
+    /// Like [`Self::reject`], with the target's own error message. That may quote row values, so it is
+    /// stored with the row and never logged.
+    ///
+    /// # Errors
+    /// As [`Self::reject`].
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> Result<u64, PullError> {
+        let _ = server_message;
+        self.reject(row, category, message)
+    }
 }
 
 /// A failure as the sink reports it.

@@ -42,6 +42,13 @@ pub struct Refused<'a> {
 impl Refused<'_> {
     /// What is kept of it: one line with its newline.
     pub fn line(&self, sink_id: &str) -> Vec<u8> {
+        self.line_with_server_message(sink_id, None)
+    }
+
+    /// [`Self::line`] with the target's error message. [`Entry`] has no field for it, so only commands
+    /// that print the whole line can show it. Internal.
+    #[doc(hidden)]
+    pub fn line_with_server_message(&self, sink_id: &str, server_message: Option<&str>) -> Vec<u8> {
         let Self {
             view, chunk, row, ..
         } = *self;
@@ -70,9 +77,11 @@ impl Refused<'_> {
             "snapshot": self.is_snapshot,
             "change": form[0],
             "text": texts.collect::<BTreeMap<_, _>>(),
-        })
-        .to_string()
-        .into_bytes();
+        });
+        if let Some(server_message) = server_message {
+            line["server_message"] = server_message.into();
+        }
+        let mut line = line.to_string().into_bytes();
         line.push(b'\n');
         line
     }

@@ -411,6 +411,16 @@ impl BatchRows for BatchReader {
     }
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
+        self.reject_with_server_message(row, category, message, None)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> Result<u64, PullError> {
         self.block_until_ready(Access::Reject(row));
         if let Some((chunk, index)) = self.load(Access::Reject(row))?
             && let Some(view) = self.views.get(chunk.view as usize)
@@ -419,9 +429,11 @@ impl BatchRows for BatchReader {
                 is_snapshot: self.info.snapshot_of.contains(&chunk.view),
                 ..refused(view, &chunk, index, category, message)
             };
-            let bytes = blocking(|| self.prepare.dead_letters.keep(&refused)).map_err(|e| {
-                PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
-            })?;
+            let letters = &self.prepare.dead_letters;
+            let bytes = blocking(|| letters.keep_with_server_message(&refused, server_message))
+                .map_err(|e| {
+                    PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
+                })?;
             self.prepare.acknowledged.insert(row..row + 1);
             return Ok(bytes);
         }

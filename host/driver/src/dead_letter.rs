@@ -20,6 +20,20 @@ pub trait DeadLetters: Send + Sync {
     /// # Errors
     /// When it could not be kept: the batch must not be committed then.
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64>;
+
+    /// Like [`Self::keep`], with the target's error message. That may quote row values: store it with
+    /// the row, and never log it.
+    ///
+    /// # Errors
+    /// As [`Self::keep`].
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
+        let _ = server_message;
+        self.keep(refused)
+    }
 }
 
 /// About how many bytes a log line has in addition to its texts.
@@ -81,7 +95,15 @@ impl FileDeadLetters {
 
 impl DeadLetters for FileDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        let line = refused.line(&self.log.sink_id);
+        self.keep_with_server_message(refused, None)
+    }
+
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
+        let line = refused.line_with_server_message(&self.log.sink_id, server_message);
         {
             let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
             // Somebody may have moved or removed it: what is written to it would be lost.
@@ -115,7 +137,17 @@ pub(crate) struct Counted {
 
 impl DeadLetters for Counted {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        let bytes = self.kept_by.keep(refused)?;
+        self.keep_with_server_message(refused, None)
+    }
+
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
+        let bytes = self
+            .kept_by
+            .keep_with_server_message(refused, server_message)?;
         self.progress.dead_lettered(refused.category);
         Ok(bytes)
     }

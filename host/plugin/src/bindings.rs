@@ -14,12 +14,14 @@ wasmtime::component::bindgen!({
         export materialize:sink/maintenance@0.1.2;
         export materialize:sink/read-back@0.1.2;
         export materialize:sink/retirement@0.1.2;
+        export materialize:sink/diagnostics@0.1.2;
     ",
     imports: {
         "materialize:sink/clock.sleep": async | trappable,
         "materialize:sink/changes.[method]batch.next": async | trappable,
         "materialize:sink/changes.[method]batch.next-json": async | trappable,
         "materialize:sink/changes.[method]batch.reject": async | trappable,
+        "materialize:sink/changes.[method]batch.reject-with-server-message": async | trappable,
         default: trappable,
     },
     exports: { default: async },

@@ -9,7 +9,9 @@ use wasmtime::{Store, UpdateDeadline};
 
 use crate::artifact::Origin;
 use crate::binary::Binary;
-use crate::bindings::exports::materialize::sink::{maintenance, read_back, retirement, sink};
+use crate::bindings::exports::materialize::sink::{
+    diagnostics, maintenance, read_back, retirement, sink,
+};
 use crate::bindings::materialize::sink as offered;
 use crate::capability::Capabilities;
 use crate::contract;
@@ -42,6 +44,7 @@ pub struct SinkComponent {
     maintenance: Option<maintenance::GuestIndices>,
     read_back: Option<read_back::GuestIndices>,
     retirement: Option<retirement::GuestIndices>,
+    diagnostics: Option<diagnostics::GuestIndices>,
     digest: String,
     size: u64,
     imports: Vec<String>,
@@ -83,6 +86,7 @@ pub(crate) struct Instance {
     pub(crate) maintenance: Option<maintenance::Guest>,
     pub(crate) read_back: Option<read_back::Guest>,
     pub(crate) retirement: Option<retirement::Guest>,
+    pub(crate) diagnostics: Option<diagnostics::Guest>,
 }
 
 impl SinkComponent {
@@ -138,6 +142,7 @@ impl SinkComponent {
         let maintenance = has("maintenance").then(|| maintenance::GuestIndices::new(&pre));
         let read_back = has("read-back").then(|| read_back::GuestIndices::new(&pre));
         let retirement = has("retirement").then(|| retirement::GuestIndices::new(&pre));
+        let diagnostics = has("diagnostics").then(|| diagnostics::GuestIndices::new(&pre));
         Ok(Self {
             engine: engine.clone(),
             pre,
@@ -145,6 +150,7 @@ impl SinkComponent {
             maintenance: maintenance.transpose().map_err(shape)?,
             read_back: read_back.transpose().map_err(shape)?,
             retirement: retirement.transpose().map_err(shape)?,
+            diagnostics: diagnostics.transpose().map_err(shape)?,
             size: binary.bytes.len() as u64,
             digest: binary.digest,
             imports,
@@ -234,11 +240,14 @@ impl SinkComponent {
         let read_back = read_back.map(|r| r.load(&mut store, &instance));
         let retirement = self.retirement.as_ref();
         let retirement = retirement.map(|r| r.load(&mut store, &instance));
+        let diagnostics = self.diagnostics.as_ref();
+        let diagnostics = diagnostics.map(|r| r.load(&mut store, &instance));
         Ok(Instance {
             sink,
             maintenance: maintenance.transpose()?,
             read_back: read_back.transpose()?,
             retirement: retirement.transpose()?,
+            diagnostics: diagnostics.transpose()?,
             store,
         })
     }

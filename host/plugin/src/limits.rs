@@ -225,6 +225,8 @@ pub struct Usage {
     waited: AtomicU64,
     /// Nanoseconds.
     computed: AtomicU64,
+    /// How often a limit on the size of data or on CPU time was exceeded.
+    overruns: AtomicU64,
     /// The HTTP requests.
     pub traffic: Traffic,
 }
@@ -245,6 +247,11 @@ impl Usage {
     /// What is allowed of a limit; 0 before the sink has used any of it.
     pub fn allowed(&self, limit: Limit) -> u64 {
         self.allowed[limit as usize].load(Relaxed)
+    }
+
+    /// A counter that rises whenever a call exceeds a limit that less data could have met.
+    pub(crate) fn overruns(&self) -> u64 {
+        self.overruns.load(Relaxed)
     }
 
     /// The CPU time of all calls so far.
@@ -275,6 +282,9 @@ impl Usage {
         self.most[limit as usize].fetch_max(wanted, Relaxed);
         self.allowed[limit as usize].store(allowed, Relaxed);
         if wanted > allowed {
+            if limit == Limit::Cpu || matches!(limit.about().1, Unit::Bytes) {
+                self.overruns.fetch_add(1, Relaxed);
+            }
             return Err(Exceeded {
                 limit,
                 wanted,

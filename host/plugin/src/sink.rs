@@ -1,5 +1,8 @@
 //! A sink component that the driver can call.
 
+mod page_size;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
@@ -18,10 +21,15 @@ use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::state::{State, Stop};
 use crate::text::shown;
 use mz_sink_scheduler::Share;
+use page_size::PageSize;
 
 /// The longest text about a trap in the log, in bytes. It has a line for each function on the
 /// stack.
 const TRAP: usize = 16 << 10;
+
+/// The maximum number of warnings from `diagnostics`, and the length of each in bytes.
+const MAX_WARNINGS: usize = 100;
+const WARNING: usize = 2 << 10;
 
 /// What a sink is given and allowed.
 #[derive(Clone)]
@@ -56,6 +64,8 @@ pub struct PluginSink {
     instance: Option<Instance>,
     /// What the instance was opened for.
     views: Vec<View>,
+    /// The size of `read-back` pages, by view.
+    page_sizes: HashMap<u32, PageSize>,
 }
 
 impl PluginSink {
@@ -68,6 +78,7 @@ impl PluginSink {
             options,
             instance: None,
             views: Vec::new(),
+            page_sizes: HashMap::new(),
         }
     }
 
@@ -170,6 +181,9 @@ impl PluginSink {
     /// A page of the rows that the target holds for a view: at most `max` rows. `after` is
     /// [`Page::next`] of the previous page. `None` when the component cannot read back.
     ///
+    /// A page that exceeds a limit is read again with fewer rows, in a new instance if necessary, and
+    /// later pages stay smaller.
+    ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
     pub async fn read_back(
@@ -178,18 +192,77 @@ impl PluginSink {
         after: Option<Vec<u8>>,
         max: u32,
     ) -> Result<Option<Page>, SinkError> {
+        loop {
+            let rows = self.page_sizes.entry(view).or_default().rows(max);
+            let overruns = self.account.usage.overruns();
+            let result = self.read_page(view, after.as_deref(), rows).await;
+            let size = self.page_sizes.entry(view).or_default();
+            let is_too_large = match &result {
+                Ok(page) => {
+                    size.succeeded(rows, page.as_ref().map_or(0, |page| page.rows.len()));
+                    false
+                }
+                Err(SinkError::Limit(_)) => true,
+                Err(SinkError::Permanent(failure) | SinkError::Retryable(failure))
+                    if failure.code == "page-too-large" =>
+                {
+                    true
+                }
+                Err(_) if self.account.usage.overruns() != overruns => true,
+                // The page may have timed out or overloaded the target. The caller decides whether to
+                // retry.
+                Err(SinkError::Retryable(_)) => {
+                    size.shrink(rows);
+                    false
+                }
+                Err(_) => false,
+            };
+            if !is_too_large || rows <= 1 {
+                return result;
+            }
+            size.shrink(rows);
+            tracing::debug!(sink = %self.options.sink_id, rows, "a page is too large; reading fewer rows");
+            if self.instance.is_none() {
+                let views = self.views.clone();
+                self.open(&views).await?;
+            }
+        }
+    }
+
+    async fn read_page(
+        &mut self,
+        view: u32,
+        after: Option<&[u8]>,
+        max: u32,
+    ) -> Result<Option<Page>, SinkError> {
         let (mut instance, clocks) = self.begin_call()?;
         let Some(guest) = &instance.read_back else {
             self.instance = Some(instance);
             return Ok(None);
         };
-        let call = guest.call_rows(&mut instance.store, view, after.as_deref(), max);
+        let call = guest.call_rows(&mut instance.store, view, after, max);
         let result = clocks.run(call).await;
         let page = self.end_call(instance, result)?;
         Ok(Some(Page {
             rows: page.rows,
             next: page.next,
         }))
+    }
+
+    /// Runs the sink's own checks of its target, if it has any, and returns their warnings. Internal.
+    ///
+    /// # Errors
+    /// As [`checkpoint`](Self::checkpoint).
+    #[doc(hidden)]
+    pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
+        let (mut instance, clocks) = self.begin_call()?;
+        let result = match &instance.diagnostics {
+            Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
+            None => Ok(Ok(Vec::new())),
+        };
+        let warnings = self.end_call(instance, result)?;
+        let warnings = warnings.iter().take(MAX_WARNINGS);
+        Ok(warnings.map(|text| shown(text, WARNING)).collect())
     }
 
     /// What the sink has put into its target. `None` when the component cannot tell.

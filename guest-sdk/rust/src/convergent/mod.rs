@@ -19,22 +19,30 @@
 //!   compare-and-set changes both.
 
 mod backoff;
+mod cleanup;
 mod control;
 mod graces;
 mod incarnations;
 mod names;
 mod parts;
+mod rejections;
 mod target;
 mod text_key;
 mod version;
 mod window;
 
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use backoff::{retry, retry_commit};
+#[doc(hidden)]
+pub use cleanup::{Cleanup, CleanupState, abandoned, clean_up, is_current};
 pub use control::{Commit, Control, Stored};
 pub use graces::{retired_grace, tombstone_grace};
 pub use incarnations::{Incarnations, Retired};
 pub use names::{Names, Unread};
 pub use parts::Parts;
+#[doc(hidden)]
+pub use rejections::{RejectedRow, Rejections};
 pub use target::{Place, Target, Unsent, checkpoint, missing, open, write};
 pub use text_key::TextKey;
 pub use version::version;

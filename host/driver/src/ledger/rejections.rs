@@ -41,6 +41,14 @@ impl Rejections {
 
 impl DeadLetters for Rejections {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.keep_with_server_message(refused, None)
+    }
+
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
         let Refused {
             view, chunk, row, ..
         } = *refused;
@@ -50,12 +58,13 @@ impl DeadLetters for Rejections {
         keys.insert((view.name.clone(), key, chunk.timestamps[row]));
         drop(keys);
         if !self.repeated.contains(&chunk.view) {
-            return self.log.keep(refused);
+            return self.log.keep_with_server_message(refused, server_message);
         }
-        self.log.keep(&Refused {
+        let repeated = Refused {
             is_snapshot: true,
             message: &format!("{}{IN_RESYNC}", refused.message),
             ..*refused
-        })
+        };
+        self.log.keep_with_server_message(&repeated, server_message)
     }
 }

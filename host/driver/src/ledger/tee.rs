@@ -168,6 +168,17 @@ impl BatchRows for Teed {
     }
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        self.reader.reject(row, category, message)
+        self.reject_with_server_message(row, category, message, None)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> Result<u64, PullError> {
+        self.reader
+            .reject_with_server_message(row, category, message, server_message)
     }
 }

@@ -188,12 +188,34 @@ impl State {
         Ok(Held::new(permit, text))
     }
 
+    async fn reject_row(
+        &mut self,
+        batch: Resource<BatchHandle>,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> wasmtime::Result<Result<(), changes::PullError>> {
+        if self
+            .open(&batch)
+            .is_ok_and(|lent| !lent.refused.contains(row))
+        {
+            self.wait_for_rows(&batch, Access::Reject(row)).await;
+        }
+        match self.refuse(&batch, row, category, message, server_message) {
+            Ok(()) => Ok(Ok(())),
+            Err(RefuseError::Told(error)) => Ok(Err(convert::pull_error(error))),
+            Err(RefuseError::Stop(error)) => Err(error),
+        }
+    }
+
     fn refuse(
         &mut self,
         handle: &Resource<BatchHandle>,
         row: u64,
         category: &str,
         message: &str,
+        server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
         let account = self.host.account.clone();
         let limits = &account.limits;
@@ -206,7 +228,14 @@ impl State {
         let rows = lent.refused.rows() + 1;
         usage.check(Limit::RejectRows, rows, limits.reject_rows)?;
         let (category, message) = (clean(category, CATEGORY), clean(message, MESSAGE));
-        let bytes = match lent.rows.reject(row, &category, &message) {
+        let server_message = server_message.map(|text| clean(text, MESSAGE));
+        let rejected = lent.rows.reject_with_server_message(
+            row,
+            &category,
+            &message,
+            server_message.as_deref(),
+        );
+        let bytes = match rejected {
             Ok(bytes) => bytes,
             Err(PullError::NotKept(text)) => {
                 return Err(RefuseError::Stop(Stop::NotKept(text).into()));
@@ -322,17 +351,19 @@ impl changes::HostBatch for State {
         category: String,
         message: String,
     ) -> wasmtime::Result<Result<(), changes::PullError>> {
-        if self
-            .open(&batch)
-            .is_ok_and(|lent| !lent.refused.contains(row))
-        {
-            self.wait_for_rows(&batch, Access::Reject(row)).await;
-        }
-        match self.refuse(&batch, row, &category, &message) {
-            Ok(()) => Ok(Ok(())),
-            Err(RefuseError::Told(error)) => Ok(Err(convert::pull_error(error))),
-            Err(RefuseError::Stop(error)) => Err(error),
-        }
+        self.reject_row(batch, row, &category, &message, None).await
+    }
+
+    async fn reject_with_server_message(
+        &mut self,
+        batch: Resource<BatchHandle>,
+        row: u64,
+        category: String,
+        message: String,
+        server_message: String,
+    ) -> wasmtime::Result<Result<(), changes::PullError>> {
+        self.reject_row(batch, row, &category, &message, Some(&server_message))
+            .await
     }
 
     fn drop(&mut self, batch: Resource<BatchHandle>) -> wasmtime::Result<()> {

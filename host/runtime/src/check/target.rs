@@ -29,6 +29,10 @@ pub(super) async fn check(
     };
     let views: Vec<View> = seen.iter().map(|seen| seen.view.clone()).collect();
     let opened = open_to_write(&mut sink, &views).await;
+    let diagnosed = match &opened {
+        Ok(_) => sink.sink.0.diagnose().await,
+        Err(_) => Ok(Vec::new()),
+    };
     sink.close().await;
     for finding in sink.sink.0.capabilities_mut().findings() {
         report.add(finding)?;
@@ -46,6 +50,17 @@ pub(super) async fn check(
         }
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
+    match diagnosed {
+        Ok(warnings) => {
+            for warning in warnings {
+                report.add(Finding::bad("target", "", Level::Warning, warning))?;
+            }
+        }
+        Err(error) => {
+            let error = SessionError::of_sink("diagnose", error);
+            report.add(check::failed("target", "", &error))?;
+        }
+    }
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
         let text = "this sink sends events and may not be able to keep a checkpoint; if a run says \
