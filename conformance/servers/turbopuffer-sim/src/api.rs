@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use emulator::{Answer, Api, Call};
 use serde_json::{Value as Json, json};
 
+use crate::account::Permission;
 use crate::error::{Refusal, Result};
 use crate::limits::Limits;
 use crate::plan::check_filterable_again;
@@ -25,6 +26,7 @@ enum Operation {
     Schema,
     UpdateSchema,
     Metadata,
+    UpdateMetadata,
     HintCacheWarm,
     /// The real service has this path, but the emulator does not.
     Unsupported,
@@ -59,12 +61,15 @@ fn route<'a>(method: &str, path: &'a str) -> Route<'a> {
         ("GET", ["v1" | "v2", "namespaces", _, "metadata"]) => {
             (Operation::Metadata, "GET /v2/namespaces/{ns}/metadata")
         }
+        ("PATCH", ["v1", "namespaces", _, "metadata"]) => (
+            Operation::UpdateMetadata,
+            "PATCH /v1/namespaces/{ns}/metadata",
+        ),
         ("GET", ["v1", "namespaces", _, "hint_cache_warm"]) => (
             Operation::HintCacheWarm,
             "GET /v1/namespaces/{ns}/hint_cache_warm",
         ),
         ("POST", ["v2", "namespaces", _, "explain_query" | "async"])
-        | ("PATCH", ["v1", "namespaces", _, "metadata"])
         | ("POST", ["v1", "namespaces", _, "_debug", "recall"])
         | ("GET", ["v1", "namespaces", _, "operations", _]) => {
             (Operation::Unsupported, "unsupported")
@@ -118,8 +123,18 @@ fn run(shared: &Shared, call: &Call<'_>) -> Result<Vec<u8>> {
     let route = route(call.method, call.path);
     let name = route.namespace;
     let missing = || Refusal::missing_namespace(name);
+    let account = shared.account().clone();
+    account.require(match route.operation {
+        Operation::Write
+        | Operation::Delete
+        | Operation::UpdateSchema
+        | Operation::UpdateMetadata => Permission::Write,
+        Operation::List => Permission::List,
+        _ => Permission::Read,
+    })?;
     match route.operation {
         Operation::Write => {
+            account.check_values(call.body)?;
             let slot = shared.store.slot(name)?;
             // The body is parsed before the lock is taken, so that concurrent writes parse in
             // parallel.
@@ -140,7 +155,8 @@ fn run(shared: &Shared, call: &Call<'_>) -> Result<Vec<u8>> {
             {
                 return Err(Refusal::new(429, "too much unindexed data"));
             }
-            let response = write_documents(name, &mut namespace, request, &limits, backlog)?;
+            let response =
+                write_documents(name, &mut namespace, request, &limits, &account, backlog)?;
             Ok(serde_json::to_vec(&response)?)
         }
         Operation::Query => {
@@ -180,6 +196,14 @@ fn run(shared: &Shared, call: &Call<'_>) -> Result<Vec<u8>> {
             let slot = shared.store.slot(name)?;
             reply(&metadata(shared, read(&slot).as_ref().ok_or_else(missing)?))
         }
+        Operation::UpdateMetadata => {
+            let update = serde_json::from_slice(call.body)?;
+            let slot = shared.store.slot(name)?;
+            let mut guard = write(&slot);
+            let namespace = guard.as_mut().ok_or_else(missing)?;
+            namespace.settings.update(&update);
+            reply(&metadata(shared, namespace))
+        }
         Operation::HintCacheWarm => {
             let slot = shared.store.slot(name)?;
             read(&slot).as_ref().ok_or_else(missing)?;
@@ -210,16 +234,23 @@ fn metadata(shared: &Shared, namespace: &Namespace) -> Json {
         .values()
         .map(|document| document.iter().map(Value::logical_bytes).sum::<usize>())
         .sum();
-    json!({
+    let mut metadata = json!({
         "approx_logical_bytes": bytes,
         "approx_row_count": namespace.documents.len(),
         "created_at": namespace.created_at.to_string(),
         "updated_at": namespace.updated_at.to_string(),
         "last_write_at": namespace.last_write_at.to_string(),
-        "encryption": { "mode": "default" },
+        "encryption": namespace.settings.encryption,
         "index": index,
         "schema": namespace.schema.to_json(true),
-    })
+    });
+    if let Some(sharding) = namespace.settings.sharding {
+        metadata["sharding"] = json!(sharding);
+    }
+    if let Some(pinning) = namespace.settings.pinning {
+        metadata["pinning"] = json!(pinning);
+    }
+    metadata
 }
 
 const DEFAULT_PAGE: usize = 100;

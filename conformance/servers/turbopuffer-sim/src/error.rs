@@ -1,6 +1,6 @@
 //! A response that rejects a request: HTTP status and text.
 //!
-//! The texts name attributes, limits and types, but never values of documents.
+//! The texts name attributes, limits and types, but no values of documents unless a test asks for that.
 
 use std::fmt;
 

@@ -19,6 +19,8 @@
 //! | case | here |
 //! | --- | --- |
 //! | every text of 400, 401, 404, 413 not listed as known in the API's documentation | our own |
+//! | null in a vector column that is embedded natively, or too many rows for embedding | 400 |
+//! | `sharding`, or another `encryption`, in a later write | 400 |
 //! | an unknown field in a body | 422 |
 //! | JSON that is not JSON | 400 |
 //! | `deletes` without a condition, of ids that are missing | counted |
@@ -37,6 +39,7 @@
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
 //! | counts in metadata | exact, at once |
 
+mod account;
 mod aggregate;
 mod api;
 mod backlog;
@@ -50,6 +53,7 @@ mod rank;
 mod request;
 mod schema;
 mod server;
+mod settings;
 mod shared;
 mod store;
 mod table;
@@ -58,6 +62,7 @@ mod value;
 mod vector;
 mod write;
 
+pub use account::{Account, Permission};
 pub use backlog::Indexing;
 pub use emulator::{Fault, FaultRule, Match, RequestCount, RequestSummary};
 pub use limits::Limits;

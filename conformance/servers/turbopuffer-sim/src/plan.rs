@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::Value as Json;
 
+use crate::account::Account;
 use crate::coerce::{coerce_column, coerce_id, infer_id_kind};
 use crate::error::{Refusal, Result};
 use crate::filter::Filter;
@@ -21,13 +22,20 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Gives each row that has a text and no vector a stand-in for its embedding.
-    fn embed(&mut self, source: usize, target: usize, dims: usize) {
+    /// Gives each row that has a text and no vector a stand-in for its embedding. Returns the number of
+    /// bytes that were embedded.
+    fn embed(&mut self, source: usize, target: usize, dims: usize) -> Result<usize> {
         let position = self.columns.iter().position(|(index, _)| *index == target);
         let mut vectors = position.map_or_else(
             || vec![Value::Null; self.ids.len()],
             |at| self.columns.remove(at).1,
         );
+        if position.is_some() && vectors.iter().any(|vector| matches!(vector, Value::Null)) {
+            return Err(Refusal::bad(
+                "a vector cannot be null: omit it to embed the text",
+            ));
+        }
+        let mut bytes = 0;
         let texts = self
             .columns
             .iter()
@@ -36,9 +44,11 @@ impl Batch {
         for (vector, text) in vectors.iter_mut().zip(texts) {
             if vector.is_null() && !text.is_null() {
                 *vector = Value::Vector(vec![text.logical_bytes() as f32; dims].into());
+                bytes += text.logical_bytes();
             }
         }
         self.columns.push((target, vectors));
+        Ok(bytes)
     }
 }
 
@@ -75,6 +85,7 @@ impl Plan {
         namespace: Option<&Namespace>,
         request: WriteRequest,
         limits: &Limits,
+        account: &Account,
     ) -> Result<Self> {
         let existing = namespace.is_some();
         let mut schema = namespace.map_or_else(Schema::default, |n| n.schema.clone());
@@ -97,6 +108,7 @@ impl Plan {
             schema,
             existing,
             limits,
+            account,
         };
         let mut upserts = Vec::new();
         let tables = request.upsert_rows.map(|rows| rows.0);
@@ -253,6 +265,7 @@ struct Checker<'a> {
     schema: Schema,
     existing: bool,
     limits: &'a Limits,
+    account: &'a Account,
 }
 
 impl Checker<'_> {
@@ -288,7 +301,15 @@ impl Checker<'_> {
     fn upserts(&mut self, table: Table) -> Result<Batch> {
         let mut batch = self.batch(table)?;
         for (source, target, dims) in self.schema.embeddings()? {
-            batch.embed(source, target, dims);
+            let max_rows = self.account.embedded_rows;
+            if batch.ids.len() > max_rows {
+                return Err(Refusal::bad(format_args!(
+                    "a write with embedded attributes can have at most {max_rows} rows"
+                )));
+            }
+            if batch.embed(source, target, dims)? > self.account.embedded_bytes {
+                return Err(Refusal::new(429, "embedding token rate exceeded"));
+            }
         }
         for vector in self.schema.vectors() {
             let column = batch.columns.iter().find(|(index, _)| *index == vector);

@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 
 use crate::error::{Refusal, Result};
 use crate::schema::DistanceMetric;
+use crate::settings::{Encryption, Sharding};
 use crate::table::{Columns, Rows, Sent};
 use crate::value::Value;
 
@@ -34,10 +35,10 @@ pub(crate) struct WriteRequest {
     #[serde(default)]
     pub(crate) return_affected_ids: bool,
     disable_backpressure: Option<bool>,
-    encryption: Option<Encryption>,
+    pub(crate) encryption: Option<Encryption>,
     copy_from_namespace: Option<Sent>,
     branch_from_namespace: Option<Sent>,
-    sharding: Option<Sent>,
+    pub(crate) sharding: Option<Sharding>,
 }
 
 #[derive(Deserialize)]
@@ -47,29 +48,16 @@ pub(crate) struct PatchByFilter {
     pub(crate) patch: BTreeMap<String, Value>,
 }
 
-#[derive(Deserialize)]
-struct Encryption {
-    mode: String,
-}
-
 impl WriteRequest {
     /// Rejects features that the emulator does not have.
     pub(crate) fn is_supported(&self) -> Result<()> {
         for (sent, what) in [
             (&self.copy_from_namespace, "copy_from_namespace"),
             (&self.branch_from_namespace, "branch_from_namespace"),
-            (&self.sharding, "sharding"),
         ] {
             if sent.is_some() {
                 return Err(Refusal::unsupported(what));
             }
-        }
-        if self
-            .encryption
-            .as_ref()
-            .is_some_and(|encryption| encryption.mode != "default")
-        {
-            return Err(Refusal::unsupported("customer-managed encryption"));
         }
         Ok(())
     }

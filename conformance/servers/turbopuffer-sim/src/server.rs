@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::account::Account;
 use crate::backlog::Indexing;
 use crate::limits::Limits;
 use crate::shared::Shared;
@@ -53,6 +54,11 @@ impl Server {
     /// Every API request must have one of these keys from now on.
     pub fn set_api_keys(&self, keys: &[&str]) {
         *self.shared.api_keys() = keys.iter().map(|key| (*key).to_owned()).collect();
+    }
+
+    /// Replaces the restrictions of all API keys.
+    pub fn set_account(&self, account: Account) {
+        *self.shared.account() = account;
     }
 
     /// Limits the speed of indexing. Until this is called, writes are indexed immediately.

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::account::Account;
 use crate::backlog::{Backlog, Indexing};
 use crate::limits::Limits;
 use crate::store::Store;
@@ -14,6 +15,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) store: Store,
     indexer: Mutex<Indexer>,
+    account: Mutex<Account>,
     started: Instant,
 }
 
@@ -31,12 +33,17 @@ impl Shared {
             limits,
             store: Store::default(),
             indexer: Mutex::default(),
+            account: Mutex::default(),
             started: Instant::now(),
         }
     }
 
     pub(crate) fn indexer(&self) -> MutexGuard<'_, Indexer> {
         self.indexer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
+        self.account.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is left of a backlog now.

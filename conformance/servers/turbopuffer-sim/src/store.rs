@@ -8,6 +8,7 @@ use crate::backlog::Backlog;
 use crate::error::{Refusal, Result};
 use crate::filter::{Filter, Subject};
 use crate::schema::Schema;
+use crate::settings::Settings;
 use crate::value::{Id, Value};
 
 /// The values in the order of the schema's attributes. This may be shorter than the schema. Then
@@ -21,6 +22,7 @@ pub(crate) struct Namespace {
     pub(crate) schema: Schema,
     pub(crate) documents: Documents,
     pub(crate) backlog: Backlog,
+    pub(crate) settings: Settings,
     /// All ids in order. The first query that needs this list creates it.
     sorted_ids: Mutex<Option<Arc<[Id]>>>,
     pub(crate) created_at: jiff::Timestamp,
@@ -35,6 +37,7 @@ impl Namespace {
             schema,
             documents: Documents::default(),
             backlog: Backlog::default(),
+            settings: Settings::default(),
             sorted_ids: Mutex::default(),
             created_at: now,
             updated_at: now,

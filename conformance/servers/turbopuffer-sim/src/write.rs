@@ -6,12 +6,14 @@
 
 use serde::Serialize;
 
+use crate::account::Account;
 use crate::backlog::Backlog;
 use crate::error::{Refusal, Result};
 use crate::filter::Subject;
 use crate::limits::Limits;
 use crate::plan::{Batch, Plan};
 use crate::request::WriteRequest;
+use crate::settings::Settings;
 use crate::store::{Document, Namespace};
 use crate::value::{Id, Value};
 
@@ -66,8 +68,9 @@ impl Applied {
 pub(crate) fn write(
     name: &str,
     place: &mut Option<Namespace>,
-    request: WriteRequest,
+    mut request: WriteRequest,
     limits: &Limits,
+    account: &Account,
     mut backlog: Backlog,
 ) -> Result<WriteResponse> {
     request.is_supported()?;
@@ -75,12 +78,15 @@ pub(crate) fn write(
         return Err(Refusal::missing_namespace(name));
     }
     let keep_ids = request.return_affected_ids;
-    let plan = Plan::new(place.as_ref(), request, limits)?;
+    let stored = place.as_ref().map(|namespace| &namespace.settings);
+    let settings = Settings::after_write(stored, request.encryption.take(), request.sharding)?;
+    let plan = Plan::new(place.as_ref(), request, limits, account)?;
     let response = apply(place, plan, keep_ids);
     backlog.rows += response.rows_affected as f64;
     backlog.bytes += response.billing.billable_logical_bytes_written as f64;
     if let Some(namespace) = place {
         namespace.backlog = backlog;
+        namespace.settings = settings;
     }
     Ok(response)
 }
