@@ -13,8 +13,11 @@ pub(crate) enum Outcome {
     Done,
     /// It was not processed now. It can be sent again.
     Again(Failure),
-    /// It can never be stored, because of its values. The text names no values.
-    Refused(String),
+    /// It can never be stored, because of its values. Only the server's message may quote them.
+    Refused {
+        message: String,
+        server_message: String,
+    },
 }
 
 /// Why no row of the request can be stored.
@@ -61,20 +64,32 @@ pub(crate) fn outcomes(
     if answer.items.len() != rows {
         return Err(Stop::Trouble(unexpected()));
     }
+    let any_stored = answer.items.iter().any(|item| item.index.is_stored());
     let items = answer.items.into_iter();
-    let outcomes = items.map(|item| outcome(item.index, table));
+    let outcomes = items.map(|item| outcome(item.index, table, any_stored));
     outcomes.collect::<Result<_, _>>().map(Some)
 }
 
-fn outcome(written: Written, table: &Table) -> Result<Outcome, Stop> {
-    let Written { status, error } = written;
-    let error = error.unwrap_or_default();
-    // 409: the stored version is not older, so this write was late or sent twice.
-    if (200..300).contains(&status) || status == 409 {
+impl Written {
+    /// 409: the stored version is not older, so this write was late or sent twice.
+    fn is_stored(&self) -> bool {
+        (200..300).contains(&self.status) || self.status == 409
+    }
+}
+
+/// `any_stored` tells whether the server has accepted any item of the same request.
+fn outcome(written: Written, table: &Table, any_stored: bool) -> Result<Outcome, Stop> {
+    if written.is_stored() {
         return Ok(Outcome::Done);
     }
+    let Written { status, error } = written;
+    let error = error.unwrap_or_default();
+    let refused = || Outcome::Refused {
+        message: refusal(&error, table),
+        server_message: error.message(),
+    };
     if status == 400 && is_about_values(&error) {
-        return Ok(Outcome::Refused(refusal(&error, table)));
+        return Ok(refused());
     }
     if error.kind == "index_not_found_exception" {
         return Err(Stop::Missing);
@@ -86,6 +101,15 @@ fn outcome(written: Written, table: &Table) -> Result<Outcome, Stop> {
         }
         Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => {
             Ok(Outcome::Again(failure))
+        }
+        // An unknown error, such as that of an ingest pipeline, is about this row if another was accepted.
+        Trouble::Refused(refusal)
+            if status == 400
+                && any_stored
+                && refusal.failure.code == "refused"
+                && error.kind != NOT_MAPPED =>
+        {
+            Ok(refused())
         }
         Trouble::Refused(refusal) => Err(Stop::Trouble(Trouble::Refused(explained(
             refusal, &error, table,
@@ -129,7 +153,7 @@ fn refusal(error: &ServerError, table: &Table) -> String {
     let kind = &error.kind;
     if cause.is_some_and(|cause| cause.reason.contains(DEPTH_LIMIT)) {
         return format!(
-            "the server does not accept the row ({kind}): it has arrays that are nested deeper than \
+            "the server rejected the row ({kind}): it has arrays that are nested deeper than \
              `{DEPTH_LIMIT}` allows"
         );
     }
@@ -144,11 +168,11 @@ fn refusal(error: &ServerError, table: &Table) -> String {
     };
     match named {
         Some(field) => format!(
-            "the server does not accept the value of the field `{}` ({kind}){why}: its type can be \
-             changed in `fields`",
+            "the server rejected the value of field `{}` ({kind}){why}: you can change its \
+             type in `fields`",
             field.name
         ),
-        None => format!("the server does not accept the row ({kind}){why}"),
+        None => format!("the server rejected the row ({kind}){why}"),
     }
 }
 
@@ -157,9 +181,8 @@ fn explained(mut refusal: Refusal, error: &ServerError, table: &Table) -> Refusa
         refusal.failure = Failure::new(
             "schema-conflict",
             format!(
-                "the index of view `{}` does not have a field that was written: somebody changed its \
-                 mapping, or a pipeline of the server adds the field. Remove the pipeline, or start \
-                 again to add missing columns",
+                "the index of view `{}` has no mapping for a field that was written: the mapping \
+                 was changed, or an ingest pipeline adds the field. Remove the pipeline, or restart the sink to add missing columns",
                 table.view
             ),
         );
@@ -178,6 +201,11 @@ mod tests {
 
     /// What follows from the only item of a response with this error. The texts are those of OpenSearch 2.19.
     fn outcome_of(error: &Value) -> Result<Outcome, Stop> {
+        outcome_after(0, error)
+    }
+
+    /// The same for an item that follows `stored` successful ones.
+    fn outcome_after(stored: usize, error: &Value) -> Result<Outcome, Stop> {
         let config = json!({ "url": "http://search", "index": "docs" });
         let config: Config = serde_json::from_value(config).expect("a configuration");
         let column = |name: &str| Column {
@@ -191,16 +219,17 @@ mod tests {
             key: vec![0],
         };
         let tables = tables(&config, &[view]).expect("a table");
-        let item = json!({ "index": { "status": 400, "error": error } });
+        let mut items = vec![json!({ "index": { "status": 201 } }); stored];
+        items.push(json!({ "index": { "status": 400, "error": error } }));
         let response = Response {
             status: 200,
             headers: Vec::new(),
-            body: json!({ "errors": true, "items": [item] })
+            body: json!({ "errors": true, "items": items })
                 .to_string()
                 .into_bytes(),
         };
-        let outcomes = outcomes(&response, 1, &tables[0])?;
-        Ok(outcomes.expect("an outcome").remove(0))
+        let outcomes = outcomes(&response, stored + 1, &tables[0])?;
+        Ok(outcomes.expect("an outcome").remove(stored))
     }
 
     #[test]
@@ -233,24 +262,39 @@ mod tests {
             (
                 PARSING,
                 "failed to parse field [secret] of type [long]",
-                "does not accept the row",
+                "rejected the row",
             ),
         ] {
             let outcome = outcome_of(&json!({ "type": kind, "reason": reason }));
-            let Ok(Outcome::Refused(text)) = outcome else {
+            let Ok(Outcome::Refused {
+                message: text,
+                server_message,
+            }) = outcome
+            else {
                 panic!("{reason}: {outcome:?}");
             };
             assert!(text.contains(says), "{text}");
             assert!(!text.contains("secret"), "{text}");
+            assert_eq!(server_message, reason);
         }
         let cause = "The depth of the nested array field has exceeded the allowed limit of [20]. This \
                      limit can be set by changing the [index.mapping.depth.limit] index level setting.";
         let error = json!({ "type": PARSING, "reason": "failed to parse", "caused_by": { "reason": cause } });
         let outcome = outcome_of(&error);
         assert!(
-            matches!(&outcome, Ok(Outcome::Refused(text)) if text.contains("`index.mapping.depth.limit`")),
+            matches!(&outcome, Ok(Outcome::Refused { message: text, .. }) if text.contains("`index.mapping.depth.limit`")),
             "{outcome:?}"
         );
+    }
+
+    #[test]
+    fn an_unknown_error_is_blamed_on_a_row_only_if_another_was_stored() {
+        let error = json!({ "type": "script_exception", "reason": "secret" });
+        assert!(matches!(outcome_of(&error), Err(Stop::Trouble(_))));
+        assert!(matches!(
+            outcome_after(1, &error),
+            Ok(Outcome::Refused { .. })
+        ));
     }
 
     #[test]

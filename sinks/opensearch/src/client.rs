@@ -15,6 +15,9 @@ const MAX_SERVER_TEXT: usize = 300;
 /// How both servers begin the error for an index with too many fields.
 const FIELD_LIMIT: &str = "Limit of total fields";
 
+/// Part of the error for a search that asks for more documents than `index.max_result_window`.
+const RESULT_WINDOW: &str = "Result window is too large";
+
 /// Errors whose text never quotes a document: it names the index, the block, the user or the action.
 const WITHOUT_VALUES: [&str; 3] = [
     "cluster_block_exception",
@@ -50,6 +53,14 @@ impl Refusal {
 }
 
 impl Trouble {
+    /// The failure, if a retry may succeed.
+    pub(crate) fn transient(&self) -> Option<&Failure> {
+        match self {
+            Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => Some(failure),
+            Trouble::Refused(_) => None,
+        }
+    }
+
     /// For requests that can be sent again without harm.
     pub(crate) fn of_idempotent(self) -> Error {
         match self {
@@ -136,10 +147,10 @@ fn unanswered(error: HttpError) -> Trouble {
             Trouble::NotProcessed(failure("not-sent", "could not be sent", text))
         }
         HttpError::MaybeSent(text) => {
-            Trouble::MaybeProcessed(failure("no-answer", "was not answered", text))
+            Trouble::MaybeProcessed(failure("no-answer", "got no response", text))
         }
         HttpError::Limit(text) => {
-            Trouble::NotProcessed(failure("http-limit", "exceeded a limit of the host", text))
+            Trouble::NotProcessed(failure("http-limit", "exceeded a host limit", text))
         }
         HttpError::Invalid(text) => {
             refused(0, failure("invalid-request", "is not valid HTTP", text))
@@ -168,6 +179,22 @@ pub(crate) struct ServerError {
     /// The error behind it.
     #[serde(default)]
     pub(crate) caused_by: Option<Box<ServerError>>,
+}
+
+impl ServerError {
+    fn chain(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |error| error.caused_by.as_deref())
+    }
+
+    fn mentions(&self, text: &str) -> bool {
+        self.chain().any(|error| error.reason.contains(text))
+    }
+
+    /// The server's message with its causes. It may quote row values.
+    pub(crate) fn message(&self) -> String {
+        let reasons: Vec<_> = self.chain().map(|error| error.reason.as_str()).collect();
+        reasons.join(": ")
+    }
 }
 
 /// The body of a response with an error. Some errors have only a text.
@@ -211,7 +238,7 @@ pub(crate) fn answered(
         Err(_) => ServerError {
             reason: match std::str::from_utf8(&response.body) {
                 Ok(text) => text.into(),
-                Err(_) => "its answer is not text".into(),
+                Err(_) => "the response is not text".into(),
             },
             ..ServerError::default()
         },
@@ -255,8 +282,9 @@ pub(crate) fn of_all_shards(response: Response) -> Result<Response, Trouble> {
         0 => "the search timed out".to_owned(),
         _ => format!("{failed} of {total} shards failed"),
     };
-    let message =
-        format!("the search server gave a partial result: {what}. Check `GET /_cluster/health`");
+    let message = format!(
+        "the search server returned a partial result: {what}. Check `GET /_cluster/health`"
+    );
     Err(Trouble::MaybeProcessed(Failure::new(
         "shards-failed",
         message,
@@ -282,13 +310,13 @@ pub(crate) fn trouble(
     let (code, hint) = match (status, error.kind.as_str()) {
         (_, "cluster_block_exception") => (
             "index-blocked",
-            ". If the disk was full, make room; the block may then have to be removed: set \
+            ". If the disk was full, free some space. If the block remains, set \
              `index.blocks.read_only_allow_delete` of the index to null"
                 .into(),
         ),
         (_, "index_closed_exception") => (
             "index-closed",
-            format!(": somebody closed the index. Open it with `POST /{index}/_open`"),
+            format!(": the index is closed. Open it with `POST /{index}/_open`"),
         ),
         (401, _) => (
             "unauthorized",
@@ -303,12 +331,13 @@ pub(crate) fn trouble(
         _ if error.reason.contains(FIELD_LIMIT) => (
             "too-many-fields",
             format!(
-                ". The index would have more fields than it may have. Raise the limit for new indices \
+                ". The index would exceed its field limit. Raise the limit for new indices \
                  with `settings`, for example `settings = {{ \"mapping.total_fields.limit\" = 2000 }}`, \
                  and for an index that exists with `PUT /{index}/_settings`. Each column of type text \
                  counts twice, unless `fields` gives it another type"
             ),
         ),
+        _ if error.mentions(RESULT_WINDOW) => ("page-too-large", String::new()),
         (429, _) => ("rate-limited", String::new()),
         (300..=399, _) => (
             "redirected",
@@ -321,7 +350,7 @@ pub(crate) fn trouble(
         "" => String::new(),
         kind => format!(" ({})", shortened(kind)),
     };
-    let message = format!("the search server answered {status}{kind}: {text}{hint}");
+    let message = format!("the search server returned {status}{kind}: {text}{hint}");
     let failure = Failure::new(code, message).retry_after_ms(pause_ms);
     match (status, code) {
         // An index that is blocked or closed now may be usable later.
@@ -345,7 +374,7 @@ pub(crate) fn trouble(
 pub(crate) fn unexpected() -> Trouble {
     Trouble::MaybeProcessed(Failure::new(
         "unexpected-answer",
-        "the answer is cut off, or is not what OpenSearch or Elasticsearch sends: check `url`",
+        "the response is truncated, or is not from OpenSearch or Elasticsearch: check `url`",
     ))
 }
 
@@ -395,7 +424,7 @@ mod tests {
                 400,
                 "illegal_argument_exception",
                 "Limit of total fields [1000] has been exceeded: secret",
-                "more fields than it may have",
+                "exceed its field limit",
             ),
         ] {
             let body = serde_json::json!({ "error": { "type": kind, "reason": reason } });
@@ -432,6 +461,6 @@ mod tests {
         };
         let trouble = answered(Ok(response), Quotable::Yes).expect_err("an error");
         let message = trouble.of_idempotent().to_string();
-        assert!(message.contains("its answer is not text"), "{message}");
+        assert!(message.contains("the response is not text"), "{message}");
     }
 }

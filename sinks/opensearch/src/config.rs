@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::convergent::{Names, retired_grace, tombstone_grace};
+use mz_sink_guest::convergent::Names;
 use mz_sink_guest::{Error, View};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -26,43 +26,43 @@ const STORED_SETTINGS: &[&str] = &[
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
-    /// Where the server is, such as `https://search.example.com:9200`.
+    /// The URL of the server, such as `https://search.example.com:9200`.
     pub url: String,
     /// The alias that readers search. With several views, it is `<index>-<view>`. The sink creates it,
     /// and the indices behind it.
     pub index: String,
     /// The alias of the index with the checkpoint; `<index>-control` when absent.
     pub control_index: Option<String>,
-    /// Headers of every request, such as `authorization = "Basic {{secret:opensearch}}"`. The host puts
-    /// the value of the secret in.
+    /// Headers of every request, such as `authorization = "Basic {{secret:opensearch}}"`. The host
+    /// inserts the value of the secret.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// Settings of every index with rows, such as `number_of_shards = 3`.
+    /// Index settings for each view's index, such as `number_of_shards = 3`.
     #[serde(default)]
     pub settings: Map<String, Value>,
-    /// Definitions that replace the defaults, such as `{ type = "text", analyzer = "english" }`.
+    /// Field mappings that replace the defaults, such as `{ type = "text", analyzer = "english" }`.
     #[serde(default)]
     pub fields: BTreeMap<String, Map<String, Value>>,
     /// Names of fields that replace the column names.
     #[serde(default)]
     pub rename: BTreeMap<String, String>,
-    /// The column whose value decides in which shard a document is. It must be in the key.
+    /// The column whose value routes a document to its shard. It must be in the key.
     pub routing: Option<String>,
-    /// When readers see a batch.
+    /// When a batch becomes visible to searches.
     #[serde(default)]
     pub refresh: Refresh,
-    /// What happens to a row that the server refuses because of its values.
+    /// What happens to a row that the server rejects because of its values.
     #[serde(default)]
     pub refused_rows: RefusedRows,
     /// The maximum number of bytes in one request. A row that does not fit into a request is rejected.
     #[serde(default = "default_max_request_bytes")]
     #[schemars(range(min = 65536, max = 104857600))]
     pub max_request_bytes: u32,
-    /// The maximum number of requests in flight. There are fewer while the server is overloaded.
+    /// The maximum number of requests in flight. The sink uses fewer while the server is overloaded.
     #[serde(default = "default_requests_in_flight")]
     #[schemars(range(min = 1, max = 64))]
     pub requests_in_flight: u32,
-    /// Time limit of one request, in milliseconds.
+    /// The timeout of each request, in milliseconds.
     #[serde(default = "default_timeout_ms")]
     #[schemars(range(min = 1))]
     pub timeout_ms: u32,
@@ -70,12 +70,12 @@ pub struct Config {
     /// that began before may still use it during this time.
     #[serde(default = "default_retired_grace")]
     pub retired_grace: String,
-    /// How long the document of a deleted row is kept, such as `48h`; forever when absent. This must
+    /// How long the tombstone of a deleted row is kept, such as `48h`; forever when absent. This must
     /// be longer than the longest pause of a worker: an older write could bring a deleted row back.
     pub tombstone_grace: Option<String>,
 }
 
-/// When readers see a batch.
+/// When a batch becomes visible to searches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Refresh {
@@ -86,7 +86,7 @@ pub enum Refresh {
     Interval,
 }
 
-/// What happens to a row that the server refuses because of its values.
+/// What happens to a row that the server rejects because of its values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RefusedRows {
@@ -144,14 +144,14 @@ impl Config {
         }
         if self.url.contains('@') {
             return Err(invalid(
-                "`url` must not have a user or password: use `headers` with a secret",
+                "`url` must not contain a user or password: use `headers` with a secret",
             ));
         }
         for (name, value) in &self.headers {
             let is_secret = value.contains("{{secret:") || value.contains("{{sign:");
             if name.eq_ignore_ascii_case("authorization") && !is_secret {
                 return Err(invalid(
-                    "`headers.authorization` must not have the password or key itself, but \
+                    "`headers.authorization` must not contain the password or key itself: use \
                      `{{secret:NAME}}` or `{{sign:NAME}}`",
                 ));
             }
@@ -163,8 +163,7 @@ impl Config {
                 "`control_index` is the same as `index`: give it another name",
             ));
         }
-        retired_grace(&self.retired_grace)?;
-        tombstone_grace(self.tombstone_grace.as_deref()).map(drop)
+        Ok(())
     }
 
     /// Without a slash at the end.
@@ -183,7 +182,7 @@ impl Config {
             check_name("index", &alias)?;
             if aliases.contains(&alias) || alias == self.control_index() {
                 return Err(invalid(format!(
-                    "the alias `{alias}` would have two uses: rename view `{}`",
+                    "the alias `{alias}` would be used twice: rename view `{}`",
                     view.name
                 )));
             }

@@ -168,7 +168,7 @@ impl Document {
             Some(form) => Err(Error::permanent(
                 "schema-conflict",
                 format!(
-                    "the documents were written with other settings of `routing` or `rename`: {form}. \
+                    "the documents were written with different `routing` or `rename` settings: {form}. \
                      Change them back, or run `mz-wasm-sink resnapshot`"
                 ),
             )),
@@ -385,7 +385,7 @@ impl Document {
         Error::permanent(
             "control-index-taken",
             format!(
-                "the checkpoint cannot be kept in `{}`: {why}. If something else uses that name, set \
+                "cannot store the checkpoint in `{}`: {why}. If something else uses that name, set \
                  `control_index` to another one",
                 self.alias
             ),

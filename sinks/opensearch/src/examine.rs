@@ -140,26 +140,25 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             (Some(_), None) => (
                 Level::Error,
                 format!(
-                    "readers of `{alias}` may see deleted rows: somebody has changed the filter or the \
-                     write index of this alias"
+                    "readers of `{alias}` may see deleted rows: the filter or the write index of \
+                     this alias was changed"
                 ),
             ),
             (None, None) => (
                 Level::Error,
-                format!("readers cannot use `{alias}`: somebody has removed this alias"),
+                format!("readers cannot use `{alias}`: the alias was removed"),
             ),
             // This is also seen for a moment while a worker moves the alias.
             (_, Some(former)) => (
                 Level::Warn,
                 format!(
-                    "readers of `{alias}` still see an earlier snapshot, `{former}`: a worker has ended \
-                     before it could move the alias"
+                    "readers of `{alias}` still see an earlier snapshot, `{former}`: a worker exited before \
+                     it could move the alias"
                 ),
             ),
         };
-        let what = format!(
-            "{what}. A worker puts this right when it starts, and so does `verify --repair`"
-        );
+        let what =
+            format!("{what}. A worker repairs this when it starts, and so does `verify --repair`");
         self.client.host().log(level, &what, &[]);
     }
 
@@ -181,8 +180,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         for (control, indices) in left {
             let what = format!(
                 "a sink with the same id keeps its checkpoint in `{control}`. If you have changed \
-                 `index` or `control_index`, it is out of use: run `retire` with the former settings \
-                 to remove what it has left"
+                 `index` or `control_index`, that checkpoint is no longer used: run `retire` with the previous \
+                 settings to remove it and its indices"
             );
             let fields = [("indices", &*indices.join(", "))];
             self.client.host().log(Level::Warn, &what, &fields);

@@ -214,13 +214,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
 /// Why a column cannot have a field of this name.
 fn problem(name: &str, is_taken: bool) -> Option<&'static str> {
     if is_taken {
-        Some("as another column does")
+        Some("which another column also uses")
     } else if name == TIMESTAMP || name == DELETED_AT {
         Some("which the sink itself writes")
     } else if name.starts_with('_') {
-        Some("and such names can be those of the server")
+        Some("but such names are reserved for the server's metadata fields")
     } else if name.is_empty() || name.contains('.') || name.trim() != name {
-        Some("but names have no dots, are not empty and do not begin or end with a space")
+        Some("but a name must not be empty, contain a dot, or begin or end with a space")
     } else {
         None
     }

@@ -88,14 +88,20 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
                 begun.map_err(Trouble::of_idempotent)?
             }
         };
-        let Some(position) = begun else {
+        let Some(position): Option<Position> = begun else {
             // Readers have no alias: the view was never loaded, or somebody has deleted its index.
             return Ok(Page {
                 rows: "[]".into(),
                 next: None,
             });
         };
-        let (response, position) = self.page(position, limit).map_err(Trouble::of_idempotent)?;
+        let (response, position) = self.page(position.clone(), limit).map_err(|trouble| {
+            // A retry of the first page opens another point in time.
+            if after.is_none() {
+                self.end(&position);
+            }
+            trouble.of_idempotent()
+        })?;
         let found: Found<'_> = serde_json::from_slice(&response.body)?;
         let hits = found.hits.hits;
         let last = hits.last().filter(|_| hits.len() >= limit as usize);

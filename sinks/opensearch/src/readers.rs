@@ -5,6 +5,7 @@
 //! one for writes and removes only the former one. If the alias is at a newer index by then, it would
 //! have two indices for writes, and the server rejects the whole request.
 
+use mz_sink_guest::convergent::Cleanup;
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::{Value, json};
 
@@ -74,7 +75,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                     let indices = indices.collect::<Vec<_>>().join(", ");
                     let fields = [("indices", indices.as_str())];
                     let host = self.client.host();
-                    host.log(Level::Info, "readers use the new indices", &fields);
+                    host.log(Level::Info, "switched readers to the new indices", &fields);
                 }
                 // Somebody has deleted an active index. That is told when it is used.
                 Err(Trouble::Refused(refusal)) if refusal.is_missing() && left.is_empty() => {

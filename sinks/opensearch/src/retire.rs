@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::convergent::Names;
+use mz_sink_guest::convergent::Cleanup;
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Retire};
 
 use crate::client::Trouble;
@@ -35,13 +35,6 @@ impl<H: Http + Clock + Log> Retire for OpenSearch<H> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// The names of current and former views.
-    pub(crate) fn all_names(&self) -> Vec<Names> {
-        let mut known = self.control.incarnations();
-        known.active.extend(self.document.indices().map(Some));
-        Names::with_former(&self.names, &known)
-    }
-
     /// The indices of all views, of every epoch, with the retired ones, and with their aliases.
     pub(crate) fn own_indices(&self) -> Result<BTreeMap<String, Aliases>, Error> {
         let mut own = BTreeMap::new();
@@ -60,10 +53,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if let Some(foreign) = self.behind(view)?.foreign {
                 let what = match foreign == *alias {
                     true => {
-                        "an index with the name of the alias was left, because this sink did not create it"
+                        "did not delete the index that has the alias's name, because this sink did not create it"
                     }
                     false => {
-                        "an index and its entry in the alias were left, because this sink did not create it"
+                        "did not delete an index behind the alias, because this sink did not create it"
                     }
                 };
                 let fields = [("index", foreign.as_str()), ("alias", alias.as_str())];

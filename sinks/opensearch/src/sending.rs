@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Backoff, Parts, Place, Unsent, Window};
+use mz_sink_guest::convergent::{Backoff, Parts, Place, RejectedRow, Rejections, Unsent, Window};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
 use crate::answer::{Outcome, Stop, outcomes};
@@ -62,6 +62,8 @@ pub(crate) struct Sending<'a, H: Http> {
     /// One for each view; `None` when the batch must not have rows for it.
     places: &'a [Option<Place>],
     refused_rows: RefusedRows,
+    /// One for each view.
+    rejections: Vec<Rejections>,
     /// The largest request with several rows. It becomes less when the server refuses one.
     max_bytes: usize,
     /// The largest request with one row.
@@ -87,6 +89,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             tables,
             places,
             refused_rows: config.refused_rows,
+            rejections: tables
+                .iter()
+                .map(|table| Rejections::new(&table.view))
+                .collect(),
             max_bytes: config.max_request_bytes as usize,
             max_row_bytes: config.max_request_bytes as usize,
             // JSON is at most about twice as large as columns.
@@ -118,6 +124,9 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             self.settle(oldest, batch)?;
             self.send_queue(batch)?;
         }
+        for rejections in &mut self.rejections {
+            rejections.flush(batch)?;
+        }
         Ok(self.views)
     }
 
@@ -126,7 +135,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let table = self.tables.get(chunk.view());
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
         let table = table.ok_or_else(|| {
-            Error::permanent("malformed-chunk", "a chunk has other columns than its view")
+            Error::permanent(
+                "malformed-chunk",
+                "the columns of a chunk do not match its view",
+            )
         })?;
         let mut rows = Vec::with_capacity(chunk.len());
         let key = table.key.iter().map(|column| &chunk.columns()[*column]);
@@ -169,10 +181,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 // The server's own limit is not known exactly, so a single row is always tried.
                 if bytes > self.max_row_bytes {
                     let why = format!(
-                        "the row makes a request of {bytes} bytes, and `max_request_bytes` is {}",
+                        "the row needs a request of {bytes} bytes, but `max_request_bytes` is {}",
                         self.max_row_bytes
                     );
-                    self.refuse(work, row, ("row-too-large", &why), batch)?;
+                    self.refuse(work, row, ("row-too-large", &why), None, batch)?;
                     continue;
                 }
             }
@@ -215,8 +227,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 return Ok(());
             }
             Err(Trouble::Refused(Refusal { status: 413, .. })) => {
-                let why = format!("the server does not accept a request of {bytes} bytes");
-                return self.refuse(&work, work.rows[0], ("row-too-large", &why), batch);
+                let why = format!("the server rejected a request of {bytes} bytes as too large");
+                return self.refuse(&work, work.rows[0], ("row-too-large", &why), None, batch);
             }
             Err(Trouble::NotProcessed(failure))
                 if failure.code == "rate-limited"
@@ -232,6 +244,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         };
         let outcomes = match outcomes(&response, work.rows.len(), &self.tables[view]) {
             Ok(None) => {
+                self.rejections[view].accepted();
                 self.window.succeeded();
                 return Ok(());
             }
@@ -245,12 +258,23 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let (mut left, mut last) = (Vec::new(), None);
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
-                Outcome::Done => {}
+                Outcome::Done => self.rejections[view].accepted(),
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
                 }
-                Outcome::Refused(why) => self.refuse(&work, row, ("refused", &why), batch)?,
+                Outcome::Refused {
+                    message,
+                    server_message,
+                } => {
+                    self.refuse(
+                        &work,
+                        row,
+                        ("refused", &message),
+                        Some(server_message),
+                        batch,
+                    )?;
+                }
             }
         }
         match last {
@@ -291,16 +315,29 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         &mut self,
         work: &Work,
         row: u32,
-        (category, message): (&str, &str),
+        (category, message): (&'static str, &str),
+        server_message: Option<String>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
         if work.kind == Kind::Hide || self.refused_rows == RefusedRows::Stop {
-            let message = format!("a row was refused: {message}");
+            let message = format!("a row was rejected: {message}");
             return Err(Error::permanent("row-refused", message).into());
         }
         let position = work.chunk.position(row as usize);
-        batch.reject(position, category, message)?;
-        let place = self.places.get(work.chunk.view()).and_then(Option::as_ref);
+        let view = work.chunk.view();
+        let place = self.places.get(view).and_then(Option::as_ref);
+        match server_message.zip(place) {
+            Some((server_message, place)) => {
+                let row = RejectedRow {
+                    position,
+                    category,
+                    message: message.into(),
+                    server_message,
+                };
+                self.rejections[view].add(row, place, batch)?;
+            }
+            None => batch.reject(position, category, message)?,
+        }
         if place.is_some_and(|place| !place.is_new) {
             self.queue.push_back(Work {
                 chunk: work.chunk.clone(),

@@ -1,9 +1,7 @@
 //! The sink itself. It calls the other modules in the right order.
 
-use std::collections::BTreeMap;
-
 use mz_sink_guest::convergent::{
-    self, Backoff, Commit, Control, Names, Place, Stored, Target, Unsent,
+    self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
@@ -48,8 +46,7 @@ pub struct OpenSearch<H> {
     complete: Vec<Option<String>>,
     /// What the last write was for.
     purpose: Purpose,
-    /// Indices of this sink, and the checkpoint that was stored when maintenance saw each first.
-    pub(crate) seen: BTreeMap<String, String>,
+    pub(crate) cleanup: CleanupState,
 }
 
 /// What a write is for.
@@ -107,7 +104,7 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
             obstacles: Obstacles::default(),
             complete: vec![None; views.len()],
             purpose: Purpose::Nothing,
-            seen: BTreeMap::new(),
+            cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             control: Control::new(views.len()),
             document: Document::new(control, &sink_id, views.clone(), &config),
             shown: vec![None; views.len()],
@@ -177,21 +174,14 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     ) -> Result<bool, Error> {
         let awaits_snapshot = self.purpose == Purpose::Checkpoint
             && (self.obstacles.unusable.is_some() || self.document.awaits_snapshot());
-        let mut backoff = Backoff::default();
-        let mut is_unknown = false;
-        loop {
-            let result = self
-                .document
-                .replace(&self.client, next, commit, awaits_snapshot);
-            is_unknown |= matches!(result, Err(Error::Unknown(_)));
-            match result {
-                Err(Error::Retryable(failure) | Error::Unknown(failure))
-                    if self.is_long_snapshot && backoff.wait(self.client.host(), &failure) => {}
-                Err(Error::Retryable(failure)) if is_unknown => {
-                    return Err(Error::Unknown(failure));
-                }
-                result => return result,
-            }
+        let mut replace = || {
+            self.document
+                .replace(&self.client, next, commit, awaits_snapshot)
+        };
+        if self.is_long_snapshot {
+            convergent::retry_commit(self.client.host(), replace)
+        } else {
+            replace()
         }
     }
 
@@ -239,7 +229,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     /// A late write cannot create the index again, because it requires the alias for rows.
     fn discard(&mut self, name: &str) {
         if let Err(trouble) = self.client.delete_index(name) {
-            let what = "an index of a failed snapshot is left until maintenance deletes it";
+            let what = "failed to delete the index of a failed snapshot; maintenance will retry";
             let error = trouble.of_idempotent().to_string();
             let fields = [("index", name), ("why", &*error)];
             self.client.host().log(Level::Info, what, &fields);
@@ -284,7 +274,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         match self.client.update_aliases(&[add_rows_alias(index)]) {
             Ok(()) => Error::retryable(
                 "alias-restored",
-                format!("somebody had removed the alias for rows of index `{index}`"),
+                format!("restored the write alias of index `{index}`, which had been removed"),
             ),
             Err(Trouble::Refused(refusal)) if refusal.is_missing() => self.lost(view, index),
             Err(trouble) => trouble.of_idempotent(),
@@ -295,8 +285,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         Error::permanent(
             "no-incarnation",
             format!(
-                "the checkpoint names no index for view `{}`, which was loaded before: somebody \
-                 changed the control document by hand. Put the index back, or {START_AGAIN}",
+                "the checkpoint names no index for view `{}`, which was loaded before: the \
+                 control document was edited manually. Restore the index name, or {START_AGAIN}",
                 self.tables[view].view,
             ),
         )
@@ -314,14 +304,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Makes a batch visible. It tries more than once, because a failure means that the whole batch is
     /// written again, which can be a large snapshot.
     fn refresh(&self, index: &str) -> Result<(), Error> {
-        let mut backoff = Backoff::default();
-        loop {
-            match self.client.refresh(index) {
-                Err(Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure))
-                    if backoff.wait(self.client.host(), &failure) => {}
-                refreshed => return refreshed.map_err(Trouble::of_idempotent),
-            }
-        }
+        let refresh = || self.client.refresh(index);
+        convergent::retry(self.client.host(), Trouble::transient, refresh)
+            .map_err(Trouble::of_idempotent)
     }
 
     /// The error for an index that was deleted.
@@ -329,8 +314,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Error::permanent(
             "no-index",
             format!(
-                "index `{index}`, which the checkpoint names for view `{}`, does not exist: somebody \
-                 deleted it. A worker cannot rebuild it from the checkpoint: {START_AGAIN}",
+                "index `{index}`, which the checkpoint names for view `{}`, was deleted. A worker \
+                 cannot rebuild it from the checkpoint: {START_AGAIN}",
                 self.tables[view].view,
             ),
         )

@@ -165,7 +165,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         deleted.map_err(Trouble::of_idempotent)?;
         let count = lines.len().to_string();
         let fields = [("view", table.view.as_str()), ("documents", &count)];
-        let what = "deleted documents that something else has written";
+        let what = "deleted documents that this sink did not write";
         self.client.host().log(Level::Warn, what, &fields);
         Ok(())
     }

@@ -8,10 +8,13 @@
 //! | `active` | the view's namespace; `active-<view>` for each of several views |
 //! | `retired` | namespaces that were active once, oldest first |
 //! | `retired_at` | when each of them was retired, in milliseconds since 1970 |
+//! | `loading` | namespaces of snapshots that were started; only if the API key cannot list namespaces |
 //! | `written_at` | milliseconds since 1970 |
 //!
 //! Every change is a patch that is conditional on the digest, and a patch never creates a document.
 //! So nobody can bring a deleted document back, and no change can be based on an old state.
+
+use std::cell::RefCell;
 
 use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey, digest};
 use mz_sink_guest::{Error, Failure, Http};
@@ -31,6 +34,8 @@ pub(crate) struct ControlDocument {
     namespace: String,
     id: String,
     pub(crate) pointers: Pointers,
+    /// The attribute `loading`, as last read or written.
+    loading: RefCell<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -47,6 +52,8 @@ struct Document {
     retired: Vec<String>,
     #[serde(default)]
     retired_at: Vec<u64>,
+    #[serde(default)]
+    loading: Vec<String>,
     /// These include the active namespaces.
     #[serde(flatten)]
     others: Map<String, Value>,
@@ -58,6 +65,7 @@ impl ControlDocument {
             namespace,
             id: TextKey::bounded(sink_id, ids::MAX_LEN),
             pointers,
+            loading: RefCell::default(),
         }
     }
 
@@ -76,8 +84,8 @@ impl ControlDocument {
         Error::permanent(
             "no-namespace",
             format!(
-                "namespace `{namespace}`, which the checkpoint names for view `{view}`, does not \
-                 exist: somebody deleted it. A worker cannot rebuild it from the checkpoint: {}",
+                "namespace `{namespace}`, which the checkpoint names for view `{view}`, was deleted. \
+                 A worker cannot rebuild it from the checkpoint: {}",
                 self.start_again()
             ),
         )
@@ -89,7 +97,7 @@ impl ControlDocument {
             "no-incarnation",
             format!(
                 "the checkpoint names no namespace for view `{view}`, which was loaded before: \
-                 somebody changed document `{}` by hand. Put the namespace back, or {}",
+                 document `{}` was edited manually. Restore the namespace name, or {}",
                 self.id,
                 self.start_again()
             ),
@@ -101,7 +109,7 @@ impl ControlDocument {
         Error::permanent(
             "schema-conflict",
             format!(
-                "the checkpoint cannot be kept in namespace `{}`: {}. If something else uses that \
+                "cannot store the checkpoint in namespace `{}`: {}. If something else uses that \
                  namespace, set `control_namespace` to another name",
                 self.namespace, failure.message
             ),
@@ -124,6 +132,7 @@ impl ControlDocument {
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
         self.pointers.set_stored(Patch::new());
+        self.loading.take();
         let document = page.rows.into_iter().next();
         document
             .map(|document| self.understand(document))
@@ -152,6 +161,7 @@ impl ControlDocument {
             .map_err(|attribute| {
                 self.damaged(&format!("has an invalid namespace name in `{attribute}`"))
             })?;
+        self.loading.replace(document.loading);
         let times = document.retired_at.into_iter().chain(std::iter::repeat(0));
         let retired = document.retired.into_iter().zip(times);
         Ok(Stored {
@@ -207,7 +217,36 @@ impl ControlDocument {
             Err(Trouble::NotProcessed(failure)) => Err(Error::Retryable(failure)),
             Err(Trouble::MaybeProcessed(failure)) => Err(Error::Unknown(failure)),
             Err(Trouble::BadRequest(failure)) => Err(self.unfit(&failure)),
-            Err(Trouble::Refused(failure)) => Err(Error::Permanent(failure)),
+            Err(trouble) => Err(trouble.of_idempotent()),
+        }
+    }
+
+    /// The namespaces of snapshots that were started. Some may be active, retired or deleted by now.
+    pub(crate) fn loading(&self) -> Vec<String> {
+        self.loading.borrow().clone()
+    }
+
+    /// Replaces [`Self::loading`], if the document has the text `expected`.
+    pub(crate) fn set_loading<H: Http>(
+        &self,
+        client: &Client<H>,
+        expected: &str,
+        names: Vec<String>,
+    ) -> Result<bool, Error> {
+        let request = json!({
+            "create_namespace": false,
+            "patch_rows": [{ "id": self.id, "loading": names }],
+            "patch_condition": ["digest", "Eq", digest(expected)],
+            "schema": { "loading": { "type": "[]string", "filterable": false } },
+        });
+        match client.write(&self.namespace, request.to_string().into_bytes()) {
+            Ok(written) if written.rows_patched() == 1 => {
+                self.loading.replace(names);
+                Ok(true)
+            }
+            Ok(_) | Err(Trouble::NoNamespace(_)) => Ok(false),
+            Err(Trouble::BadRequest(failure)) => Err(self.unfit(&failure)),
+            Err(trouble) => Err(trouble.of_idempotent()),
         }
     }
 

@@ -1,14 +1,15 @@
 //! Requests to turbopuffer, and what the responses mean. Only this module looks at statuses and at
 //! the texts of responses.
 
-use mz_sink_guest::convergent::Backoff;
+use mz_sink_guest::convergent::retry;
 use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::config::Config;
+use crate::namespace_settings::Pinning;
 use crate::schema::Table;
 
 /// The maximum number of characters of the server's own text in a message.
@@ -29,11 +30,54 @@ pub(crate) enum Trouble {
     /// Rejected because of its content: for example, an attribute has another type than in the
     /// namespace.
     BadRequest(Failure),
+    /// A write of rows was rejected because of its content or size. Some of its rows may be acceptable.
+    RowsRejected(Failure, Rejection),
     /// turbopuffer says that the namespace does not exist.
     NoNamespace(Failure),
 }
 
+/// The response of a server that rejected row values.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    pub(crate) status: u16,
+    /// It may quote row values, so it belongs only in a dead letter.
+    pub(crate) server_message: String,
+}
+
+impl Rejection {
+    pub(crate) fn of(response: &Response) -> Self {
+        Self {
+            status: response.status,
+            server_message: server_message(response).0,
+        }
+    }
+
+    /// The server's message for an error. Use it only if the request had no row values.
+    pub(crate) fn quoted(&self) -> String {
+        shortened(&self.server_message)
+    }
+}
+
+impl std::fmt::Debug for Rejection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "status {}", self.status)
+    }
+}
+
 impl Trouble {
+    /// The failure, if a retry may succeed.
+    pub(crate) fn transient(&self) -> Option<&Failure> {
+        match self {
+            Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => Some(failure),
+            _ => None,
+        }
+    }
+
+    /// Whether the API key lacks the permission for the request.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        matches!(self, Trouble::Refused(failure) if matches!(&*failure.code, "forbidden" | "unauthorized"))
+    }
+
     /// For requests that can be sent again without harm, and whose namespace must exist.
     pub(crate) fn of_idempotent(self) -> Error {
         match self {
@@ -42,6 +86,7 @@ impl Trouble {
             }
             Trouble::Refused(failure)
             | Trouble::BadRequest(failure)
+            | Trouble::RowsRejected(failure, _)
             | Trouble::NoNamespace(failure) => Error::Permanent(failure),
         }
     }
@@ -98,15 +143,17 @@ pub(crate) struct Client<H> {
 pub(crate) struct Writing<E> {
     exchange: E,
     namespace: String,
-    quotable: Quotable,
+    operation: Operation,
 }
 
-/// Whether a message may quote the server's own text. That text may quote what the server rejects,
-/// and messages must not contain row values.
+/// What a request does. This determines the permission that it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Quotable {
-    Yes,
-    HoldsRows,
+enum Operation {
+    Read,
+    List,
+    Write,
+    /// The server's message may quote row values, so errors must not include it.
+    WriteRows,
 }
 
 impl<H: Http> Client<H> {
@@ -129,21 +176,21 @@ impl<H: Http> Client<H> {
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<Writing<H::Exchange>, Trouble> {
-        self.start_write(namespace, body, Quotable::HoldsRows)
+        self.start_write(namespace, body, Operation::WriteRows)
     }
 
     fn start_write(
         &self,
         namespace: &str,
         body: Vec<u8>,
-        quotable: Quotable,
+        operation: Operation,
     ) -> Result<Writing<H::Exchange>, Trouble> {
         let request = self.post(&format!("/v2/namespaces/{namespace}"), body);
         match self.host.start(request) {
             Ok(exchange) => Ok(Writing {
                 exchange,
                 namespace: namespace.to_owned(),
-                quotable,
+                operation,
             }),
             Err(error) => Err(unanswered(namespace, error)),
         }
@@ -151,20 +198,45 @@ impl<H: Http> Client<H> {
 
     /// Writes something other than rows and waits for the answer.
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        self.start_write(namespace, body, Quotable::Yes)?.wait()
+        self.start_write(namespace, body, Operation::Write)?.wait()
     }
 
-    /// Declares a schema and waits for the response. Without `create`, the namespace must exist.
-    pub(crate) fn declare(
-        &self,
-        namespace: &str,
-        create: bool,
-        table: &Table,
-    ) -> Result<Written, Trouble> {
-        let mut body = format!(r#"{{"create_namespace":{create},"#).into_bytes();
+    /// Declares the schema of a namespace that must exist.
+    pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
+        let mut body = br#"{"create_namespace":false,"#.to_vec();
         table.push_schema(&mut body);
         body.push(b'}');
         self.write(namespace, body)
+    }
+
+    /// Creates a namespace, with the settings that only its first write can have.
+    pub(crate) fn create(
+        &self,
+        namespace: &str,
+        table: &Table,
+        config: &Config,
+    ) -> Result<Written, Trouble> {
+        let mut body = String::from(r#"{"create_namespace":true,"#);
+        if let Some(encryption) = &config.encryption {
+            body += &format!(r#""encryption":{},"#, json!(encryption));
+        }
+        if let Some(sharding) = &config.sharding {
+            body += &format!(r#""sharding":{},"#, json!(sharding));
+        }
+        let mut body = body.into_bytes();
+        table.push_schema(&mut body);
+        body.push(b'}');
+        self.write(namespace, body)
+    }
+
+    /// Pins or unpins a namespace.
+    pub(crate) fn pin(&self, namespace: &str, pinning: Pinning) -> Result<(), Trouble> {
+        let body = json!({ "pinning": pinning }).to_string().into_bytes();
+        let request = Request {
+            method: "PATCH".into(),
+            ..self.post(&format!("/v1/namespaces/{namespace}/metadata"), body)
+        };
+        answered::<IgnoredAny>(namespace, self.host.send(request), Operation::Write).map(drop)
     }
 
     /// Queries a namespace.
@@ -175,7 +247,7 @@ impl<H: Http> Client<H> {
     ) -> Result<T, Trouble> {
         let request = self.post(&format!("/v2/namespaces/{namespace}/query"), body);
         let response = self.host.start(request).and_then(Exchange::wait);
-        answered(namespace, response, Quotable::Yes)
+        answered(namespace, response, Operation::Read)
     }
 
     /// Whether a namespace exists.
@@ -194,7 +266,7 @@ impl<H: Http> Client<H> {
             method: "GET".into(),
             ..self.post(&format!("/v2/namespaces/{namespace}/metadata"), Vec::new())
         };
-        answered(namespace, self.host.send(request), Quotable::Yes)
+        answered(namespace, self.host.send(request), Operation::Read)
     }
 
     /// Deletes a namespace. Returns false when there is none.
@@ -204,7 +276,7 @@ impl<H: Http> Client<H> {
             ..self.post(&format!("/v2/namespaces/{namespace}"), Vec::new())
         };
         let response = self.host.start(request).and_then(Exchange::wait);
-        match answered::<IgnoredAny>(namespace, response, Quotable::Yes) {
+        match answered::<IgnoredAny>(namespace, response, Operation::Write) {
             Ok(_) => Ok(true),
             Err(Trouble::NoNamespace(_)) => Ok(false),
             Err(trouble) => Err(trouble),
@@ -228,7 +300,7 @@ impl<H: Http> Client<H> {
             ..self.post(&path, Vec::new())
         };
         let response = self.host.start(request).and_then(Exchange::wait);
-        let listing: Listing = answered(prefix, response, Quotable::Yes)?;
+        let listing: Listing = answered(prefix, response, Operation::List)?;
         let names = listing.namespaces.into_iter().map(|n| n.id).collect();
         Ok((names, listing.next_cursor))
     }
@@ -251,31 +323,23 @@ impl<H: Clock + Log> Client<H> {
     /// Repeats an idempotent request, with backoff, while it fails temporarily.
     pub(crate) fn retrying<T>(
         &self,
-        mut request: impl FnMut() -> Result<T, Trouble>,
+        request: impl FnMut() -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        let mut backoff = Backoff::default();
-        loop {
-            match request() {
-                // Waiting does not help against a size limit of the host.
-                Err(Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure))
-                    if failure.code != "http-limit" && backoff.wait(&self.host, &failure) => {}
-                result => return result,
-            }
-        }
+        retry(&self.host, Trouble::transient, request)
     }
 }
 
 impl<E: Exchange> Writing<E> {
     /// Waits for the response.
     pub(crate) fn wait(self) -> Result<Written, Trouble> {
-        let written: Written = answered(&self.namespace, self.exchange.wait(), self.quotable)?;
+        let written: Written = answered(&self.namespace, self.exchange.wait(), self.operation)?;
         if written.status == "OK" {
             Ok(written)
         } else {
             Err(Trouble::MaybeProcessed(Failure::new(
                 "unexpected-answer",
                 format!(
-                    "turbopuffer answered a write to `{}` with a status other than OK",
+                    "turbopuffer returned a status other than OK for a write to `{}`",
                     self.namespace
                 ),
             )))
@@ -297,10 +361,10 @@ fn unanswered(namespace: &str, error: HttpError) -> Trouble {
             Trouble::NotProcessed(failure("not-sent", "could not be sent", text))
         }
         HttpError::MaybeSent(text) => {
-            Trouble::MaybeProcessed(failure("no-answer", "was not answered", text))
+            Trouble::MaybeProcessed(failure("no-answer", "got no response", text))
         }
         HttpError::Limit(text) => {
-            Trouble::NotProcessed(failure("http-limit", "exceeded a limit of the host", text))
+            Trouble::NotProcessed(failure("http-limit", "exceeded a host limit", text))
         }
         HttpError::Invalid(text) => {
             Trouble::Refused(failure("invalid-request", "is not valid HTTP", text))
@@ -311,7 +375,7 @@ fn unanswered(namespace: &str, error: HttpError) -> Trouble {
 fn answered<T: DeserializeOwned>(
     namespace: &str,
     response: Result<Response, HttpError>,
-    quotable: Quotable,
+    operation: Operation,
 ) -> Result<T, Trouble> {
     let response = response.map_err(|error| unanswered(namespace, error))?;
     if response.status == 200 {
@@ -319,24 +383,30 @@ fn answered<T: DeserializeOwned>(
             Trouble::MaybeProcessed(Failure::new(
                 "unexpected-answer",
                 format!(
-                    "namespace `{namespace}`: the answer is not what turbopuffer sends. \
+                    "namespace `{namespace}`: the response is not in turbopuffer's format. \
                      Check `base_url`"
                 ),
             ))
         });
     }
-    let refusal: Option<ServerError> = serde_json::from_slice(&response.body).ok();
-    let genuine = refusal.is_some();
-    let text = match (quotable, refusal) {
-        (Quotable::HoldsRows, _) => {
-            "its message is not shown, because it may contain row values".into()
-        }
-        (Quotable::Yes, Some(refusal)) => refusal.error,
-        (Quotable::Yes, None) => String::from_utf8_lossy(&response.body).into_owned(),
+    let (text, genuine) = server_message(&response);
+    let text = if operation == Operation::WriteRows {
+        "the response is not shown, because it may contain row values."
+    } else {
+        &text
     };
     let (code, hint) = match response.status {
-        401 => ("unauthorized", " Check the secret with the API key."),
-        403 => ("forbidden", " The API key does not have this permission."),
+        401 => ("unauthorized", " Check the secret that holds the API key."),
+        403 => (
+            "forbidden",
+            match operation {
+                Operation::Read => " The API key needs the read permission.",
+                Operation::List => " The API key needs the list permission.",
+                Operation::Write | Operation::WriteRows => {
+                    " The API key needs the write permission."
+                }
+            },
+        ),
         404 if genuine => ("no-namespace", ""),
         404 => ("not-found", " Check `base_url`."),
         413 => ("request-too-large", " Lower `max_request_bytes`."),
@@ -351,13 +421,16 @@ fn answered<T: DeserializeOwned>(
     let failure = Failure::new(
         code,
         format!(
-            "turbopuffer answered {} for namespace `{namespace}`: {}{hint}",
+            "turbopuffer returned {} for namespace `{namespace}`: {}{hint}",
             response.status,
-            shortened(&text)
+            shortened(text)
         ),
     )
     .retry_after_ms(response.retry_after_ms());
     Err(match response.status {
+        400 | 413 | 422 if operation == Operation::WriteRows => {
+            Trouble::RowsRejected(failure, Rejection::of(&response))
+        }
         400 => Trouble::BadRequest(failure),
         404 if genuine => Trouble::NoNamespace(failure),
         // A conflict with other work in the namespace, and too many requests.
@@ -367,6 +440,14 @@ fn answered<T: DeserializeOwned>(
         200..=299 | 408 | 500.. => Trouble::MaybeProcessed(failure),
         _ => Trouble::Refused(failure),
     })
+}
+
+/// Returns the message of an error response, and whether the response has turbopuffer's format.
+fn server_message(response: &Response) -> (String, bool) {
+    match serde_json::from_slice(&response.body) {
+        Ok(ServerError { error }) => (error, true),
+        Err(_) => (String::from_utf8_lossy(&response.body).into_owned(), false),
+    }
 }
 
 #[derive(Deserialize)]

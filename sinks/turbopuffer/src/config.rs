@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::Error;
-use mz_sink_guest::convergent::{retired_grace, tombstone_grace};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::namespace_settings::{Encryption, Pinning, Sharding};
 use crate::types::AttributeType;
 
 /// The `endpoint` of a transform that turbopuffer computes itself.
@@ -16,6 +16,8 @@ pub(crate) const NATIVE_ENDPOINT: &str = "turbopuffer";
 const STORED_SETTINGS: &[&str] = &[
     "id_type",
     "distance_metric",
+    "encryption",
+    "sharding",
     "types/{column}",
     "rename/{column}",
     "vectors/{column}",
@@ -35,9 +37,9 @@ const STORED_SETTINGS: &[&str] = &[
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
-    /// Region, such as `aws-us-east-1`. Gives the base URL unless that is set.
+    /// Region, such as `aws-us-east-1`. Set either this or `base_url`.
     pub region: Option<String>,
-    /// Where the API is, such as `https://aws-us-east-1.turbopuffer.com`.
+    /// The URL of the API, such as `https://aws-us-east-1.turbopuffer.com`.
     pub base_url: Option<String>,
     /// The name that namespaces are derived from: letters, digits, `-`, `_`, `.`.
     pub namespace: String,
@@ -59,7 +61,7 @@ pub struct Config {
     #[serde(default = "default_requests_in_flight")]
     #[schemars(range(min = 1, max = 64))]
     pub requests_in_flight: u32,
-    /// Time limit of one request, in milliseconds.
+    /// The timeout of each request, in milliseconds.
     #[serde(default = "default_timeout_ms")]
     #[schemars(range(min = 1))]
     pub timeout_ms: u32,
@@ -67,11 +69,11 @@ pub struct Config {
     /// Readers may still use it during this time.
     #[serde(default = "default_retired_grace")]
     pub retired_grace: String,
-    /// How long the document of a deleted row is kept, such as `48h`; forever when absent. This
+    /// How long the tombstone of a deleted row is kept, such as `48h`; forever when absent. This
     /// must be longer than the longest pause of a worker: an older write could bring a deleted row
     /// back.
     pub tombstone_grace: Option<String>,
-    /// What a signed integer key becomes.
+    /// The type of document id for a signed integer key.
     #[serde(default)]
     pub id_type: IdType,
     /// Text and JSON columns that can be filtered on. A row with a value of more than 4 KiB in such
@@ -96,6 +98,13 @@ pub struct Config {
     /// Vectors that an embeddings service computes from columns.
     #[serde(default)]
     pub transforms: Vec<Transform>,
+    /// A customer-managed key for the namespaces of views. Changing it requires a new snapshot.
+    pub encryption: Option<Encryption>,
+    /// The number of shards of each view's namespace. Changing it requires a new snapshot.
+    pub sharding: Option<Sharding>,
+    /// Reserved compute for each view's namespace: `true`, `false` or `{ replicas = 2 }`. When absent,
+    /// the sink does not change pinning.
+    pub pinning: Option<Pinning>,
 }
 
 /// A full-text index.
@@ -104,7 +113,7 @@ pub struct Config {
 pub enum FullText {
     /// `true` for an index with turbopuffer's defaults, `false` for none.
     Switch(bool),
-    /// With options.
+    /// An index with these options.
     Options(FullTextOptions),
 }
 
@@ -112,16 +121,16 @@ pub enum FullText {
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FullTextOptions {
-    /// Such as `english`.
+    /// The language of the text, such as `english`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub language: Option<String>,
-    /// Whether all forms of a word count as the same word.
+    /// Whether words are reduced to their stems.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stemming: Option<bool>,
-    /// Whether very frequent words are ignored.
+    /// Whether stop words are removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remove_stopwords: Option<bool>,
-    /// Whether upper and lower case are different.
+    /// Whether matching is case-sensitive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub case_sensitive: Option<bool>,
     /// Whether accents are ignored.
@@ -142,7 +151,7 @@ pub struct FullTextOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Vector {
-    /// The number of dimensions. A row whose vector has another number is rejected.
+    /// The number of dimensions. A row whose vector has a different size is rejected.
     #[schemars(range(min = 1, max = 10752))]
     pub dimensions: u32,
     /// The precision of the stored numbers.
@@ -193,7 +202,8 @@ pub struct Transform {
     pub element: Element,
     /// Name of the secret with the service's API key; absent when the service needs none.
     pub api_key_secret: Option<String>,
-    /// The maximum number of texts in one request to the service.
+    /// The maximum number of texts in one request to the service. With native embeddings, the maximum
+    /// number of rows in a write, up to 256.
     #[serde(default = "default_batch_texts")]
     #[schemars(range(min = 1, max = 2048))]
     pub batch_texts: u32,
@@ -203,11 +213,11 @@ fn default_batch_texts() -> u32 {
     128
 }
 
-/// What a signed integer key becomes. Ids are unsigned in turbopuffer.
+/// The type of document id for a signed integer key. Ids are unsigned in turbopuffer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum IdType {
-    /// Its decimal text: exact for every value.
+    /// A decimal string, which can represent every value.
     #[default]
     String,
     /// An unsigned integer; a row with a negative key is rejected.
@@ -263,8 +273,9 @@ impl Config {
                 "`control_namespace` is the same as `namespace`: give it another name",
             ));
         }
-        retired_grace(&self.retired_grace)?;
-        tombstone_grace(self.tombstone_grace.as_deref())?;
+        if let Some(encryption) = &self.encryption {
+            encryption.check()?;
+        }
         check_secret("api_key_secret", &self.api_key_secret)?;
         for transform in &self.transforms {
             transform.check()?;

@@ -7,6 +7,7 @@ use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Reque
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::client::Rejection;
 use crate::transform::Transform;
 use crate::vector;
 
@@ -14,15 +15,12 @@ use crate::vector;
 const PROBE_ABOVE: usize = 4;
 
 /// The result for one text.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Embedded {
     /// The vector, as it is written into a request.
     Vector(String),
     /// The service rejects this text, and would do so again.
-    Refused {
-        /// The HTTP status.
-        status: u16,
-    },
+    Refused(Rejection),
 }
 
 /// The service behind one transform.
@@ -106,14 +104,20 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
                 }
                 vectors => vectors?,
             }),
-            status if texts.len() == 1 && !with_dimensions => {
-                embedded.push(Embedded::Refused { status })
+            _ if texts.len() == 1 && !with_dimensions => {
+                if !embedded
+                    .iter()
+                    .any(|result| matches!(result, Embedded::Vector(_)))
+                {
+                    self.probe()?;
+                }
+                embedded.push(Embedded::Refused(Rejection::of(&response)));
             }
             // The parameter may be at fault, and must not turn every row into a dead letter.
             _ if texts.len() == 1 => {
                 let was_sent = self.transform.sends_dimensions.replace(false);
                 self.settle(self.start(texts, false), embedded)?;
-                if let Some(Embedded::Refused { .. }) = embedded.last() {
+                if let Some(Embedded::Refused(_)) = embedded.last() {
                     self.transform.sends_dimensions.set(was_sent);
                 }
             }
@@ -130,11 +134,36 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
         Ok(())
     }
 
-    /// Retries a request until the service accepts or rejects its content.
+    /// Fails if the service also rejects a harmless text, so that no row is blamed for a wrong model.
+    fn probe(&self) -> Result<(), Error> {
+        let response = self.wait(self.start(&["probe".to_owned()], false))?;
+        if response.status == 200 {
+            return Ok(());
+        }
+        Err(Error::permanent(
+            "embeddings-refused",
+            format!(
+                "{} returned {}, even for a test text: {}. Check `endpoint` and `model`",
+                self.transform.endpoint,
+                response.status,
+                Rejection::of(&response).quoted()
+            ),
+        ))
+    }
+
+    /// Retries a request until the service accepts or rejects its content. A second 429 for several texts
+    /// counts as a rejection, because the request alone may exceed the token rate.
     fn wait(&self, mut request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
         let mut backoff = Backoff::default();
+        let mut throttled = 0;
         loop {
-            let error = match request.exchange.and_then(Exchange::wait) {
+            let response = request.exchange.and_then(Exchange::wait);
+            let too_many = response
+                .as_ref()
+                .ok()
+                .filter(|response| response.status == 429)
+                .cloned();
+            let error = match response {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
                     return Ok(response);
                 }
@@ -145,6 +174,10 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
             if !matches!(&error, Error::Retryable(failure) if backoff.wait(self.host, failure)) {
                 return Err(error);
             }
+            throttled += u32::from(too_many.is_some());
+            if let Some(response) = too_many.filter(|_| throttled > 1 && request.texts.len() > 1) {
+                return Ok(response);
+            }
             request = self.start(request.texts, request.with_dimensions);
         }
     }
@@ -153,11 +186,11 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
         let malformed = |what: &str| {
             Error::retryable(
                 "unexpected-embeddings",
-                format!("{} answered {what}", self.transform.endpoint),
+                format!("{} returned {what}", self.transform.endpoint),
             )
         };
         let answer: Answer = serde_json::from_slice(body)
-            .map_err(|_| malformed("something else than embeddings: check `endpoint`"))?;
+            .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
         let mut vectors = vec![None; texts];
         for item in answer.data {
             let dimensions = self.transform.vector.dimensions;
@@ -177,12 +210,12 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
                 Some(place) if item.embedding.iter().all(|n| n.is_finite()) => {
                     *place = Some(Embedded::Vector(vector::encoded(&item.embedding)));
                 }
-                _ => return Err(malformed("with an embedding that was not asked for")),
+                _ => return Err(malformed("an invalid or unexpected embedding")),
             }
         }
         self.transform.is_size_confirmed.set(true);
         let all: Option<Vec<_>> = vectors.into_iter().collect();
-        all.ok_or_else(|| malformed("with fewer embeddings than texts"))
+        all.ok_or_else(|| malformed("fewer embeddings than texts"))
     }
 
     fn request(&self, texts: &[String], with_dimensions: bool) -> Request {
@@ -218,7 +251,7 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
             HttpError::NotSent(text) | HttpError::MaybeSent(text) | HttpError::Limit(text) => {
                 Error::retryable(
                     "no-embeddings",
-                    format!("{endpoint} gave no embeddings: {text}"),
+                    format!("the embeddings request to {endpoint} failed: {text}"),
                 )
             }
         }
@@ -227,7 +260,7 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
     /// The service's own text is left out, because it may quote a row.
     fn failed(&self, status: u16, response: &Response) -> Error {
         let endpoint = &self.transform.endpoint;
-        let message = |hint: &str| format!("{endpoint} answered {status}{hint}");
+        let message = |hint: &str| format!("{endpoint} returned {status}{hint}");
         match status {
             401 | 403 => Error::permanent(
                 "embeddings-unauthorized",

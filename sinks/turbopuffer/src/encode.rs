@@ -46,7 +46,7 @@ const SAME_VECTORS: &str = concat!(
 pub(crate) type Made = HashMap<u32, Vec<Option<String>>>;
 
 /// The body of a write with these rows of a chunk. Rows without vectors in `made` get
-/// placeholders.
+/// placeholders. All rows must have the same [`native_columns`].
 pub(crate) fn body(
     table: &Table,
     chunk: &Chunk,
@@ -70,16 +70,20 @@ pub(crate) fn body(
             push_attribute(table, attribute, chunk, rows, &mut out)?;
         }
     }
+    let native = rows.first().map_or(0, |&row| native_columns(made, row));
     for (index, transform) in table.transforms.iter().enumerate() {
+        // A vector cannot be null: turbopuffer embeds the text if the column is absent.
+        if native & (1 << index) != 0 {
+            continue;
+        }
         open_column(&transform.attribute, &mut out);
         let placeholder = table.placeholder(&transform.attribute);
         separated(rows, &mut out, |row, out| {
             let vector = made.get(&(row as u32)).and_then(|made| made.get(index));
-            match vector {
-                Some(Some(vector)) => push_quoted(vector, out),
-                Some(None) => out.extend_from_slice(b"null"),
-                None => push_quoted(placeholder, out),
-            }
+            push_quoted(
+                vector.and_then(Option::as_deref).unwrap_or(placeholder),
+                out,
+            );
         });
     }
     if !table.transforms.is_empty() {
@@ -87,6 +91,14 @@ pub(crate) fn body(
     }
     close(table, &mut out);
     Ok(out)
+}
+
+/// A bit for each transform whose vector turbopuffer computes for this row.
+pub(crate) fn native_columns(made: &Made, row: u32) -> u32 {
+    let vectors = made.get(&row).into_iter().flatten().enumerate();
+    vectors
+        .map(|(index, vector)| u32::from(vector.is_none()) << index)
+        .sum()
 }
 
 /// The body of a write that keeps the vectors of documents whose source columns have not changed.
@@ -118,7 +130,7 @@ pub(crate) fn id(table: &Table, chunk: &Chunk, row: usize) -> Result<serde_json:
     id.ok_or_else(|| mismatch(table))
 }
 
-fn open_column(name: &str, out: &mut Vec<u8>) {
+pub(crate) fn open_column(name: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(b"],");
     push_text(name.as_bytes(), out);
     out.extend_from_slice(b":[");
@@ -263,7 +275,7 @@ fn open(
     Ok(())
 }
 
-fn close(table: &Table, out: &mut Vec<u8>) {
+pub(crate) fn close(table: &Table, out: &mut Vec<u8>) {
     out.extend_from_slice(b"]}");
     out.extend_from_slice(NEWER_WINS.as_bytes());
     close_schema(table, out);

@@ -26,15 +26,19 @@
 mod checkpoint;
 mod client;
 mod config;
+mod diagnose;
 mod embeddings;
 mod encode;
 mod ids;
 mod incarnation;
+mod inventory;
 mod maintenance;
+mod namespace_settings;
 mod pointers;
 mod read_back;
 mod requests;
 mod retire;
+mod row_limit;
 mod schema;
 mod screen;
 mod setting;
@@ -47,11 +51,13 @@ mod vector;
 pub use config::{
     Config, DistanceMetric, Element, FullText, FullTextOptions, IdType, Transform, Vector,
 };
+pub use namespace_settings::{Encryption, Pinning, Sharding};
 pub use sink::Turbopuffer;
 pub use types::AttributeType;
 
 mz_sink_guest::export!(
     Turbopuffer<mz_sink_guest::Imports>,
+    Diagnose,
     Maintain,
     ReadBack,
     Retire

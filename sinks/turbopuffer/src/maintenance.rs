@@ -1,77 +1,78 @@
-//! Maintenance: deletes namespaces that nobody reads any more, and old tombstones.
-//!
-//! A worker that was fenced and does not know it yet may run this code. So each step must be harmless
-//! then: see [`Names::unread`](mz_sink_guest::convergent::Names::unread) for namespaces. A tombstone is
-//! deleted only when it is older than both the committed frontier and `tombstone_grace`.
-//!
-//! If a late write creates a namespace again, a later call deletes it again: the listing has every
-//! namespace of this sink.
+//! Maintenance: the requests of [`convergent::clean_up`], and pinning.
 
-use mz_sink_guest::convergent::{Incarnations, retired_grace, tombstone_grace};
+use mz_sink_guest::convergent::{self, Cleanup, CleanupState, Names, Unread};
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Maintain};
 use serde_json::json;
 
 use crate::client::Trouble;
 use crate::sink::Turbopuffer;
 
-/// The maximum number of namespaces deleted in one call, and of requests to delete tombstones.
-const MAX_DELETED: usize = 50;
+/// The maximum number of requests to delete tombstones in one call.
 const MAX_SWEEPS: usize = 20;
 
 impl<H: Http + Clock + Log> Maintain for Turbopuffer<H> {
     fn maintain(&mut self, committed: u64) -> Result<(), Error> {
-        // Another worker may have changed the document since this worker last read it.
-        let stored = self.document.read(&self.client)?;
-        let is_known = stored.as_ref() == self.control.stored();
-        self.control.set(stored);
-        if !is_known {
+        if !convergent::is_current(self)? {
             return Ok(());
         }
-        let incarnations = self.control.incarnations();
-        self.remove_unread(&incarnations)?;
-        for active in incarnations.active.iter().flatten() {
-            self.sweep(active, committed)?;
+        // This applies a changed setting, and repeats an attempt that failed.
+        for namespace in self.control.incarnations().active.iter().flatten() {
+            self.apply_pinning(namespace);
         }
-        Ok(())
+        convergent::clean_up(self, self.epoch, committed)
     }
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
-    /// Deletes retired incarnations after `retired_grace`, and those of attempts that failed.
-    fn remove_unread(&self, incarnations: &Incarnations) -> Result<(), Error> {
-        let now_ms = self.client.host().now_ms();
-        let grace = retired_grace(&self.config.retired_grace)?;
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let mut left = MAX_DELETED;
-        for names in &self.all_names() {
-            for name in self.own_namespaces(names)? {
-                let unread = names.unread(&name, incarnations, self.epoch, now_ms, grace_ms);
-                let Some(unread) = unread else {
-                    continue;
-                };
-                if left == 0 {
-                    return Ok(());
-                }
-                left -= 1;
-                if self.client.delete(&name).map_err(Trouble::of_idempotent)? {
-                    self.client.host().log(
-                        Level::Info,
-                        "deleted a namespace",
-                        &[("namespace", &name), ("why", unread.why())],
-                    );
-                }
-            }
+    /// Applies `pinning` to a namespace, once. Readers can search it without, so a failure is a warning.
+    pub(crate) fn apply_pinning(&mut self, namespace: &str) {
+        let Some(pinning) = self
+            .config
+            .pinning
+            .filter(|_| !self.pinned.contains(namespace))
+        else {
+            return;
+        };
+        match self.client.pin(namespace, pinning) {
+            Ok(()) => drop(self.pinned.insert(namespace.to_owned())),
+            Err(trouble) => self.client.host().log(
+                Level::Warn,
+                "failed to apply `pinning`; maintenance will retry",
+                &[
+                    ("namespace", namespace),
+                    ("error", &trouble.of_idempotent().to_string()),
+                ],
+            ),
+        }
+    }
+}
+
+impl<H: Http + Clock + Log> Cleanup for Turbopuffer<H> {
+    fn cleanup_state(&mut self) -> &mut CleanupState {
+        &mut self.cleanup
+    }
+
+    fn all_names(&self) -> Vec<Names> {
+        let mut known = self.control.incarnations();
+        known.active.extend(self.recorded().into_iter().map(Some));
+        Names::with_former(&self.names, &known)
+    }
+
+    fn candidates(&self) -> Result<Vec<String>, Error> {
+        self.all_namespaces()
+    }
+
+    fn delete(&self, name: &str, why: Unread) -> Result<(), Error> {
+        if self.client.delete(name).map_err(Trouble::of_idempotent)? {
+            let fields = [("namespace", name), ("why", why.why())];
+            self.client
+                .host()
+                .log(Level::Info, "deleted a namespace", &fields);
         }
         Ok(())
     }
 
-    /// Deletes tombstones that are older than any late write can be.
-    fn sweep(&self, namespace: &str, committed: u64) -> Result<(), Error> {
-        let Some(grace) = tombstone_grace(self.config.tombstone_grace.as_deref())? else {
-            return Ok(());
-        };
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let before_ms = self.client.host().now_ms().saturating_sub(grace_ms);
+    fn sweep(&self, namespace: &str, committed: u64, before_ms: u64) -> Result<(), Error> {
         // A comparison with null is true, so the second condition on `written_at` is necessary.
         let request = json!({
             "create_namespace": false,
@@ -96,7 +97,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         if removed > 0 {
             self.client.host().log(
                 Level::Info,
-                "removed the documents of rows that were deleted long ago",
+                "deleted expired tombstones",
                 &[("namespace", namespace), ("rows", &removed.to_string())],
             );
         }

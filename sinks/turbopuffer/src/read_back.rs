@@ -45,7 +45,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         let mut filters = vec![json!(["deleted", "Eq", false])];
         if let Some(after) = after {
             let id: Value = serde_json::from_slice(after)
-                .map_err(|_| Error::permanent("no-page", "the start of the page is invalid"))?;
+                .map_err(|_| Error::permanent("no-page", "the page cursor is invalid"))?;
             filters.push(json!(["id", "Gt", id]));
         }
         let names: Value = if table.exact_key.is_some() {

@@ -4,16 +4,20 @@
 //! The batch is netted: it has each key only once. So the order in which requests arrive does not
 //! matter.
 
+mod probe;
+mod recovery;
 mod reuse;
 mod transformed;
 mod writes;
 
+use std::rc::Rc;
+
 use mz_sink_guest::convergent::Unsent;
 use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 
-use crate::encode::Made;
 use crate::screen;
 
+use writes::Input;
 pub(crate) use writes::Writes;
 
 /// The maximum number of rows whose vectors are computed at once, because all of these vectors are
@@ -33,7 +37,10 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
             Error::permanent("malformed-chunk", "a chunk belongs to an unknown view")
         })?;
         let screened = screen::screened(table, &chunk, batch)?;
-        writes.vectors = screened.vectors;
+        let input = Rc::new(Input {
+            chunk,
+            vectors: screened.vectors,
+        });
         // Deletes are small in a chunk but not in a request, where each document must have a
         // vector.
         let fitting = writes.limits.bytes / table.least_bytes();
@@ -45,18 +52,21 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
         };
         for part in screened.accepted.chunks(most_accepted) {
             if table.transforms.is_empty() {
-                writes.send(table, &chunk, part, &Made::new(), batch)?;
+                writes.send(table, &input, part, Rc::default(), batch)?;
             } else {
-                let sources = &vector_sources[chunk.view()];
-                transformed::send(&mut writes, table, &chunk, part, sources, batch)?;
+                let sources = &vector_sources[input.chunk.view()];
+                transformed::send(&mut writes, table, &input, part, sources, batch)?;
                 // An interrupted batch should leave few embeddings unsaved.
-                writes.finish()?;
+                writes.finish(batch)?;
             }
         }
         for part in screened.keyed.chunks(most) {
-            writes.hide(table, &chunk, part)?;
+            writes.hide(table, &input, part, batch)?;
         }
     }
-    writes.finish()?;
+    writes.finish(batch)?;
+    for rejections in &mut writes.rejections {
+        rejections.flush(batch)?;
+    }
     Ok(writes.is_long_snapshot())
 }

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::config::{Config, DistanceMetric, FullText, invalid};
 use crate::ids::{self, IdRule};
+use crate::row_limit::RowLimit;
 use crate::setting::Setting;
 use crate::transform::{self, SOURCE_HASH, Transform};
 use crate::types::{AttributeType, Encoding, encoding, is_lossy, is_number, type_name, usual};
@@ -64,6 +65,7 @@ pub(crate) struct Table {
     /// Vector attributes, each with the value for documents that have no vector.
     pub(crate) placeholders: Vec<(String, String)>,
     pub(crate) transforms: Vec<Transform>,
+    pub(crate) row_limit: RowLimit,
 }
 
 impl Table {
@@ -170,7 +172,10 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             } else {
                 (column, other)
             };
-            let why = format!("the attribute `{name}`, as does column `{}`", other.name);
+            let why = format!(
+                "the attribute `{name}`, which column `{}` also uses",
+                other.name
+            );
             return Err(Setting { view, column }.rename(config, &why));
         }
         if let Some(vector) = vector {
@@ -246,12 +251,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         let made = made.collect::<Result<Map<_, _>, Error>>()?;
         for (name, entry) in made.into_iter().chain(hash) {
             if name != VECTOR {
-                check_name(&name).map_err(|why| invalid(format!("a transform makes {why}")))?;
+                check_name(&name)
+                    .map_err(|why| invalid(format!("a transform would write {why}")))?;
             }
             if schema.insert(name.clone(), entry).is_some() {
                 return Err(invalid(format!(
-                    "a transform makes the attribute `{name}` of `{}`, as something else does: \
-                     give it another name, or rename the column",
+                    "a transform writes the attribute `{name}` of `{}`, which is already in \
+                     use: give it another name, or rename the column",
                     view.name
                 )));
             }
@@ -263,8 +269,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             .find(|a| transform.has_only_source(a.column));
         let entry = source.and_then(|source| schema.get_mut(&source.name));
         let entry = entry.filter(|entry| entry["type"] == "string" && entry.get("embed").is_none());
-        let entry = entry.ok_or_else(|| invalid(format!("turbopuffer embeds one string attribute into one vector: give `{}` a single text column \
-                 of its own in `sources`", transform.attribute)))?;
+        let entry = entry.ok_or_else(|| {
+            invalid(format!(
+                "turbopuffer embeds one string attribute into one vector: give `{}` a single text \
+                 column of its own in `sources`",
+                transform.attribute
+            ))
+        })?;
         entry["embed"] = json!({
             "model": transform.model,
             "attribute": transform.attribute,
@@ -284,7 +295,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     }
     if placeholders.len() > MAX_VECTORS || schema.len() > MAX_ATTRIBUTES {
         return Err(invalid(format!(
-            "view `{}` becomes {} attributes with {} vectors among them, and turbopuffer has at \
+            "view `{}` needs {} attributes, including {} vectors, but turbopuffer allows at \
              most {MAX_ATTRIBUTES} and {MAX_VECTORS}",
             view.name,
             schema.len(),
@@ -294,6 +305,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     Ok(Table {
         distance_metric: (!placeholders.is_empty()).then_some(config.distance_metric),
         placeholders,
+        row_limit: RowLimit::new(&transforms),
         transforms,
         view: view.name.clone(),
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),
@@ -321,12 +333,12 @@ fn check_name(name: &str) -> Result<(), String> {
         ))
     } else if name == VECTOR {
         Err(format!(
-            "the attribute `{name}`, which turbopuffer keeps for vectors"
+            "the attribute `{name}`, which turbopuffer reserves for vectors"
         ))
     } else if name.is_empty() || name.len() > MAX_NAME_LEN || name.starts_with('$') {
         Err(format!(
-            "the attribute `{name}`, and names have 1 to {MAX_NAME_LEN} bytes and do not start \
-             with `$`"
+            "the attribute `{name}`, but names must have 1 to {MAX_NAME_LEN} bytes and must not \
+             start with `$`"
         ))
     } else {
         Ok(())

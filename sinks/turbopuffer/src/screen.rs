@@ -164,7 +164,7 @@ fn screen_attribute(
                         vectors.insert((attribute.column, row), vector::encoded(&numbers));
                         continue;
                     }
-                    Some(Some(_)) => "has another number of dimensions than `vectors` says",
+                    Some(Some(_)) => "does not have the number of dimensions set in `vectors`",
                     Some(None) => "is not a list of finite numbers",
                 };
                 refusals.push(Refusal {

@@ -1,7 +1,9 @@
 //! The sink itself. It calls the other modules in the right order.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::convergent::{
-    self, Backoff, Commit, Control, Names, Place, Stored, Target, Unsent,
+    self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
@@ -12,6 +14,7 @@ use crate::client::{Client, Trouble};
 use crate::config::Config;
 use crate::encode::Stamp;
 use crate::incarnation;
+use crate::inventory::Inventory;
 use crate::pointers::Pointers;
 use crate::requests::{self, Writes};
 use crate::schema::{self, Table};
@@ -25,6 +28,10 @@ pub struct Turbopuffer<H> {
     pub(crate) names: Vec<Names>,
     pub(crate) control: Control,
     pub(crate) document: ControlDocument,
+    pub(crate) inventory: Inventory,
+    pub(crate) cleanup: CleanupState,
+    /// The namespaces to which this instance has applied `pinning`.
+    pub(crate) pinned: BTreeSet<String>,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
     /// Whether the current batch is a snapshot that a failed commit should not restart.
@@ -60,6 +67,9 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             names: names.collect(),
             control: Control::new(views.len()),
             document: ControlDocument::new(control, &sink_id, Pointers::new(&views)),
+            inventory: Inventory::default(),
+            cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
+            pinned: BTreeSet::new(),
             epoch: 0,
             is_long_snapshot: false,
             vector_sources: vec![Vec::new(); views.len()],
@@ -133,19 +143,17 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
         next: &Stored,
         commit: Commit,
     ) -> Result<bool, Error> {
-        let mut backoff = Backoff::default();
-        let mut is_unknown = false;
-        loop {
-            let result = self.document.replace(&self.client, before, next, commit);
-            is_unknown |= matches!(result, Err(Error::Unknown(_)));
-            match result {
-                Err(Error::Retryable(failure) | Error::Unknown(failure))
-                    if self.is_long_snapshot && backoff.wait(self.client.host(), &failure) => {}
-                Err(Error::Retryable(failure)) if is_unknown => {
-                    return Err(Error::Unknown(failure));
-                }
-                result => return result,
+        // Pinning is billed, so it waits until the snapshot is complete.
+        for namespace in next.incarnations.active.iter().flatten() {
+            if before.is_none_or(|before| !before.incarnations.is_active(namespace)) {
+                self.apply_pinning(namespace);
             }
+        }
+        let replace = || self.document.replace(&self.client, before, next, commit);
+        if self.is_long_snapshot {
+            convergent::retry_commit(self.client.host(), replace)
+        } else {
+            replace()
         }
     }
 
@@ -156,8 +164,10 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
 
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
         self.vector_sources[view] = self.prepare_snapshot(view)?;
-        let (table, name) = (&self.tables[view], self.names[view].name(info, next));
-        let written = self.client.declare(&name, true, table);
+        let name = self.names[view].name(info, next);
+        self.record_loading(&name)?;
+        let table = &self.tables[view];
+        let written = self.client.create(&name, table, &self.config);
         written.map_err(Trouble::of_idempotent)?;
         self.client.host().log(
             Level::Info,

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use mz_sink_guest::convergent::abandoned;
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::Value;
 
@@ -26,7 +27,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     pub(crate) fn prepare_snapshot(&self, view: usize) -> Result<Vec<String>, Error> {
         let (names, known) = (&self.names[view], self.control.incarnations());
         let mut others = match self.own_namespaces(names) {
-            // An API key need not have the permission to list.
+            // Cleaning up must not prevent a snapshot.
             Err(Error::Permanent(_)) => Vec::new(),
             listed => listed?,
         };
@@ -39,13 +40,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             others.sort_by_cached_key(|name| Reverse(self.count(name).unwrap_or(u64::MAX)));
             sources.extend(others.drain(..others.len().min(MAX_VECTOR_SOURCES)));
         }
-        others.retain(|name| names.is_abandoned_before(name, &known, self.epoch));
-        // Epochs start again when the checkpoint is deleted, so a stale worker must not rely on its own.
-        if !others.is_empty() && self.document.read(&self.client)?.as_ref() == self.control.stored()
-        {
-            for name in &others {
-                self.delete_abandoned(name);
-            }
+        let read = || self.document.read(&self.client);
+        for name in abandoned(others, names, &self.control, self.epoch, read)? {
+            self.delete_abandoned(&name);
         }
         Ok(sources)
     }
@@ -64,7 +61,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let message = match self.client.delete(namespace) {
             Ok(false) => return,
             Ok(true) => "deleted the namespace of a failed snapshot",
-            Err(_) => "the namespace of a failed snapshot is left for maintenance",
+            Err(_) => "failed to delete the namespace of a failed snapshot; maintenance will retry",
         };
         self.client
             .host()

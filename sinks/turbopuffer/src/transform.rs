@@ -42,8 +42,8 @@ pub(crate) fn of_view(config: &Config, view: &View) -> Result<Vec<Transform>, Er
         }
         if sources.len() < transform.sources.len() {
             return Err(invalid(format!(
-                "the transform that makes `{}` has some of its sources in view `{}` and others \
-                 not: name the columns of one view as `view.column`",
+                "the transform for `{}` has only some of its sources in view \
+                 `{}`: name the columns of one view as `view.column`",
                 transform.attribute, view.name
             )));
         }

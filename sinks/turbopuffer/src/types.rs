@@ -21,7 +21,7 @@ pub enum AttributeType {
     Bool,
     /// 128 bits.
     Uuid,
-    /// Milliseconds: microseconds are cut off. A row outside the years 1 to 9999 is rejected.
+    /// Milliseconds: microseconds are truncated. A row outside the years 1 to 9999 is rejected.
     Datetime,
 }
 

@@ -53,10 +53,13 @@ fn settings_that_cannot_work_are_told_with_the_fix() {
         ),
         (
             json!({ "rename": { "v": "_id" } }),
-            "names can be those of the server",
+            "reserved for the server's metadata fields",
         ),
-        (json!({ "rename": { "v": "k" } }), "as another column does"),
-        (json!({ "rename": { "v": "a.b" } }), "names have no dots"),
+        (
+            json!({ "rename": { "v": "k" } }),
+            "which another column also uses",
+        ),
+        (json!({ "rename": { "v": "a.b" } }), "contain a dot"),
         (json!({ "routing": "v" }), "not in the key"),
         (json!({ "tombstone_grace": "1min" }), "at least 15m"),
         (json!({ "retired_grace": "soon" }), "must be a time"),
@@ -213,7 +216,7 @@ fn a_blocked_or_closed_index_is_tried_again() {
     let (search, mut worker, index) = running(Search::start(), json!({}));
     let settings = format!("/{index}/_settings");
     for (block, says) in [
-        ("read_only_allow_delete", "make room"),
+        ("read_only_allow_delete", "free some space"),
         ("read_only", "index read-only"),
         ("write", "index write"),
     ] {

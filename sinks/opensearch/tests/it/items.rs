@@ -1,5 +1,6 @@
 //! A bulk request succeeds as a whole even if items have failed.
 
+use mz_sink_guest::ReadBack;
 use opensearch_sim::{Fault, ItemFault, Options};
 use serde_json::{Value, json};
 
@@ -112,6 +113,35 @@ fn a_refused_row_costs_only_itself_and_can_be_sent_again() {
     let again = crate::support::chunk(0, 199, &[("b", Some("2"))]);
     worker.write(Some(200), &[], [again]).expect("a replay");
     all_changed(&search);
+}
+
+#[test]
+fn readers_are_not_switched_to_a_snapshot_of_which_every_row_is_rejected() {
+    let (search, mut worker) = loaded(
+        Search::start(),
+        json!({ "fields": { "v": { "type": "long" } } }),
+    );
+    let before = search.values();
+    let rows = crate::support::chunk(0, 199, &[("a", Some("one")), ("b", Some("two"))]);
+    let (class, code, message) = told(
+        worker
+            .write(Some(200), &[0], [rows])
+            .expect_err("no numbers"),
+    );
+    assert_eq!((class, code.as_str()), ("permanent", "all-rows-rejected"));
+    assert!(message.contains("field `v`"), "{message}");
+    assert_eq!(search.values(), before);
+}
+
+#[test]
+fn a_page_above_the_result_window_asks_the_host_for_a_smaller_one() {
+    let (_search, mut worker) = loaded(
+        Search::start(),
+        json!({ "settings": { "max_result_window": 2 } }),
+    );
+    let (_, code, _) = told(worker.sink.rows(0, None, 3).expect_err("too many"));
+    assert_eq!(code, "page-too-large");
+    assert!(worker.sink.rows(0, None, 2).expect("a page").next.is_some());
 }
 
 #[test]

@@ -95,10 +95,7 @@ fn opening_the_sink_changes_nothing() {
     look();
     assert_eq!(aliases(&search), before);
     let logged = search.net.logged.borrow().join("\n");
-    assert!(
-        logged.contains("somebody has removed this alias"),
-        "{logged}"
-    );
+    assert!(logged.contains("the alias was removed"), "{logged}");
 }
 
 #[test]

@@ -1,50 +1,50 @@
 //! Writes rows with vectors that an embeddings service computes from them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Parts, Unsent};
-use mz_sink_guest::{Batch, Chunk, Clock, Http, Log, Op};
+use mz_sink_guest::{Batch, Clock, Http, Log, Op};
 use serde_json::Value;
 
+use super::recovery::unsent;
 use super::reuse;
-use super::writes::Writes;
+use super::writes::{Input, Writes};
+use crate::client::Trouble;
 use crate::embeddings::{Embedded, Embeddings};
 use crate::encode::{self, Made};
 use crate::schema::Table;
+use crate::transform::Transform;
 
 /// Sends rows with the vectors that are computed from them. A document whose source columns
 /// have not changed keeps its vectors, and no request to the embeddings service is made for it.
 pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
     writes: &mut Writes<'a, H>,
     table: &'a Table,
-    chunk: &Chunk,
+    input: &Rc<Input>,
     rows: &[u32],
     sources: &[String],
     batch: &mut B,
 ) -> Result<(), Unsent> {
+    let chunk = &input.chunk;
     let is_delete = |row: &&u32| chunk.op(**row as usize) == Op::Delete;
     let deletes: Vec<u32> = rows.iter().filter(is_delete).copied().collect();
-    writes.send(table, chunk, &deletes, &Made::new(), batch)?;
+    writes.send(table, input, &deletes, Rc::default(), batch)?;
     let mut puts: Vec<u32> = rows.iter().filter(|row| !is_delete(row)).copied().collect();
     let place = writes.place(chunk)?;
-    let native = table
-        .transforms
-        .iter()
-        .filter(|transform| transform.is_native());
-    let native_batch = native.map(|transform| transform.batch_texts).min();
     let sources = if place.is_new {
         sources
-    } else if native_batch.is_some() {
+    } else if table.transforms.iter().any(Transform::is_native) {
         // A patch of an embedded attribute would have to embed it again.
         std::slice::from_ref(&place.name)
     } else {
-        puts = keep_vectors(writes, table, chunk, &puts, batch)?;
+        puts = keep_vectors(writes, table, input, &puts, batch)?;
         &[]
     };
     let stored = reuse::stored_vectors(writes.client, table, chunk, &puts, sources)?;
     let (reused, mut puts): (Vec<u32>, Vec<u32>) =
         puts.into_iter().partition(|row| stored.contains_key(row));
-    writes.send(table, chunk, &reused, &stored, batch)?;
+    writes.send(table, input, &reused, Rc::new(stored), batch)?;
     let mut made = Made::new();
     for transform in &table.transforms {
         let text = |&row: &u32| (row, transform.text(chunk, row as usize));
@@ -72,38 +72,56 @@ pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
         for ((row, _), embedded) in full.into_iter().zip(service.embed(&texts)?) {
             match embedded {
                 Embedded::Vector(vector) => made.entry(row).or_default().push(Some(vector)),
-                Embedded::Refused { status } => {
+                Embedded::Refused(rejection) => {
                     let message = format!(
-                        "the embeddings service answers {status} for `{}`",
-                        transform.attribute
+                        "the embeddings service returned {} for `{}`: `mz-wasm-sink dlq show` prints its message",
+                        rejection.status, transform.attribute
                     );
-                    let why = ("embedding-refused", message.as_str());
-                    writes.refuse(table, chunk, row, why, batch)?;
+                    let position = chunk.position(row as usize);
+                    batch.reject_with_server_message(
+                        position,
+                        "embedding-refused",
+                        &message,
+                        &rejection.server_message,
+                    )?;
+                    writes.hide(table, input, &[row], batch)?;
                     puts.retain(|&put| put != row);
                 }
             }
         }
     }
-    puts.chunks(native_batch.unwrap_or(usize::MAX))
-        .try_for_each(|part| writes.send(table, chunk, part, &made, batch))
+    // A request has a vector column for all of its rows or for none.
+    let mut groups: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for row in puts {
+        groups
+            .entry(encode::native_columns(&made, row))
+            .or_default()
+            .push(row);
+    }
+    let made = Rc::new(made);
+    groups
+        .values()
+        .try_for_each(|rows| writes.send(table, input, rows, made.clone(), batch))
 }
 
 /// Patches the documents that keep their vectors, and returns the other rows.
 fn keep_vectors<'a, H: Http + Clock + Log, B: Batch>(
     writes: &mut Writes<'a, H>,
     table: &'a Table,
-    chunk: &Chunk,
+    input: &Rc<Input>,
     rows: &[u32],
     batch: &mut B,
 ) -> Result<Vec<u32>, Unsent> {
+    let chunk = &input.chunk;
     let place = writes.place(chunk)?;
     let (mut parts, mut left) = (Parts::new(rows, usize::MAX), Vec::new());
+    let mut is_probed = false;
     while let Some(part) = parts.next() {
         let body = encode::patch(table, chunk, part, writes.stamp)?;
         let bytes = body.len();
         if bytes > writes.limits.bytes {
             if let Err(row) = parts.halve(part) {
-                writes.too_large(table, chunk, row, bytes, batch)?;
+                writes.too_large(table, input, row, bytes, batch)?;
             }
             continue;
         }
@@ -113,8 +131,18 @@ fn keep_vectors<'a, H: Http + Clock + Log, B: Batch>(
                 .start_write_of_rows(&place.name, body.clone())?
                 .wait()
         });
-        let explained = |trouble| writes.explained(trouble, table, chunk.view(), place);
-        let written = written.map_err(explained)?;
+        let written = match written {
+            Ok(written) => written,
+            // A row that cannot be patched is upserted, which rejects it if necessary.
+            Err(Trouble::RowsRejected(..)) => {
+                if !std::mem::replace(&mut is_probed, true) {
+                    writes.probe(table, chunk.view(), place)?;
+                }
+                left.extend(parts.halve(part).err());
+                continue;
+            }
+            Err(trouble) => return Err(unsent(trouble, chunk.view())),
+        };
         let ids = written.patched_ids().iter().map(Value::to_string);
         let patched: HashSet<String> = ids.collect();
         for &row in part {

@@ -1,7 +1,9 @@
 //! Writes of rows. They are split by size, and several are in flight.
 
-use mz_sink_guest::convergent::{Parts, Place, Unsent, Window};
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Failure, Http, Log};
+use std::rc::Rc;
+
+use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent, Window};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble, Writing};
@@ -18,14 +20,14 @@ const MAX_PULL_BYTES: u32 = 4 << 20;
 pub(crate) struct Writes<'a, H: Http> {
     pub(super) client: &'a Client<H>,
     /// For what an error says.
-    document: &'a ControlDocument,
+    pub(super) document: &'a ControlDocument,
     pub(super) tables: &'a [Table],
     /// One for each view; `None` when the batch must not have rows for it.
     places: &'a [Option<Place>],
     pub(super) stamp: Stamp,
     pub(super) limits: Limits,
-    /// Those of the current chunk.
-    pub(super) vectors: ColumnVectors,
+    /// One for each view.
+    pub(super) rejections: Vec<Rejections>,
     in_flight: Window<InFlight<'a, H::Exchange>>,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
@@ -40,14 +42,33 @@ pub(super) struct Limits {
     pub(super) pull_bytes: u32,
 }
 
+/// A chunk with its parsed vector columns.
+pub(super) struct Input {
+    pub(super) chunk: Chunk,
+    pub(super) vectors: ColumnVectors,
+}
+
+/// Everything that is needed to encode a request for any of a chunk's rows.
+#[derive(Clone)]
+pub(super) struct Write<'a> {
+    pub(super) table: &'a Table,
+    pub(super) place: &'a Place,
+    pub(super) input: Rc<Input>,
+    pub(super) content: Content,
+}
+
+#[derive(Clone)]
+pub(super) enum Content {
+    /// The rows, with the vectors that were computed for them.
+    Rows(Rc<Made>),
+    /// Tombstones for their keys.
+    Tombstones,
+}
+
 struct InFlight<'a, E> {
     writing: Result<Writing<E>, Trouble>,
-    /// Kept for a retry, if repeating the batch could restart a snapshot or compute embeddings again.
-    body: Option<Vec<u8>>,
-    rows: u64,
-    table: &'a Table,
-    view: usize,
-    place: &'a Place,
+    write: Write<'a>,
+    rows: Vec<u32>,
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
@@ -75,7 +96,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             in_flight: Window::new(config.requests_in_flight as usize),
             bytes_per_row: 0,
             started: 0,
-            vectors: ColumnVectors::new(),
+            rejections: tables
+                .iter()
+                .map(|table| Rejections::new(&table.view))
+                .collect(),
         }
     }
 
@@ -84,33 +108,67 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn send<B: Batch>(
         &mut self,
         table: &'a Table,
-        chunk: &Chunk,
+        input: &Rc<Input>,
         rows: &[u32],
-        made: &Made,
+        made: Rc<Made>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let mut parts = Parts::new(rows, self.limits.rows);
+        let write = Write {
+            table,
+            place: self.place(&input.chunk)?,
+            input: input.clone(),
+            content: Content::Rows(made),
+        };
+        self.start_all(&write, rows, batch)
+    }
+
+    fn start_all<B: Batch>(
+        &mut self,
+        write: &Write<'a>,
+        rows: &[u32],
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let mut rest = rows;
+        while !rest.is_empty() {
+            // Each response can change the limit.
+            let limit = self.limits.rows.min(write.table.row_limit.get());
+            let (first, others) = rest.split_at(limit.min(rest.len()));
+            self.start_fitting(write, first, batch)?;
+            rest = others;
+        }
+        Ok(())
+    }
+
+    /// Starts as many requests as the limit on bytes requires.
+    fn start_fitting<B: Batch>(
+        &mut self,
+        write: &Write<'a>,
+        rows: &[u32],
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let mut parts = Parts::new(rows, usize::MAX);
         while let Some(part) = parts.next() {
-            let place = self.place(chunk)?;
-            let capacity = self.bytes_per_row * part.len() * 9 / 8 + 1024;
-            let body = encode::body(
-                table,
-                chunk,
-                part,
-                self.stamp,
-                &self.vectors,
-                made,
-                capacity,
-            )?;
+            let body = self.body(write, part)?;
             let bytes = body.len();
-            if bytes <= self.limits.bytes {
-                self.bytes_per_row = bytes / part.len().max(1);
-                self.start(table, chunk, place, body, part.len())?;
+            if bytes <= self.limits.bytes || matches!(write.content, Content::Tombstones) {
+                self.bytes_per_row = bytes / part.len();
+                self.start(write, part, body, batch)?;
             } else if let Err(row) = parts.halve(part) {
-                self.too_large(table, chunk, row, bytes, batch)?;
+                self.too_large(write.table, &write.input, row, bytes, batch)?;
             }
         }
         Ok(())
+    }
+
+    pub(super) fn body(&self, write: &Write<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
+        let (table, Input { chunk, vectors }) = (write.table, &*write.input);
+        match &write.content {
+            Content::Rows(made) => {
+                let capacity = self.bytes_per_row * rows.len() * 9 / 8 + 1024;
+                encode::body(table, chunk, rows, self.stamp, vectors, made, capacity)
+            }
+            Content::Tombstones => encode::tombstones(table, chunk, rows, self.stamp),
+        }
     }
 
     /// Returns where the rows of a chunk are written.
@@ -119,79 +177,71 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         place.ok_or(Unsent::Missing(chunk.view()))
     }
 
-    /// Rejects a row that alone makes a request of so many bytes.
+    /// Rejects a row that alone makes a request of so many bytes, and hides the older document of its key.
     pub(super) fn too_large<B: Batch>(
         &mut self,
         table: &'a Table,
-        chunk: &Chunk,
+        input: &Rc<Input>,
         row: u32,
         bytes: usize,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let message = format!("the row makes a request of {bytes} bytes");
-        self.refuse(table, chunk, row, ("row-too-large", &message), batch)
-    }
-
-    /// Rejects a row, with a category and a message, and hides the older document of its key.
-    pub(super) fn refuse<B: Batch>(
-        &mut self,
-        table: &'a Table,
-        chunk: &Chunk,
-        row: u32,
-        (category, message): (&str, &str),
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        batch.reject(chunk.position(row as usize), category, message)?;
-        self.hide(table, chunk, &[row])
+        let message =
+            format!("the row needs a request of {bytes} bytes, which exceeds `max_request_bytes`");
+        batch.reject(
+            input.chunk.position(row as usize),
+            "row-too-large",
+            &message,
+        )?;
+        self.hide(table, input, &[row], batch)
     }
 
     /// Hides older documents of the keys of rejected rows. A namespace that is being loaded has
     /// none.
-    pub(super) fn hide(
+    pub(super) fn hide<B: Batch>(
         &mut self,
         table: &'a Table,
-        chunk: &Chunk,
+        input: &Rc<Input>,
         rows: &[u32],
+        batch: &mut B,
     ) -> Result<(), Unsent> {
-        let places = self.places;
-        match places.get(chunk.view()).and_then(Option::as_ref) {
-            Some(place) if !place.is_new => {
-                let body = encode::tombstones(table, chunk, rows, self.stamp)?;
-                self.start(table, chunk, place, body, rows.len())
+        match self.place(&input.chunk) {
+            Ok(place) if !place.is_new => {
+                let write = Write {
+                    table,
+                    place,
+                    input: input.clone(),
+                    content: Content::Tombstones,
+                };
+                self.start_all(&write, rows, batch)
             }
             _ => Ok(()),
         }
     }
 
-    fn start(
+    fn start<B: Batch>(
         &mut self,
-        table: &'a Table,
-        chunk: &Chunk,
-        place: &'a Place,
+        write: &Write<'a>,
+        rows: &[u32],
         body: Vec<u8>,
-        rows: usize,
+        batch: &mut B,
     ) -> Result<(), Unsent> {
         self.started += 1;
         while let Some(oldest) = self.in_flight.excess() {
-            self.settle(oldest)?;
+            self.settle(oldest, batch)?;
         }
-        let kept = (self.is_snapshot() || !table.transforms.is_empty()).then(|| body.clone());
-        let writing = self.client.start_write_of_rows(&place.name, body);
         self.in_flight.push(InFlight {
-            writing,
-            body: kept,
-            rows: rows as u64,
-            table,
-            view: chunk.view(),
-            place,
+            writing: self.client.start_write_of_rows(&write.place.name, body),
+            write: write.clone(),
+            rows: rows.to_vec(),
         });
         Ok(())
     }
 
     /// Waits for all requests.
-    pub(super) fn finish(&mut self) -> Result<(), Unsent> {
+    pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         while let Some(oldest) = self.in_flight.pop() {
-            self.settle(oldest)?;
+            self.settle(oldest, batch)?;
         }
         Ok(())
     }
@@ -206,70 +256,36 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         self.started > 1 && self.is_snapshot()
     }
 
-    fn settle(&mut self, request: InFlight<'a, H::Exchange>) -> Result<(), Unsent> {
-        let InFlight { table, place, .. } = request;
-        let mut written = request.writing.and_then(Writing::wait);
-        let is_first_attempt = written.is_ok();
-        if is_first_attempt {
-            self.in_flight.succeeded();
-        } else if let Some(body) = request.body
-            && (self.is_long_snapshot() || !table.transforms.is_empty())
-        {
-            self.in_flight.shrink();
-            let mut first = Some(written);
-            let again = || {
-                self.client
-                    .start_write_of_rows(&place.name, body.clone())?
-                    .wait()
-            };
-            written = self.client.retrying(|| first.take().unwrap_or_else(again));
-        }
-        let written =
-            written.map_err(|trouble| self.explained(trouble, table, request.view, place))?;
+    fn settle<B: Batch>(
+        &mut self,
+        request: InFlight<'a, H::Exchange>,
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let InFlight {
+            writing,
+            write,
+            rows,
+        } = request;
+        let written = match writing.and_then(Writing::wait) {
+            Ok(written) => written,
+            Err(trouble) => {
+                self.in_flight.shrink();
+                return self.recover(&write, &rows, trouble, batch);
+            }
+        };
+        self.in_flight.succeeded();
+        self.accepted(&write, rows.len());
         // In a new namespace, only a repeated request finds documents that its condition skips.
-        if place.is_new && is_first_attempt && written.rows_upserted() != request.rows {
+        if write.place.is_new && written.rows_upserted() != rows.len() as u64 {
             return Err(Unsent::Error(Error::retryable(
                 "incomplete-load",
                 format!(
-                    "turbopuffer wrote {} of {} rows of a snapshot",
+                    "turbopuffer wrote only {} of {} rows of a snapshot",
                     written.rows_upserted(),
-                    request.rows
+                    rows.len()
                 ),
             )));
         }
         Ok(())
-    }
-
-    /// Returns the error for a write of rows that did not succeed.
-    pub(super) fn explained(
-        &self,
-        trouble: Trouble,
-        table: &Table,
-        view: usize,
-        place: &Place,
-    ) -> Unsent {
-        Unsent::Error(match trouble {
-            Trouble::NoNamespace(_) => return Unsent::Missing(view),
-            // Sending the schema alone shows whether it is the cause. The response then contains no
-            // row values.
-            Trouble::BadRequest(failure) => match self.client.declare(&place.name, false, table) {
-                Err(Trouble::BadRequest(conflict)) => self.conflicting(&conflict, table),
-                _ => Error::Permanent(failure),
-            },
-            other => other.of_idempotent(),
-        })
-    }
-
-    fn conflicting(&self, failure: &Failure, table: &Table) -> Error {
-        Error::permanent(
-            "schema-conflict",
-            format!(
-                "the stored documents of view `{}` do not fit the configured schema: {}. If you \
-                 changed `types` or `id_type`, change it back; otherwise {}",
-                table.view,
-                failure.message,
-                self.document.start_again()
-            ),
-        )
     }
 }

@@ -42,7 +42,7 @@ fn a_namespace_that_was_deleted_is_told_with_the_two_ways_to_start_again() {
     host.answers(no_namespace()).answers(stored("A", "docs-g0"));
     let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
     assert_eq!(failure.code, "no-namespace");
-    for text in ["`docs-g0`", "view `v`", "deleted it", START_AGAIN] {
+    for text in ["`docs-g0`", "view `v`", "was deleted", START_AGAIN] {
         assert!(failure.message.contains(text), "{}", failure.message);
     }
     host.finished();
@@ -129,7 +129,10 @@ fn rows_refused_for_another_reason_are_not_told_to_be_of_other_types() {
     for answer in [created(), raw(503, "", &[]), no_namespace()] {
         let host = FakeHost::default();
         let mut sink = opened(&host, json!({}), keyed(), "A");
-        host.answers(refusal("because")).answers(answer);
+        // The rows, the schema alone, and the probe.
+        host.answers(refusal("because"))
+            .answers(answer)
+            .answers(refusal("because"));
         let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
         assert_eq!(failure.code, "refused");
     }
@@ -159,7 +162,7 @@ fn a_control_namespace_that_something_else_uses_is_told_with_the_setting() {
 
     for failure in [read, made, changed] {
         assert_eq!(failure.code, "schema-conflict");
-        for text in ["`docs-control`", "turbopuffer answered 400", fix] {
+        for text in ["`docs-control`", "turbopuffer returned 400", fix] {
             assert!(failure.message.contains(text), "{}", failure.message);
         }
     }

@@ -167,8 +167,6 @@ fn each_failure_of_a_data_write_has_its_class_and_moves_no_checkpoint() {
         (raw(401, &text, &[]), "permanent", "unauthorized"),
         (raw(403, &text, &[]), "permanent", "forbidden"),
         (raw(404, "<html>", &[]), "permanent", "not-found"),
-        (raw(413, "", &[]), "permanent", "request-too-large"),
-        (raw(422, &text, &[]), "permanent", "refused"),
         (raw(302, "", &[]), "permanent", "redirected"),
         (raw(408, "", &[]), "retryable", "refused"),
         (raw(409, &text, &[]), "retryable", "refused"),
@@ -236,7 +234,7 @@ fn the_servers_text_is_shown_but_not_all_of_a_long_one() {
         json!({"error": format!("dup {}", "x".repeat(10_000))}),
     ));
     let text = sink.checkpoint().unwrap_err().to_string();
-    assert!(text.starts_with("turbopuffer answered 422 for namespace `docs-control`: dup xxx"));
+    assert!(text.starts_with("turbopuffer returned 422 for namespace `docs-control`: dup xxx"));
     assert!(text.len() < 500);
 }
 
@@ -248,11 +246,13 @@ fn the_servers_text_about_rows_is_left_out_since_it_may_quote_them() {
     ] {
         let host = FakeHost::default();
         let mut sink = opened(&host, json!({}), titled(), "A");
-        // The schema alone is accepted, so it was not the cause.
-        host.answers(raw(400, &body, &[])).answers(created());
+        // The schema alone is accepted, and the probe is not.
+        host.answers(raw(400, &body, &[]))
+            .answers(created())
+            .answers(raw(400, "no", &[]));
         let error = sink.write(&mut changes(titles(1), 1), Some("A"), "B");
         let text = error.unwrap_err().to_string();
-        assert!(text.starts_with("turbopuffer answered 400 for namespace `docs-g0`: "));
+        assert!(text.starts_with("turbopuffer returned 400 for namespace `docs-g0`, "));
         assert!(!text.contains("CANARY"), "{text}");
     }
 }

@@ -272,7 +272,7 @@ fn a_service_that_fails_is_an_error_and_commits_nothing() {
                 json!({"data": [{"index": 9, "embedding": [1.0, 2.0]}]}),
             ),
             "unexpected-embeddings",
-            "not asked",
+            "invalid or unexpected",
         ),
     ] {
         let host = FakeHost::default();
@@ -378,13 +378,13 @@ fn settings_that_cannot_be_are_refused() {
         (json!({"full_text_search": {"n": true}}), "not a string"),
         (
             with(json!({"attribute": "title"})),
-            "as something else does",
+            "which is already in use",
         ),
         (
             with(json!({"attribute": "deleted"})),
             "the sink itself writes",
         ),
-        (with(json!({"attribute": "$x"})), "do not start"),
+        (with(json!({"attribute": "$x"})), "must not start"),
         (with(json!({"sources": ["nothing"]})), "no view has"),
         (with(json!({"sources": []})), "must name a column"),
         (with(json!({"endpoint": "embeddings.test"})), "https://"),

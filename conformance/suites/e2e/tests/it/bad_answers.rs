@@ -26,18 +26,13 @@ fn status(status: u16) -> Fault {
 #[tokio::test]
 async fn an_answer_that_will_not_change_ends_the_run_at_once() {
     for skip in 0..9 {
-        // When rows are written, the error omits the server's text, because it may quote the rows.
-        let words = match skip {
-            6 => "it may contain row values",
-            _ => "fault injected",
-        };
         for (fault, says) in [
-            (status(401), ["401", "Check the secret with the API key"]),
             (
-                status(403),
-                ["403", "The API key does not have this permission"],
+                status(401),
+                ["401", "Check the secret that holds the API key"],
             ),
-            (status(422), ["422", words]),
+            (status(403), ["403", "The API key needs the"]),
+            (status(422), ["422", "fault injected"]),
         ] {
             let (world, _, config) = small_world().await.unwrap();
             world.turbopuffer.add_faults([rule(&fault, skip, u64::MAX)]);
@@ -48,13 +43,21 @@ async fn an_answer_that_will_not_change_ends_the_run_at_once() {
                 .requests()
                 .into_iter()
                 .filter(|r| r.faulted);
-            let mut seen = std::collections::HashSet::new();
+            let mut counts = std::collections::HashMap::new();
             for request in faulted {
-                assert!(
-                    seen.insert((request.method, request.path)),
-                    "a request was tried again"
-                );
+                *counts.entry((request.method, request.path)).or_insert(0) += 1;
             }
+            // Rejected rows are followed by the schema alone and by a probe, whose error is shown.
+            let expected = if (skip, fault.status) == (6, Some(422)) {
+                3
+            } else {
+                1
+            };
+            assert_eq!(
+                counts.values().max(),
+                Some(&expected),
+                "a request was tried again"
+            );
         }
     }
 }
@@ -92,7 +95,7 @@ async fn a_wrong_api_key_is_told_without_showing_it() {
         &world,
         &wrong,
         1,
-        &["401", "Check the secret with the API key"],
+        &["401", "Check the secret that holds the API key"],
     )
     .await;
 }
@@ -106,21 +109,21 @@ fn no_answers() -> [(Fault, &'static str); 3] {
                 garbage: true,
                 ..fault()
             },
-            "the answer is not what turbopuffer sends",
+            "the response is not in turbopuffer's format",
         ),
         (
             Fault {
                 hang: true,
                 ..fault()
             },
-            "was not answered",
+            "got no response",
         ),
         (
             Fault {
                 reset: true,
                 ..fault()
             },
-            "was not answered",
+            "got no response",
         ),
     ]
 }

@@ -386,7 +386,7 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
 #[tokio::test]
 async fn a_target_that_somebody_changed_is_found_without_a_change_to_write() {
     for (method, path, body, said) in [
-        ("DELETE", "", "{}", "somebody deleted it"),
+        ("DELETE", "", "{}", "was deleted"),
         (
             "POST",
             "checkpoints",

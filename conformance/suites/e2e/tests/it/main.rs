@@ -39,6 +39,7 @@ mod serve;
 mod source;
 mod stale_workers;
 mod tail;
+mod turbopuffer_account;
 mod turbopuffer_targets;
 mod types;
 mod upgrade;

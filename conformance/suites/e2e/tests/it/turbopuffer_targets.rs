@@ -149,7 +149,7 @@ async fn a_deleted_namespace_ends_every_run_until_it_is_started_again() {
         let says = [
             "error[sink-permanent]",
             "(no-namespace)",
-            "somebody deleted it",
+            "was deleted",
             START_AGAIN,
         ];
         ended(host).await.assert(1, &says);
@@ -199,7 +199,7 @@ async fn a_control_namespace_deleted_under_a_running_worker_needs_only_a_start()
         }
         let says = [
             "error[checkpoint-lost]",
-            "somebody deleted it",
+            "was deleted",
             "start it again for a new snapshot",
         ];
         ended(host).await.assert(1, &says);

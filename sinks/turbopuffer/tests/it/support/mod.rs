@@ -1,6 +1,8 @@
 //! A host without a network: responses come from a script, and requests are recorded. Also builds
 //! batches of a few rows.
 
+pub mod world;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;

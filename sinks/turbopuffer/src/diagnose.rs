@@ -1,0 +1,36 @@
+//! Checks the permissions of the API key. `open` has already needed the read permission.
+
+use mz_sink_guest::{Clock, Diagnose, Error, Http, Log};
+
+use crate::client::Trouble;
+use crate::sink::Turbopuffer;
+
+impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>, Error> {
+        let prefix = self.names[0].prefix();
+        // No namespace has this name, and the write does not create one.
+        match self
+            .client
+            .declare(&format!("{prefix}check"), &self.tables[0])
+        {
+            Ok(_) | Err(Trouble::NoNamespace(_)) => {}
+            Err(trouble) if trouble.is_forbidden() => {
+                return Err(Error::permanent(
+                    "forbidden",
+                    "the API key lacks the write permission; use a key that can read and write",
+                ));
+            }
+            Err(trouble) => return Err(trouble.of_idempotent()),
+        }
+        match self.client.list(prefix, None) {
+            Ok(_) => Ok(Vec::new()),
+            Err(trouble) if trouble.is_forbidden() => Ok(vec![
+                "the API key lacks the list permission, so the sink can delete only the namespaces that \
+                 its control document names; use a key with the list or admin permission to also clean \
+                 up after a deleted control document"
+                    .into(),
+            ]),
+            Err(trouble) => Err(trouble.of_idempotent()),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds the namespaces that the sink owns: by listing them, or in the control document if the API key
+//! lacks the list permission.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use mz_sink_guest::convergent::{self, Cleanup, Names};
+use mz_sink_guest::{Clock, Error, Http, Log};
+
+use crate::client::Trouble;
+use crate::sink::Turbopuffer;
+
+#[derive(Default)]
+pub(crate) struct Inventory {
+    /// Whether the last listing was forbidden.
+    pub(crate) cannot_list: Cell<bool>,
+    /// Names in the control document whose namespaces are gone, so that each is looked up only once.
+    deleted: RefCell<BTreeSet<String>>,
+}
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// The namespaces of all current and former views.
+    pub(crate) fn all_namespaces(&self) -> Result<Vec<String>, Error> {
+        let mut all = Vec::new();
+        for names in &self.all_names() {
+            all.extend(self.own_namespaces(names)?);
+        }
+        Ok(all)
+    }
+
+    /// The namespaces of a view, of every epoch, with the retired ones.
+    pub(crate) fn own_namespaces(&self, names: &Names) -> Result<Vec<String>, Error> {
+        let listed = self.listed(names);
+        let cannot_list = listed.as_ref().is_err_and(Trouble::is_forbidden);
+        self.inventory.cannot_list.set(cannot_list);
+        let own = if cannot_list {
+            self.existing(names)
+        } else {
+            listed
+        };
+        own.map_err(Trouble::of_idempotent)
+    }
+
+    /// Every name in the control document, including those of removed views.
+    pub(crate) fn recorded(&self) -> BTreeSet<String> {
+        let known = self.control.incarnations();
+        let retired = known.retired.into_iter().map(|retired| retired.name);
+        let pointers = self.document.pointers.stored().into_values();
+        let active = known.active.into_iter().flatten();
+        active
+            .chain(retired)
+            .chain(pointers)
+            .chain(self.document.loading())
+            .collect()
+    }
+
+    /// Records a namespace before it is created, if a listing could not find it after a crash.
+    pub(crate) fn record_loading(&mut self, name: &str) -> Result<(), Error> {
+        let Some(expected) = self
+            .control
+            .text()
+            .filter(|_| self.inventory.cannot_list.get())
+        else {
+            return Ok(());
+        };
+        let known = self.control.incarnations();
+        let mut loading = self.document.loading();
+        loading.retain(|name| {
+            !known.is_active(name) && !self.inventory.deleted.borrow().contains(name)
+        });
+        loading.push(name.to_owned());
+        self.inventory.deleted.get_mut().remove(name);
+        if self.document.set_loading(&self.client, expected, loading)? {
+            return Ok(());
+        }
+        Err(Error::Conflict(convergent::checkpoint(self)?))
+    }
+
+    fn listed(&self, names: &Names) -> Result<Vec<String>, Trouble> {
+        let mut own = Vec::new();
+        let mut cursor = None;
+        loop {
+            let (found, next) = self.client.list(names.prefix(), cursor.as_deref())?;
+            let is_last = found.is_empty() || next.is_none();
+            own.extend(
+                found
+                    .into_iter()
+                    .filter(|name| names.epoch_of(name).is_some()),
+            );
+            if is_last {
+                return Ok(own);
+            }
+            cursor = next;
+        }
+    }
+
+    /// Those of the recorded namespaces of a view that exist.
+    fn existing(&self, names: &Names) -> Result<Vec<String>, Trouble> {
+        let mut deleted = self.inventory.deleted.borrow_mut();
+        let mut own = Vec::new();
+        for name in self.recorded() {
+            if names.epoch_of(&name).is_none() || deleted.contains(&name) {
+                continue;
+            }
+            match self.client.metadata(&name) {
+                Ok(_) => own.push(name),
+                Err(Trouble::NoNamespace(_)) => drop(deleted.insert(name)),
+                Err(trouble) => return Err(trouble),
+            }
+        }
+        Ok(own)
+    }
+}
