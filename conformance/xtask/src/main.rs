@@ -46,6 +46,7 @@ mod soak;
 mod sources;
 mod test;
 mod toolchain;
+mod turbopuffer;
 mod valkey;
 
 use std::fmt::Arguments as Text;

@@ -49,7 +49,7 @@ struct Step {
 }
 
 /// The steps in their order. Those before `lints` need no native build, and run beside it.
-const STEPS: [Step; 22] = [
+const STEPS: [Step; 23] = [
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -108,6 +108,12 @@ const STEPS: [Step; 22] = [
         name: "materialize",
         about: "the part of `tests` for a stock Materialize: MATERIALIZE_TEST_URL, or the simulator",
         run: |_| Ok(materialize::test()?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
+    },
+    Step {
+        name: "turbopuffer",
+        about: "the part of `tests` for turbopuffer: TURBOPUFFER_API_KEY and TURBOPUFFER_REGION, or the emulator",
+        run: |_| Ok(crate::turbopuffer::test()?.map_or(Ended::Passed, Ended::Skipped)),
         is_quick: false,
     },
     Step {
@@ -294,7 +300,7 @@ impl Options {
                 (true, _) => step.name == "tests",
                 (_, true) => step.is_quick,
                 // The step `tests` includes it.
-                _ if step.name == "materialize" => {
+                _ if matches!(step.name, "materialize" | "turbopuffer") => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ if FULL_ONLY.contains(&step.name) && !self.full => {
@@ -357,7 +363,7 @@ mod tests {
     #[test]
     fn everything_runs_unless_less_is_asked_for() {
         let mut all = names();
-        all.retain(|name| *name != "materialize");
+        all.retain(|name| !["materialize", "turbopuffer"].contains(name));
         assert_eq!(steps("--full"), all);
         all.retain(|name| !["install", "released", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
