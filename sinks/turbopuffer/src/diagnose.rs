@@ -1,8 +1,10 @@
-//! Checks the permissions of the API key. `open` has already needed the read permission.
+//! Checks the permissions of the API key, and the settings of active namespaces. `open` has already needed
+//! the read permission.
 
-use mz_sink_guest::{Clock, Diagnose, Error, Http, Log};
+use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log};
 
 use crate::client::Trouble;
+use crate::namespace_settings::not_applied;
 use crate::sink::Turbopuffer;
 
 impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
@@ -31,6 +33,28 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
                     .into(),
             ]),
             Err(trouble) => Err(trouble.of_idempotent()),
+        }
+    }
+}
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// Warns if an active namespace lacks the configured encryption or sharding. The host notices a changed
+    /// setting, but not in a checkpoint of a release that did not have it.
+    pub(crate) fn warn_of_unapplied_settings(&self) {
+        if self.config.encryption.is_none() && self.config.sharding.is_none() {
+            return;
+        }
+        for namespace in self.control.incarnations().active.iter().flatten() {
+            let Ok(metadata) = self.client.metadata(namespace) else {
+                continue;
+            };
+            for setting in not_applied(&self.config, &metadata) {
+                self.client.host().log(
+                    Level::Warn,
+                    "the active namespace was created without this setting: run `mz-wasm-sink resnapshot` to apply it",
+                    &[("namespace", namespace), ("setting", setting)],
+                );
+            }
         }
     }
 }

@@ -6,8 +6,9 @@ use std::num::NonZeroU32;
 use mz_sink_guest::Error;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::config::invalid;
+use crate::config::{Config, invalid};
 
 /// How a namespace is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
@@ -73,4 +74,25 @@ pub enum Pinning {
         /// The number of read replicas.
         replicas: NonZeroU32,
     },
+}
+
+/// The configured settings that a namespace with this metadata was not created with.
+pub(crate) fn not_applied(config: &Config, metadata: &Value) -> Vec<&'static str> {
+    let key_name = metadata["encryption"]["key_name"].as_str();
+    let num_shards = metadata["sharding"]["num_shards"].as_u64().unwrap_or(1);
+    let mut settings = Vec::new();
+    if config
+        .encryption
+        .as_ref()
+        .is_some_and(|it| it.key_name.as_deref() != key_name)
+    {
+        settings.push("encryption");
+    }
+    if config
+        .sharding
+        .is_some_and(|it| u64::from(it.num_shards.get()) != num_shards)
+    {
+        settings.push("sharding");
+    }
+    settings
 }

@@ -86,6 +86,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             }
         }
         let stored = convergent::open(&mut sink)?;
+        sink.warn_of_unapplied_settings();
         if let Err(error) = schema::check_column_settings(&sink.config, &views) {
             if StoredView::all(stored.as_deref()).is_empty() {
                 return Err(error);

@@ -81,3 +81,15 @@ fn encryption_needs_a_key_unless_it_is_the_default() {
         );
     }
 }
+
+#[test]
+fn a_setting_that_the_active_namespace_lacks_gets_a_warning() {
+    let host = FakeHost::default();
+    let settings = json!({"encryption": {"key_name": "arn:k"}, "sharding": {"num_shards": 1}});
+    opened(&host, settings, titled(), "A");
+    let logged = host.logged();
+    assert!(
+        logged.len() == 1 && logged[0].contains("encryption"),
+        "{logged:?}"
+    );
+}

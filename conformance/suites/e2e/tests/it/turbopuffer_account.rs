@@ -21,9 +21,7 @@ async fn table(world: &World, rows: &str) -> Table {
 
 async fn stop(host: Host) -> String {
     host.terminate().unwrap();
-    let ended = host.end(PATIENCE).await.unwrap();
-    ended.assert_clean();
-    ended.output
+    host.end(PATIENCE).await.unwrap().assert_clean()
 }
 
 async fn exists(world: &World, namespace: &str) -> bool {
@@ -48,13 +46,19 @@ async fn a_key_that_cannot_list_gets_a_warning_and_can_resnapshot_and_retire() {
     let config = world.config(&table).unwrap() + "retired_grace = '0s'\npinning = true\n";
     world.config_file(&config).unwrap();
     permit(&[Permission::Read]);
-    command(&world, "check")
-        .await
-        .assert(1, &["lacks the write permission"]);
+    let checked = command(&world, "check").await;
+    assert_eq!(checked.code, Some(1), "{}", checked.output);
+    assert!(
+        checked.output.contains("lacks the write permission"),
+        "{}",
+        checked.output
+    );
     permit(&[Permission::Read, Permission::Write]);
-    command(&world, "check")
-        .await
-        .assert(0, &["warning  target", "lacks the list permission"]);
+    let checked = command(&world, "check").await.assert_clean();
+    assert!(
+        checked.contains("warning  target       the API key lacks the list permission"),
+        "{checked}"
+    );
 
     let mut host = world.host_with(&config).unwrap();
     let first = world.caught_up(&table, &mut host).await.unwrap().namespace;
@@ -127,12 +131,20 @@ async fn only_dlq_show_prints_the_servers_message() {
     );
     for line in listed.lines() {
         let letter: Value = serde_json::from_str(line).unwrap();
-        let shown = command(
-            &world,
-            &format!("dlq show -- {}", letter["id"].as_str().unwrap()),
-        )
-        .await;
-        shown.assert(0, &[r#""server_message": "invalid value: POISON""#]);
+        let file = world.file("mz-wasm-sink.toml");
+        let words = [
+            "dlq",
+            "show",
+            letter["id"].as_str().unwrap(),
+            "--config",
+            file.to_str().unwrap(),
+        ];
+        let show = Host::start_with(&words.map(AsRef::as_ref), file.parent().unwrap()).unwrap();
+        let shown = show.end(PATIENCE).await.unwrap().assert_clean();
+        assert!(
+            shown.contains(r#""server_message": "invalid value: POISON""#),
+            "{shown}"
+        );
     }
     world.turbopuffer.set_account(Account::default());
     command(&world, "dlq replay -- --all --yes")
