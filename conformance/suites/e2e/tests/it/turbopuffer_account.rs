@@ -154,6 +154,37 @@ async fn only_dlq_show_prints_the_servers_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_is_rejected_in_a_resync_keeps_the_servers_message() {
+    let world = World::simulated(Default::default()).await.unwrap();
+    let table = table(&world, "(1, 'a'), (2, 'b')").await;
+    world.turbopuffer.set_account(Account {
+        invalid_values: vec!["POISON".into()],
+        ..Account::default()
+    });
+    let mut host = world.host(&table).unwrap();
+    let before = world.caught_up(&table, &mut host).await.unwrap();
+    stop(host).await;
+    let update = format!("UPDATE {} SET v = 'POISON'", table.name);
+    world.sql(&[&update]).await.unwrap();
+    let now = world.now(&table).await.unwrap();
+    world.control().unwrap().compact(&table.name, now).unwrap();
+    let mut host = world.host(&table).unwrap();
+    let after = world.committed(now, &mut host).await.unwrap();
+    let output = stop(host).await;
+    assert!(
+        output.contains("resync") && !output.contains("POISON"),
+        "{output}"
+    );
+    assert_eq!(after.namespace, before.namespace);
+    let letters = std::fs::read_to_string(world.file("dead-letters.jsonl")).unwrap();
+    assert_eq!(
+        letters.matches("invalid value: POISON").count(),
+        2,
+        "{letters}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn verify_shrinks_pages_that_exceed_a_limit() {
     let world = World::start().await.unwrap();
     let large = "x".repeat(100_000);

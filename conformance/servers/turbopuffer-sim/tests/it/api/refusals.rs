@@ -337,3 +337,24 @@ async fn a_request_over_the_limit_is_413_and_a_wrong_key_is_401() {
         413
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_vector_must_be_omitted_and_sharding_is_only_for_the_first_write() {
+    let sim = Sim::start().await;
+    let schema = json!({
+        "text": { "type": "string", "embed": { "model": "m", "attribute": "v" } },
+        "v": { "type": "[2]f32", "ann": true },
+    });
+    let mut write = json!({
+        "upsert_columns": { "id": [1], "text": ["a"] },
+        "schema": schema,
+        "distance_metric": "cosine_distance",
+    });
+    sim.write(200, write.clone());
+    sim.write(
+        400,
+        json!({ "deletes": [1], "sharding": { "num_shards": 2 } }),
+    );
+    write["upsert_columns"]["v"] = json!([null]);
+    sim.write(400, write);
+}

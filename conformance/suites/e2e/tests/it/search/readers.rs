@@ -114,7 +114,7 @@ async fn a_full_disk_stops_the_sink_with_the_remedy_and_a_start_goes_on() {
         .unwrap();
     run(&search, &table, &["UPDATE t SET v = 'new'"]).await;
     let ended = host.end(SOON).await.unwrap();
-    ended.assert(3, &["flood-stage", "make room", "(index-blocked)"]);
+    ended.assert(3, &["flood-stage", "free some space", "(index-blocked)"]);
     search
         .ask("PUT", &settings, &block(json!(null)))
         .await
