@@ -306,6 +306,6 @@ mod tests {
             panic!("another row would be refused, too");
         };
         assert_eq!(refusal.failure.code, "schema-conflict");
-        assert!(refusal.failure.message.contains("a pipeline"));
+        assert!(refusal.failure.message.contains("an ingest pipeline"));
     }
 }
