@@ -50,6 +50,7 @@ mod sources;
 mod test;
 mod test_targets;
 mod toolchain;
+mod turbopuffer;
 mod valkey;
 mod workspace;
 

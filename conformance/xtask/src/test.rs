@@ -121,6 +121,12 @@ const STEPS: &[Step] = &[
         is_quick: false,
     },
     Step {
+        name: "turbopuffer",
+        about: "the part of `tests` for turbopuffer: TURBOPUFFER_API_KEY and TURBOPUFFER_REGION, or the emulator",
+        run: |_| Ok(crate::turbopuffer::test()?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
+    },
+    Step {
         name: "pgvector",
         about: "the PostgreSQL sink with pgvector and PostgreSQL 18",
         run: |_| with_server(pgvector::test()?),
@@ -313,7 +319,7 @@ impl Options {
                 (true, _) => step.name == "tests",
                 (_, true) => step.is_quick,
                 // The step `tests` includes it.
-                _ if step.name == "materialize" => {
+                _ if matches!(step.name, "materialize" | "turbopuffer") => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
                 _ if FULL_ONLY.contains(&step.name) && !self.full => {
@@ -375,7 +381,7 @@ mod tests {
     #[test]
     fn everything_runs_unless_less_is_asked_for() {
         let mut all = names();
-        all.retain(|name| *name != "materialize");
+        all.retain(|name| !["materialize", "turbopuffer"].contains(name));
         assert_eq!(steps("--full"), all);
         all.retain(|name| !["install", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);

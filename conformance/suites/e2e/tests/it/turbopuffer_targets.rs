@@ -149,7 +149,7 @@ async fn a_deleted_namespace_ends_every_run_until_it_is_started_again() {
         let says = [
             "error[sink-permanent]",
             "(no-namespace)",
-            "somebody deleted it",
+            "was deleted",
             START_AGAIN,
         ];
         ended(host).await.assert(1, &says);
