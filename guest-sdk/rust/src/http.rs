@@ -72,7 +72,7 @@ impl Response {
     pub fn success(self) -> Result<Self, Error> {
         let failure = Failure::new(
             format!("status-{}", self.status),
-            format!("the server answered with status {}", self.status),
+            format!("the server responded with status {}", self.status),
         );
         match self.status {
             200..=299 => Ok(self),

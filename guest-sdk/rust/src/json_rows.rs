@@ -42,7 +42,7 @@ pub struct JsonRow<'a> {
 pub fn json_rows(text: &str) -> Result<Vec<JsonRow<'_>>, PullError> {
     // The JSON error would quote the text, and with it row values.
     serde_json::from_str(text)
-        .map_err(|_| PullError::Malformed("the rows are not the JSON of the contract".into()))
+        .map_err(|_| PullError::Malformed("the rows are not in the contract's JSON format".into()))
 }
 
 impl JsonRow<'_> {

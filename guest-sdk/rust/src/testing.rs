@@ -173,7 +173,7 @@ impl Batch for ChunkBatch {
 
     /// Always fails, because this batch has no texts.
     fn next_json(&mut self, _: u32) -> Result<Option<String>, PullError> {
-        let message = "a ChunkBatch has no texts: test with a JsonBatch";
+        let message = "a ChunkBatch has no JSON rows: test with a JsonBatch";
         Err(PullError::Limit(message.into()))
     }
 

@@ -68,7 +68,7 @@ impl Version {
             None => request.header("if-none-match", "*"),
         })?;
         if answer.status == 412 {
-            let message = "somebody else has changed the target since it was read";
+            let message = "another writer has changed the target since it was read";
             return Err(Error::unknown("overtaken", message));
         }
         self.tag = answer.success()?.header("etag").map(str::to_owned);

@@ -80,8 +80,8 @@ pub enum DeadLetterTableError {
     Content(ReadError),
     /// The sink has reached its limit.
     #[error(
-        "the dead letters would have {size} bytes, and `limits.dead_letter_file` allows {max}: \
-         remove some with `mz-wasm-sink dlq`, or raise it"
+        "the dead letters would grow to {size} bytes, but `limits.dead_letter_file` allows {max}; \
+         remove some with `mz-wasm-sink dlq`, or raise the limit"
     )]
     Full {
         /// Bytes with the new dead letter.

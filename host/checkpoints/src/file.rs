@@ -42,13 +42,12 @@ impl FileCheckpoint {
     /// When it is a folder, or its folder cannot be written to. The text says what to do.
     pub fn check(&self) -> Result<(), String> {
         if self.path.exists() && !self.path.is_file() {
-            return Err("is not a regular file; name a file of its own".into());
+            return Err("is not a regular file; use a dedicated file".into());
         }
         match tempfile::tempfile_in(self.folder()) {
             Ok(_) => Ok(()),
             Err(error) => Err(format!(
-                "no file can be written to {}: {error}; create the folder, or check who may write \
-                 there",
+                "cannot write files in {}: {error}; create the directory, or check its permissions",
                 self.folder().display()
             )),
         }
@@ -95,9 +94,9 @@ impl<D: Disk> FileCheckpoint<D> {
                      version that wrote it, or a newer one"
                 ),
                 Problem::Damaged => format!(
-                    "{shown} was edited or is damaged; put {shown}.previous in its place, so that \
-                     what came after that is sent again, or delete it to start again with a \
-                     snapshot. If the next start then stops, follow its advice"
+                    "{shown} was edited or is corrupt; replace it with {shown}.previous to resend \
+                     the changes since then, or delete it to start again with a snapshot. If the \
+                     next start then fails, follow its advice"
                 ),
             })
         })
@@ -131,7 +130,7 @@ impl<D: Disk> FileCheckpoint<D> {
         let durable = renamed.and_then(|()| self.disk.sync_folder(self.folder()));
         durable.map_err(|error| {
             let shown = self.path.display();
-            let text = format!("it is not certain that {shown} was written: {error}");
+            let text = format!("it is unknown whether {shown} was written: {error}");
             SinkError::Unknown(failure(text))
         })
     }
@@ -195,7 +194,7 @@ impl<D: Disk> FileCheckpoint<D> {
         let given_up = match tokio::time::timeout(PATIENCE, working).await {
             Ok(Ok(result)) => return result,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("the disk gave no answer within {PATIENCE:?}"),
+            Err(_) => format!("the disk did not respond within {PATIENCE:?}"),
         };
         let shown = self.path.display();
         Err(SinkError::Unknown(failure(format!("{shown}: {given_up}"))))

@@ -114,7 +114,7 @@ impl PostgresCheckpoint {
 
     fn unusable(&self, why: &str) -> SinkError {
         SinkError::Store(format!(
-            "the checkpoint cannot be kept over {}: {why}; {}",
+            "the checkpoint cannot be stored through {}: {why}; {}",
             self.connection.table.connection(),
             self.connection.table.advice()
         ))

@@ -137,7 +137,7 @@ async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {
         .await
         .map_err(|_| {
             error::connection(format!(
-                "cannot connect to {target}: no answer within {limit:?}; check {}, the network, \
+                "cannot connect to {target}: no response within {limit:?}; check {}, the network, \
                  and that the server is up",
                 names.url
             ))

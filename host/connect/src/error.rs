@@ -81,7 +81,7 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
         (_, "password missing") => refused(
             INVALID_PASSWORD,
             format!(
-                "{target} asks for a password and there is none; set {password}, or write \
+                "{target} requires a password, but none is set; set {password}, or put \
                  user:password@ in {url}"
             ),
         ),
@@ -117,7 +117,9 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
         )),
         _ => {
             let remedy = if error.is_closed() {
-                format!("the server closed the connection; check that {url} names the right one")
+                format!(
+                    "the server closed the connection; check that {url} points to the right server"
+                )
             } else {
                 format!("check {url} and that the server is up")
             };
@@ -130,7 +132,7 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
 pub(crate) fn running(target: &str, error: &Error) -> ServerError {
     server(error).unwrap_or_else(|| {
         connection(format!(
-            "the connection to {target} is lost: {}",
+            "the connection to {target} was lost: {}",
             chain(error)
         ))
     })
@@ -140,12 +142,12 @@ fn tls_text(target: &str, url: &str, error: &rustls::Error) -> String {
     use rustls::CertificateError as C;
     let remedy = match error {
         rustls::Error::InvalidCertificate(C::UnknownIssuer | C::BadSignature) => {
-            format!("name the certificate of its authority with sslrootcert in {url}")
+            format!("set sslrootcert in {url} to its CA certificate")
         }
         rustls::Error::InvalidCertificate(
             C::NotValidForName | C::NotValidForNameContext { .. },
-        ) => "use a host name that the certificate is for, or sslmode=verify-ca with a private \
-             authority in sslrootcert"
+        ) => "use a host name that the certificate is valid for, or sslmode=verify-ca with a \
+             private CA in sslrootcert"
             .to_owned(),
         rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure) => format!(
             "check sslmode and sslcert in {url}; only RSA, P-256, P-384, Ed25519 and, with TLS 1.3, \

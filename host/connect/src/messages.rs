@@ -26,7 +26,7 @@ type Handshake = <MakeRustlsConnect as MakeTlsConnect<Socket>>::TlsConnect;
 
 /// The server has begun to send a message that is longer than allowed. Both are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the server sends a message of {length} bytes, and {allowed} are allowed")]
+#[error("the server sent a message of {length} bytes, but the limit is {allowed}")]
 pub struct TooLong {
     /// What the server announced.
     pub length: usize,

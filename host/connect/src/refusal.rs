@@ -23,7 +23,9 @@ impl OptionsError {
 pub enum Problem {
     /// Not a valid PostgreSQL URL.
     #[error(
-        "is not a URL of the form postgres://user@host:port/database?sslmode=verify-full (write / ? # @ and other special characters of a password or a name as %XX, or set {password} instead)"
+        "is not a URL of the form postgres://user@host:port/database?sslmode=verify-full (encode \
+         / ? # @ and other special characters in a password or a name as %XX, or set {password} \
+         instead)"
     )]
     Url {
         /// Where a password can be set.
@@ -31,7 +33,8 @@ pub enum Problem {
     },
     /// An option after `?` that is unknown or has an invalid value.
     #[error(
-        "{} is not known or has a value it cannot have; sslmode, sslrootcert, sslcert, sslkey, application_name, connect_timeout, options, keepalives and keepalives_idle are the usual ones",
+        "{} is unknown or has an invalid value; common options are sslmode, sslrootcert, sslcert, \
+         sslkey, application_name, connect_timeout, options, keepalives and keepalives_idle",
         .name.as_ref().map_or("an option after the ?".into(), |name| format!("the option {name}"))
     )]
     Option {
@@ -72,7 +75,8 @@ pub enum Problem {
     ClientCertificate(FileError),
     /// A check against the system's authorities, and there are none.
     #[error(
-        "this system has no trusted certificates to check the server's with; install them (ca-certificates) or name a PEM file with sslrootcert"
+        "this system has no trusted CA certificates to verify the server with; install them \
+         (ca-certificates) or name a PEM file with sslrootcert"
     )]
     NoSystemRoots,
     /// The TLS setup failed.

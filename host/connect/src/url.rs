@@ -195,7 +195,7 @@ fn has_no_effect(name: &str, value: &str) -> bool {
 /// Advice for a libpq parameter that is not implemented.
 fn unsupported(name: &str) -> Option<&'static str> {
     Some(match name {
-        "service" => "write the parameters of the service into the URL",
+        "service" => "put the service's parameters in the URL",
         "sslcrl" | "sslcrldir" => "remove it to connect without checking revocation lists",
         "require_auth" => "remove it; channel_binding=require enforces SCRAM over TLS",
         "requirepeer" => "remove it, and restrict who can write to the socket's directory",

@@ -153,7 +153,8 @@ fn number<'de, D: serde::Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
 pub enum ReadError {
     /// Edited by hand, or something else.
     #[error(
-        "line {line} is not a dead letter: restore the file, or remove the line, which discards its row"
+        "line {line} is not a valid dead letter; restore the file, or remove the line, which \
+         discards its row"
     )]
     Damaged {
         /// Counted from 1.
@@ -161,8 +162,8 @@ pub enum ReadError {
     },
     /// Written by a later version.
     #[error(
-        "line {line} has format {found}, but this version reads up to {FORMAT}: use the version \
-         that wrote it, or a newer one"
+        "line {line} has format {found}, but this version reads only up to {FORMAT}; use the \
+         version that wrote it, or a newer one"
     )]
     NewerFormat {
         /// Counted from 1.
@@ -280,7 +281,7 @@ pub enum SelectionError {
     #[error("there is no dead letter {0}; `dlq list` shows the ids")]
     Unknown(String),
     /// Several ids begin with it.
-    #[error("several ids begin with {0}; give more characters of the id")]
+    #[error("several ids begin with {0}; use a longer prefix")]
     Ambiguous(String),
 }
 

@@ -43,12 +43,14 @@ pub use outcome::{Refusal, Replayed};
 pub enum ReplayError {
     /// The target has no checkpoint, or one without a commit.
     #[error(
-        "nothing is committed in the target yet, so the first snapshot will bring these rows: run the sink instead"
+        "nothing is committed in the target yet, so the first snapshot will deliver these rows; \
+         run the sink instead"
     )]
     NothingCommitted,
     /// Its batch is not committed, so its row comes again.
     #[error(
-        "the target is committed up to {frontier} only, and a dead letter is from {time}: run the sink until it has committed that time, then try again"
+        "the target is only committed up to {frontier}, but a dead letter is from {time}; run the \
+         sink until it has committed that time, then try again"
     )]
     TooEarly {
         /// Of the checkpoint.
@@ -59,7 +61,7 @@ pub enum ReplayError {
     /// The view is not one of this configuration.
     #[error(
         "a dead letter belongs to the view {view:?}, which this configuration does not have; \
-         choose others with --view, or discard it"
+         select others with --view, or discard it"
     )]
     OtherView {
         /// Of the dead letter.
@@ -68,7 +70,7 @@ pub enum ReplayError {
     /// The deployment is not that of this configuration.
     #[error(
         "a dead letter belongs to the sink id {found:?}, but the configuration has {expected:?}; \
-         choose others with --sink-id"
+         select others with --sink-id"
     )]
     OtherSink {
         /// Of the dead letter.
@@ -122,8 +124,8 @@ impl std::fmt::Display for Stays {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::KeyViolation => "several rows still have its key",
-            Self::NoValues => "an older version wrote it, without values that are needed now",
-            Self::OtherColumns => "its columns are not those of the view any more",
+            Self::NoValues => "an older version wrote it without values that are now required",
+            Self::OtherColumns => "its columns no longer match the view",
             Self::Refused => {
                 "the sink rejected it again; if you have fixed the object, run the sink until it \
                  has committed that change"

@@ -59,7 +59,7 @@ impl DeadLetters for LogDeadLetters {
             mz_timestamp = refused.chunk.timestamps[refused.row],
             category = %refused.category,
             key,
-            "a row does not reach the target: {}",
+            "a row was not delivered to the target: {}",
             refused.message
         );
         let key = key.map_or(0, |key| key.len());
@@ -108,14 +108,14 @@ impl DeadLetters for FileDeadLetters {
             let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
             // Somebody may have moved or removed it: what is written to it would be lost.
             if !file::is_at(&file, &self.path) {
-                tracing::warn!(path = %self.path.display(), "the file of dead letters was moved; a new one is begun");
+                tracing::warn!(path = %self.path.display(), "the dead-letter file was moved; starting a new one");
                 *file = file::open_to_append(&self.path).map_err(io::Error::other)?;
             }
             let length = file.metadata()?.len().saturating_add(line.len() as u64);
             if length > self.most {
                 return Err(io::Error::other(format!(
-                    "{} would have {length} bytes, and `limits.dead_letter_file` allows {}: take \
-                     lines out with `mz-wasm-sink dlq`, or raise it",
+                    "{} would grow to {length} bytes, but `limits.dead_letter_file` allows {}; \
+                     remove entries with `mz-wasm-sink dlq`, or raise the limit",
                     self.path.display(),
                     self.most
                 )));

@@ -136,8 +136,8 @@ impl SinkTask {
             .is_err()
         {
             tracing::warn!(
-                "the sink did not close within `limits.stop_within`; the program ends without \
-                 waiting for it"
+                "the sink did not close within `limits.stop_within`; exiting without waiting for \
+                 it"
             );
         }
     }

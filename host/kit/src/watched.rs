@@ -58,7 +58,7 @@ pub(crate) fn shown(stored: Option<&str>, sink_id: &str) -> String {
             let frontier = found.frontier.map_or("the start".into(), |f| f.to_string());
             format!("checkpoint {}.{nonce} at {frontier}", found.epoch)
         }
-        Err(_) => format!("a text of {} bytes that is not a checkpoint", text.len()),
+        Err(_) => format!("a string of {} bytes that is not a checkpoint", text.len()),
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn told(error: &SinkError, sink_id: &str) -> String {
         SinkError::Permanent(failure) => ("permanent", failure),
         SinkError::Unknown(failure) => ("unknown", failure),
         SinkError::Trapped(failure) => ("a crash", failure),
-        SinkError::Limit(failure) => ("a limit of the host", failure),
+        SinkError::Limit(failure) => ("a host limit", failure),
         other => return format!("{other:?}"),
     };
     format!("{kind}: {} ({})", failure.message, failure.code)
@@ -121,7 +121,7 @@ impl<S: Sink> Sink for Watched<S> {
         next: String,
     ) -> Result<(), SinkError> {
         self.tap.note(&format!(
-            "write ({}) in place of {}",
+            "write ({}) replacing {}",
             batch(rows.info(), &self.views),
             self.shown(expected.as_deref())
         ));

@@ -269,14 +269,14 @@ fn not_described(error: wasmtime::Error) -> LoadError {
     LoadError::Describe(match exceeded.map(|exceeded| exceeded.limit) {
         Some(Limit::Memory) => {
             let mib = DESCRIBE_MEMORY >> 20;
-            format!("it needs more than {mib} MiB of memory for that")
+            format!("it needs more than {mib} MiB of memory")
         }
-        Some(Limit::Cpu) => format!("it computes for more than {DESCRIBE_CPU:?}"),
+        Some(Limit::Cpu) => format!("it uses more than {DESCRIBE_CPU:?} of CPU time"),
         Some(Limit::Idle | Limit::Call) => format!("it takes more than {DESCRIBE_TIME:?}"),
         _ => match shown(error.root_cause(), 1024) {
             // The runtime has no error type for this.
             text if text.starts_with("too much data is being copied") => {
-                format!("it says more than {} KiB", DESCRIPTION >> 10)
+                format!("its description exceeds {} KiB", DESCRIPTION >> 10)
             }
             text => text,
         },

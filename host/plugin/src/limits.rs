@@ -142,19 +142,19 @@ impl Limit {
     fn about(self) -> About {
         use Unit::{Bytes, Milliseconds, Number};
         match self {
-            Self::Memory => ("memory", Bytes, "memory of the sink", "raise it, or have the sink pull smaller chunks"),
-            Self::HostMemory => ("host_memory", Bytes, "memory of the host for the sink", "raise it, or have the sink send less at one time"),
+            Self::Memory => ("memory", Bytes, "sink memory", "raise it, or have the sink pull smaller chunks"),
+            Self::HostMemory => ("host_memory", Bytes, "host memory for the sink", "raise it, or have the sink send less at a time"),
             Self::Cpu => ("cpu_timeout", Milliseconds, "CPU time of one call", "raise it if the sink needs more for a snapshot"),
-            Self::Idle => ("idle_timeout", Milliseconds, "time without a new row read or rejected", "raise it if the target is slow"),
-            Self::Call => ("call_timeout", Milliseconds, "time of one call", "raise it if a snapshot takes longer"),
-            Self::HttpExchanges => ("http_exchanges", Number, "HTTP exchanges that the sink has not waited for", "wait for some first, or raise it"),
-            Self::HttpRequest => ("http_request", Bytes, "body of a request", "have the sink send smaller ones, or raise it"),
-            Self::HttpResponse => ("http_response", Bytes, "body of a response", "have the sink ask for less, or raise it"),
+            Self::Idle => ("idle_timeout", Milliseconds, "time without reading or rejecting a new row", "raise it if the target is slow"),
+            Self::Call => ("call_timeout", Milliseconds, "duration of one call", "raise it if a snapshot takes longer"),
+            Self::HttpExchanges => ("http_exchanges", Number, "HTTP exchanges that the sink has not awaited", "await some first, or raise it"),
+            Self::HttpRequest => ("http_request", Bytes, "request body", "have the sink send smaller ones, or raise it"),
+            Self::HttpResponse => ("http_response", Bytes, "response body", "have the sink request less data, or raise it"),
             Self::HttpHeaders => ("http_headers", Bytes, "URL and headers of a request or a response", "send fewer or shorter ones, or raise it"),
-            Self::PostgresTransactions => ("postgres_transactions", Number, "PostgreSQL transactions at the same time", "have the sink end some first, or raise it"),
-            Self::PostgresResult => ("postgres_result", Bytes, "result of a statement", "have the sink ask for less, or raise it"),
+            Self::PostgresTransactions => ("postgres_transactions", Number, "concurrent PostgreSQL transactions", "have the sink finish some first, or raise it"),
+            Self::PostgresResult => ("postgres_result", Bytes, "statement result", "have the sink request less data, or raise it"),
             Self::Handles => ("handles", Number, "batches, exchanges, transactions and resources that the sink has not dropped", "have the sink drop them after use, or raise it"),
-            Self::Random => ("random", Bytes, "random bytes in one call", "have the sink seed a generator of its own, or raise it"),
+            Self::Random => ("random", Bytes, "random bytes in one call", "have the sink seed its own generator, or raise it"),
             Self::RejectRows => ("reject_rows", Number, "rows rejected in one write", "check why the sink rejects so many, or raise it"),
             Self::RejectBytes => ("reject_bytes", Bytes, "dead letters of one write", "check why the sink rejects so many rows, or raise it"),
             Self::RejectRowsInAll => ("reject_rows_in_all", Number, "rows rejected since the start", "check why the sink rejects so many, or raise it"),
@@ -200,7 +200,7 @@ impl Limit {
 /// A sink wanted more than it may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{}: {} wanted, and `limits.{}` allows {}: {}",
+    "{}: {} requested, but `limits.{}` allows {}; {}",
     .limit.about().2,
     .limit.shown(*.wanted),
     .limit.setting(),
@@ -306,7 +306,7 @@ mod tests {
         let error = usage.check(Limit::Cpu, 1501, 1500).expect_err("too much");
         assert_eq!(
             error.to_string(),
-            "CPU time of one call: 1.501s wanted, and `limits.cpu_timeout` allows 1.5s: raise it \
+            "CPU time of one call: 1.501s requested, but `limits.cpu_timeout` allows 1.5s; raise it \
              if the sink needs more for a snapshot"
         );
         assert_eq!(error.limit.code(), "cpu-timeout");

@@ -342,7 +342,7 @@ impl PluginSink {
         let mut instance = self.instance.take().ok_or_else(|| {
             SinkError::Trapped(host_failure(
                 "not-open",
-                &"the sink has no instance: open it",
+                &"the sink has no instance; open it first",
             ))
         })?;
         let clocks = instance.store.data_mut().begin_call();
@@ -406,14 +406,14 @@ fn of_engine(cause: &(dyn std::error::Error + 'static)) -> SinkError {
     if text.starts_with("too much data is being copied") {
         return SinkError::Limit(host_failure(
             &Limit::HttpRequest.code(),
-            &"the sink hands over more in one call than twice `limits.http_request`, or half of \
-              `limits.host_memory`: have it send less at once, or raise them",
+            &"the sink passed more data in one call than twice `limits.http_request`, or half of \
+              `limits.host_memory`; have it send less at a time, or raise those limits",
         ));
     }
     if text.contains("store handle limit exceeded") {
         return SinkError::Limit(host_failure(
             &Limit::Handles.code(),
-            &"the sink holds more resources than `limits.handles` allows: have it drop them after \
+            &"the sink holds more resources than `limits.handles` allows; have it drop them after \
               use, or raise it",
         ));
     }

@@ -40,7 +40,7 @@ fn duration(field: &str, text: &str) -> Result<Duration, Error> {
         .or_else(|_| humantime::parse_duration(&text.to_lowercase()))
         .map_err(|_| {
             invalid(format!(
-                "`{field}` must be a time such as `30min`, `48h` or `7days`"
+                "`{field}` must be a duration such as `30min`, `48h` or `7days`"
             ))
         })
 }

@@ -33,7 +33,7 @@ impl Unread {
     pub fn why(self) -> &'static str {
         match self {
             Unread::Replaced => "replaced by a newer snapshot",
-            Unread::Abandoned => "left by a snapshot that failed",
+            Unread::Abandoned => "left by a failed snapshot",
         }
     }
 }

@@ -250,7 +250,7 @@ fn unsent<T: Target>(target: &mut T, view: usize, places: &[Option<Place>]) -> E
         // A retry creates another one.
         Some(place) if place.is_new => Error::retryable(
             "no-incarnation",
-            format!("`{}` was deleted while a snapshot was loaded", place.name),
+            format!("`{}` was deleted while a snapshot was loading", place.name),
         ),
         Some(place) => missing(target, view, &place.name),
     }

@@ -185,8 +185,8 @@ impl Database {
                 StoreError::Transient(format!("another process has locked the ledger {path}"))
             }
             _ => StoreError::Unusable(format!(
-                "the ledger {path} cannot be used: {error}; make its folder writable and check its \
-                 free space, or set ledger.store to another file"
+                "the ledger {path} cannot be used: {error}; make its directory writable and check \
+                 its free space, or set ledger.store to another file"
             )),
         }
     }

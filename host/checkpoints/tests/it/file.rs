@@ -140,13 +140,13 @@ async fn a_file_that_cannot_be_used_is_refused_and_left_as_it_is() {
     for (content, told) in [
         (
             good.replace("\"epoch\":2", "\"epoch\":3"),
-            "previous in its place",
+            "previous to resend the changes",
         ),
         (
             good[..good.len() / 2].into(),
             "or delete it to start again with a snapshot",
         ),
-        (String::new(), "was edited or is damaged"),
+        (String::new(), "was edited or is corrupt"),
         (
             good.replace("checkpoint 1 ", "checkpoint 7 "),
             "has format 7",
@@ -189,7 +189,7 @@ async fn only_this_user_can_read_the_files_and_their_place_is_checked() {
         assert_eq!(mode & 0o777, 0o600, "{file:?}");
     }
     let no_folder = FileCheckpoint::new(folder.path().join("no/file")).check();
-    assert!(no_folder.unwrap_err().contains("create the folder"));
+    assert!(no_folder.unwrap_err().contains("create the directory"));
     let a_folder = FileCheckpoint::new(folder.path().into()).check();
-    assert!(a_folder.unwrap_err().contains("name a file of its own"));
+    assert!(a_folder.unwrap_err().contains("use a dedicated file"));
 }

@@ -69,7 +69,8 @@ pub struct Endpoints {
     /// The target of `--from`: a URL, or a turbopuffer region.
     #[arg(long, value_name = "URL", requires = "from", conflicts_with = "config")]
     to: Option<String>,
-    /// The key columns of `--from`, separated by commas. Default: the key that Materialize has proved.
+    /// The key columns of `--from`, separated by commas. Default: the key that Materialize has
+    /// proved unique.
     #[arg(
         long,
         value_name = "COLUMNS",

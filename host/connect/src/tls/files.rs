@@ -113,7 +113,7 @@ fn read_without_bom(path: &Path) -> Result<Vec<u8>, FileError> {
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let pem = read_without_bom(path)?;
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(unusable(path, "it holds no certificate")),
+        Ok(found) if found.is_empty() => Err(unusable(path, "it contains no certificate")),
         Ok(found) => Ok(found),
         Err(_) => Err(unusable(path, "it is not valid PEM")),
     }
@@ -143,7 +143,7 @@ fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, FileErr
         ));
     }
     let der = PrivateKeyDer::from_pem_slice(&bytes).or_else(|_| PrivateKeyDer::try_from(bytes));
-    let der = der.map_err(|_| unusable(key, "it holds no private key"))?;
+    let der = der.map_err(|_| unusable(key, "it contains no private key"))?;
     let signer = any_supported_type(&der).map_err(|_| {
         unusable(
             key,

@@ -84,7 +84,7 @@ impl State {
         match &mut self.batch {
             Some(lent) if lent.handle == handle.rep() => Ok(lent),
             _ => Err(PullError::SourceLost(
-                "the batch is over: `write` returned".to_owned(),
+                "the batch is no longer valid: `write` has returned".to_owned(),
             )),
         }
     }
@@ -116,7 +116,8 @@ impl State {
         let lent = self.open(handle)?;
         if lent.has_gap {
             return Err(PullError::Limit(
-                "the rows before these were not handed over: go back to the first with `rewind`"
+                "earlier rows were not delivered to the sink; call `rewind` to return to the \
+                 first row"
                     .to_owned(),
             ));
         }
@@ -167,7 +168,7 @@ impl State {
             .get(chunk.view as usize)
             .filter(|view| view.columns.len() == chunk.columns.len())
             .ok_or_else(|| {
-                PullError::SourceLost("the rows do not fit the view that was opened".to_owned())
+                PullError::SourceLost("the rows do not match the view that was opened".to_owned())
             })?;
         let mut out = Vec::new();
         json::write_rows(chunk, view, first_row, 0..chunk.rows(), &mut out);
@@ -181,7 +182,8 @@ impl State {
         // The rows do not change, so pulling them again cannot help.
         let text = String::from_utf8(out).map_err(|_| {
             PullError::Limit(format!(
-                "a text value of `{}` is not UTF-8, which JSON cannot carry: pull columns instead",
+                "a text value of `{}` is not UTF-8, which JSON cannot represent; pull columns \
+                 instead",
                 view.name
             ))
         })?;

@@ -132,7 +132,7 @@ async fn a_batch_kept_after_its_write_has_lost_its_source() {
     sink.open(&[view()]).await.expect("open");
     assert_eq!(write(&mut sink, &[1]).await, Ok(()));
     let text = echoed(write(&mut sink, &[2]).await);
-    assert!(text.contains("the batch is over"), "{text}");
+    assert!(text.contains("the batch is no longer valid"), "{text}");
 }
 
 #[tokio::test]

@@ -63,8 +63,8 @@ pub(super) async fn check(
     }
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
-        let text = "this sink sends events and may not be able to keep a checkpoint; if a run says \
-                    so, set checkpoint.store";
+        let text = "this sink sends events and may not be able to store a checkpoint; if a run \
+                    reports that, set checkpoint.store";
         report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
     }
     if let Some(Ok(found)) = stored

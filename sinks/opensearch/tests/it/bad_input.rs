@@ -62,7 +62,7 @@ fn settings_that_cannot_work_are_told_with_the_fix() {
         (json!({ "rename": { "v": "a.b" } }), "contain a dot"),
         (json!({ "routing": "v" }), "not in the key"),
         (json!({ "tombstone_grace": "1min" }), "at least 15m"),
-        (json!({ "retired_grace": "soon" }), "must be a time"),
+        (json!({ "retired_grace": "soon" }), "must be a duration"),
     ] {
         let (code, message) = refused(&search, extra);
         assert_eq!(code, "invalid-config");

@@ -291,7 +291,7 @@ async fn a_materialize_that_cannot_be_reached_is_told_without_the_password() {
     let missing = with(&format!("postgres://materialize@{server}/materialize"));
     let says = [
         "error[server-error]",
-        "asks for a password and there is none",
+        "requires a password, but none is set",
         "materialize.password_env",
     ];
     refused(&world, &missing, 1, &says).await;
@@ -317,7 +317,7 @@ async fn a_materialize_that_cannot_be_reached_is_told_without_the_password() {
         &world,
         &hanging,
         1,
-        &["error[connection]", "no answer within 1s"],
+        &["error[connection]", "no response within 1s"],
     )
     .await;
 

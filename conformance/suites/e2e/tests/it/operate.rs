@@ -56,15 +56,12 @@ async fn a_repair_writes_the_wrong_rows_and_the_worker_goes_on() {
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
     edited(&postgres, &table).await;
     let dry = command(world, &component, "verify -- --repair --dry-run").await;
-    dry.assert(
-        1,
-        &["3 rows would be written again", "nothing was repaired"],
-    );
+    dry.assert(1, &["3 rows would be rewritten", "nothing was repaired"]);
     postgres.look(&[&table]).await.unwrap_err();
 
     let repaired = command(world, &component, "verify -- --repair --yes").await;
     let output = repaired.assert_clean();
-    assert!(output.contains("3 rows were written again"), "{output}");
+    assert!(output.contains("3 rows were rewritten"), "{output}");
     postgres.look(&[&table]).await.unwrap();
     let insert = format!("INSERT INTO {} VALUES (5, 'e')", table.name);
     world.sql(&[&insert]).await.unwrap();

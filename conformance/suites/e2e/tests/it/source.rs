@@ -248,7 +248,7 @@ async fn a_server_that_goes_away_is_a_lost_connection() {
     server.control().kill_connections();
     let error = next_data(&mut session).await.unwrap_err();
     assert_eq!((error.kind, error.code), (ErrorKind::Connection, None));
-    let expected = format!("the connection to {} is lost", server.address());
+    let expected = format!("the connection to {} was lost", server.address());
     assert!(error.message.starts_with(&expected), "{}", error.message);
     let error = session.query("SELECT 1").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Connection);
@@ -347,7 +347,7 @@ async fn a_server_that_accepts_and_never_answers_is_given_up() {
     let address = listener.local_addr().unwrap();
     let url = format!("postgres://u@{address}/db?connect_timeout=1");
     let error = refused(&options(&url)).await;
-    assert!(error.message.contains("no answer within 1s"), "{error}");
+    assert!(error.message.contains("no response within 1s"), "{error}");
 }
 
 /// Returns a server for `localhost`, the file of its certificate, and that of another authority.

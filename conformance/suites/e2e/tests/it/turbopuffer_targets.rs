@@ -199,7 +199,7 @@ async fn a_control_namespace_deleted_under_a_running_worker_needs_only_a_start()
         }
         let says = [
             "error[checkpoint-lost]",
-            "somebody deleted it",
+            "it was deleted",
             "start it again for a new snapshot",
         ];
         ended(host).await.assert(1, &says);

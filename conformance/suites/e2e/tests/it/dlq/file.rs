@@ -63,8 +63,8 @@ async fn files_that_cannot_be_used_are_told() {
     let whole = std::fs::read_to_string(&path).unwrap();
     let newer = whole.replacen("\"format\":2", "\"format\":3", 1);
     for (content, text) in [
-        ("secret\n", "line 1 is not a dead letter"),
-        (&newer, "format 3, but this version reads up to 2"),
+        ("secret\n", "line 1 is not a valid dead letter"),
+        (&newer, "format 3, but this version reads only up to 2"),
     ] {
         std::fs::write(&path, content).unwrap();
         for command in [

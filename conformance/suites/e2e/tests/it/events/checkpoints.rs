@@ -158,7 +158,7 @@ async fn a_check_tells_where_the_checkpoint_is_and_changes_nothing() {
     };
     let ended = check(&events.config("", "")).await;
     assert!(
-        ended.output.contains("-> if a run says so, set"),
+        ended.output.contains("-> if a run reports that, set"),
         "{}",
         ended.output
     );

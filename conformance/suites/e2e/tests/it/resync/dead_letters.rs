@@ -71,7 +71,7 @@ async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     site.sql(&["UPDATE data.blue SET v = 'bad in a snapshot' WHERE k = 1"])
         .await;
     let mut host = site.start("run");
-    logged(&mut host, "does not reach the target", 1).await;
+    logged(&mut host, "was not delivered to the target", 1).await;
     site.sql(&[
         "UPDATE data.blue SET v = 'good' WHERE k = 1",
         "UPDATE data.blue SET v = 'bad in a change' WHERE k = 2",
@@ -138,7 +138,7 @@ async fn a_receiver_of_states_gets_the_current_row_and_a_requested_snapshot_is_n
     assert_eq!(site.new_events(), []);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
         .await;
-    logged(&mut host, "does not reach the target", 1).await;
+    logged(&mut host, "was not delivered to the target", 1).await;
     site.sql(&["UPDATE data.blue SET v = 'good' WHERE k = 1"])
         .await;
     site.committed(&mut host).await;
@@ -202,7 +202,7 @@ async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
         .await;
     let sink = site.turbopuffer();
     let mut host = site.start(&format!("run {sink}"));
-    logged(&mut host, "does not reach the target", 1).await;
+    logged(&mut host, "was not delivered to the target", 1).await;
     terminate(host).await;
     let listed = site.command(&format!("dlq list {sink}"), 0).await;
     assert!(listed.contains("key-violation"), "{listed}");

@@ -91,7 +91,7 @@ async fn edited_documents_are_found_and_repaired_beside_a_running_worker() {
     let delete = format!("/{index}/_doc/2?refresh=true");
     search.ask("DELETE", &delete, &json!({})).await.unwrap();
     let found = command(&search, "verify").await;
-    found.assert(1, &["error[different]", "other values in v"]);
+    found.assert(1, &["error[different]", "different values in v"]);
     command(&search, "verify -- --repair --yes")
         .await
         .assert_clean();
@@ -216,5 +216,8 @@ async fn a_sink_can_be_retired_although_its_control_index_was_deleted() {
     let index = format!("/{}", committed.namespace);
     assert_eq!(search.ask("GET", &index, &json!({})).await.unwrap(), None);
     let again = command(&search, "retire -- --yes").await.assert_clean();
-    assert!(again.contains("there is nothing of the sink"), "{again}");
+    assert!(
+        again.contains("found nothing to remove for the sink"),
+        "{again}"
+    );
 }
