@@ -135,8 +135,8 @@ impl std::fmt::Display for Stays {
                  later one has replaced it"
             }
             Self::CountUnknown => {
-                "the sink cannot read its target back, and the row may have been deleted since, so \
-                 a replay could duplicate it; remove it with `mz-wasm-sink dlq discard` and run \
+                "the sink cannot read its target back, and the row may have been deleted or replayed \
+                 since, so a replay could duplicate it; remove it with `mz-wasm-sink dlq discard` and run \
                  `mz-wasm-sink resnapshot`, which writes the current rows"
             }
             Self::NullKey => {
@@ -201,6 +201,21 @@ impl Writes {
             claimed,
             command,
         })
+    }
+
+    /// [`Self::next`] for these rows. It records those that must not be written twice. Internal.
+    #[doc(hidden)]
+    pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
+        let mut annotations = Annotations::of(&self.claimed);
+        for (view, range) in replayed.iter().filter_map(|it| it.unrepeatable.clone()) {
+            let known = annotations.replayed.entry(view).or_insert(range);
+            *known = (known.0.min(range.0), known.1.max(range.1));
+        }
+        let next = Checkpoint {
+            nonce: annotations.append_to(Checkpoint::nonce_of_command(false, self.command, 2)),
+            ..self.claimed.clone()
+        };
+        Ok(next.encode()?)
     }
 
     /// The text after write number `write` of several, which still holds the sink. Internal.

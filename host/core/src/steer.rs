@@ -193,6 +193,7 @@ pub fn import(
     let of_target = stored.map(Annotations::of_text).unwrap_or_default();
     annotations.resync.extend(of_target.resync);
     annotations.snapshots.extend(of_target.snapshots);
+    annotations.replayed.extend(of_target.replayed);
     given.nonce = annotations.append_to(String::new());
     Ok(operator.sign(Checkpoint {
         epoch: epoch.max(given.epoch) + 1,

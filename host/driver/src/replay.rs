@@ -132,7 +132,8 @@ async fn attempt<S: Sink, R: PageReader<S>>(
             let reopened = sink.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
-        let texts = (held.as_str(), writes.next.as_str());
+        let next = writes.next_for(current)?;
+        let texts = (held.as_str(), next.as_str());
         write_rows(sink, config, &opened, &writes, current, options, texts).await?;
         Ok(replayed)
     }

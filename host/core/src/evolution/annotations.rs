@@ -38,6 +38,10 @@ pub(crate) struct Annotations {
     /// Under the diff envelope, the time of each view's last snapshot. It supersedes earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) snapshots: BTreeMap<String, Timestamp>,
+    /// By view, the first and last time of the dead letters that were replayed into a target that counts
+    /// rows and cannot be read back. After a crash they are still stored, and must not be added again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) replayed: BTreeMap<String, (Timestamp, Timestamp)>,
     /// The last gap, for `status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
@@ -98,8 +102,11 @@ impl Annotations {
             .map(|view| (view.name.clone(), settings.of_view(view)));
         let mut snapshots = self.snapshots.clone();
         snapshots.retain(|name, _| views.iter().any(|view| view.name == *name));
+        let mut replayed = self.replayed.clone();
+        replayed.retain(|name, _| views.iter().any(|view| view.name == *name));
         Self {
             snapshots,
+            replayed,
             paths: settings.paths_digest(),
             settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
             accepted,

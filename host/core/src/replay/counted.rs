@@ -33,6 +33,8 @@ struct Counts {
     rejected_deletes: BTreeSet<Timestamp>,
     /// Whether the target got a delete after `first_put`.
     was_deleted: bool,
+    /// Whether an earlier replay may have written one of them.
+    was_replayed: bool,
     in_view: i64,
     in_target: i64,
 }
@@ -89,6 +91,7 @@ impl CountedReplay {
         let reads_target = of_target.is_some();
         let form = of_target.map_or_else(|| Form::new(view, Envelope::Diff, "[]"), Ok)?;
         let snapshot_at = Annotations::of(found).snapshots.remove(&view.name);
+        let replayed = Annotations::of(found).replayed.remove(&view.name);
         let mut scratch = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
         let (mut counts, mut stays) = (HashMap::<_, Counts>::new(), BTreeMap::new());
         for (position, entry) in entries.iter().enumerate() {
@@ -103,6 +106,8 @@ impl CountedReplay {
                     let counts = counts.entry(form.of_chunk(&scratch, 0)).or_default();
                     counts.entries.push(position);
                     if !is_superseded {
+                        counts.was_replayed |=
+                            replayed.is_some_and(|(a, b)| (a..=b).contains(&time));
                         let count = signed_count(&scratch, 0);
                         counts.rejected = counts.rejected.saturating_add(count);
                         if count > 0 {
@@ -209,12 +214,17 @@ impl CountedReplay {
             (change.time, change.ordinal)
         });
         let (mut rows, mut stands_for) = (self.scratch, BTreeMap::new());
+        let mut times = BTreeSet::new();
         for counts in all {
             let ids = counts.entries.iter().map(|at| self.entries[*at].id.clone());
             let lacks_history = counts.first_put.is_some_and(|first| first < as_of);
             let diff = if self.reads_target {
                 counts.in_view - counts.in_target
-            } else if lacks_history || counts.was_deleted || self.may_be_superseded {
+            } else if lacks_history
+                || counts.was_deleted
+                || counts.was_replayed
+                || self.may_be_superseded
+            {
                 self.stays.extend(ids.map(|id| (id, Stays::CountUnknown)));
                 continue;
             } else {
@@ -232,12 +242,21 @@ impl CountedReplay {
                 Ok(()) => {
                     let id = keys::idempotency_key(&self.sink_id, &self.view, &rows, at, false);
                     stands_for.insert(id, ids.collect());
+                    times.extend(
+                        counts
+                            .entries
+                            .iter()
+                            .map(|at| self.entries[*at].change.time),
+                    );
                 }
                 Err(why) => self.stays.extend(ids.map(|id| (id, why))),
             }
         }
         let mut replayed = Replayed::new(rows.view, self.entries, vec![rows], self.stays);
         replayed.stands_for = stands_for;
+        if let (false, Some(first), Some(last)) = (self.reads_target, times.first(), times.last()) {
+            replayed.unrepeatable = Some((self.view.name, (*first, *last)));
+        }
         Ok(replayed)
     }
 }

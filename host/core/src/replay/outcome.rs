@@ -7,7 +7,7 @@ use super::{EventKind, Stays};
 use crate::chunk::{Chunk, Value};
 use crate::dead_letter::Entry;
 use crate::keys;
-use crate::types::{Envelope, Op, View};
+use crate::types::{Envelope, Op, Timestamp, View};
 
 /// The result of a replay for the dead letters of one view.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub struct Replayed {
     pub events: Option<EventKind>,
     /// By the id of a written row, the ids of the dead letters that it stands for.
     pub(super) stands_for: BTreeMap<String, Vec<String>>,
+    /// The view and the range of dead letters whose rows would be doubled by a second write.
+    pub(super) unrepeatable: Option<(String, (Timestamp, Timestamp))>,
     view: u32,
     refused: usize,
 }
@@ -70,6 +72,7 @@ impl Replayed {
             stays,
             events: None,
             stands_for: BTreeMap::new(),
+            unrepeatable: None,
             view,
             refused: 0,
         }

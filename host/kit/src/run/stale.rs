@@ -34,6 +34,8 @@ impl<T: Target> Run<'_, T> {
     pub(super) async fn resume_stale(&mut self) -> Result<(), Problem> {
         while !self.stale.is_empty() {
             let Stale { mut worker, resume } = self.stale.remove(0);
+            // One that stalls during the last shutdown has no successor, and may still commit.
+            let was_replaced = worker.tap.worker < self.workers;
             let before = self.stored().await?;
             let then = *worker.news.borrow();
             worker.tap.note("resumes");
@@ -52,7 +54,7 @@ impl<T: Target> Run<'_, T> {
             }
             // A worker that was just starting may take over again.
             let has_taken_over = worker.news.borrow().claims > then.claims;
-            if !has_taken_over && self.stored().await? != before {
+            if was_replaced && !has_taken_over && self.stored().await? != before {
                 return Err(Problem::Overtook);
             }
         }

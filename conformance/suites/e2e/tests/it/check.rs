@@ -434,3 +434,17 @@ async fn missing_privileges_are_found() {
         "{all:#?}"
     );
 }
+
+#[tokio::test]
+async fn dead_letters_without_a_writable_default_are_a_warning() {
+    let (world, _, config) = small().await;
+    let is_path = |line: &&str| line.starts_with("path = ");
+    let config = edited(&config, config.lines().find(is_path).unwrap(), "");
+    has(&findings(&world, &config).await, "dead-letters", "ok", "");
+    // A file in place of the state directory stops root, too.
+    let state = world.file("user-state");
+    std::fs::remove_dir_all(&state).unwrap();
+    std::fs::write(&state, "").unwrap();
+    let found = findings(&world, &config).await;
+    has(&found, "dead-letters", "warning", "set dead_letter.path");
+}

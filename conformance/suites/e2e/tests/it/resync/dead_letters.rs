@@ -222,7 +222,8 @@ async fn a_table_that_cannot_be_read_back_never_gets_a_row_twice() {
         let database = postgres_server::database().await.unwrap();
         let config = format!(
             "sink_id = 's'\ncomponent.file = 'builtin:postgres'\nsink.on_violation = 'reject'\n\
-             sink.tables.orders.types.v = 'tsvector'\n{FAST}\n[postgres.main]\nurl = '{}'\n\
+             sink.tables.orders.types.v = 'tsvector'\ndead_letter.path = 'letters.jsonl'\n\
+             {FAST}\n[postgres.main]\nurl = '{}'\n\
              [source]\nobject = 'public.orders'\nenvelope = 'diff'\n",
             database.url()
         );
@@ -260,9 +261,15 @@ async fn a_table_that_cannot_be_read_back_never_gets_a_row_twice() {
         site.committed(&mut host).await;
         terminate(host).await;
 
-        let output = site.command("dlq replay --all --yes", 1).await;
-        assert!(output.contains("could duplicate it"), "{output}");
-        assert_eq!(counts().await, if has_history { "7x1 9x1" } else { "9x1" });
+        let file = site.directory.join("letters.jsonl");
+        let letters = fs::read(&file).unwrap();
+        for _ in 0..2 {
+            // As after a crash between the replay's commit and the removal of its dead letters.
+            fs::write(&file, &letters).unwrap();
+            let output = site.command("dlq replay --all --yes", 1).await;
+            assert!(output.contains("could duplicate it"), "{output}");
+            assert_eq!(counts().await, if has_history { "7x1 9x1" } else { "9x1" });
+        }
         site.command("resnapshot --yes", 0).await;
         let mut host = site.start("run");
         site.committed(&mut host).await;
