@@ -50,25 +50,25 @@ spec:
           Materialize.
         properties:
           spec:
-            description: What the sink reads, and which component writes it where.
+            description: What the sink reads, which component it runs, and where it writes.
             properties:
               commit:
                 description: When the sink commits.
                 properties:
                   idle_interval:
-                    description: "Time between two commits while nothing changes: each of them only stores the new frontier."
+                    description: >-
+                      Time between commits while nothing changes. These commits only advance the
+                      frontier.
                     type: string
                   interval:
-                    description: >-
-                      Shortest time between two commits; zero commits whenever a timestamp is
-                      complete.
+                    description: Minimum time between commits. Zero commits whenever a timestamp is complete.
                     type: string
                   maintenance_interval:
-                    description: Shortest time between two maintenance calls, if the sink has maintenance.
+                    description: Minimum time between maintenance calls, if the sink implements maintenance.
                     type: string
                   max_bytes:
                     description: >-
-                      Largest size of a commit, in bytes. A timestamp is never split, so a single one
+                      Maximum size of a commit, in bytes. A timestamp is never split, so a single one
                       may be larger.
                     type: string
                 type: object
@@ -77,13 +77,13 @@ spec:
                 description: Which component runs.
                 properties:
                   builtin:
-                    description: "A built-in sink, instead of an image: postgres, turbopuffer, opensearch, webhook, redis, redis-streams."
+                    description: "A built-in sink, as an alternative to an image: postgres, turbopuffer, opensearch, webhook, redis, redis-streams."
                     type: string
                   digest:
                     description: "The digest that the component must have: `sha256:` and 64 hex digits."
                     type: string
                   image:
-                    description: "The name in a registry: `oci://REGISTRY/NAME@sha256:DIGEST`."
+                    description: "An image reference: `oci://REGISTRY/NAME@sha256:DIGEST`."
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
@@ -91,25 +91,26 @@ spec:
                 description: How failures are retried.
                 properties:
                   attempts:
-                    description: Largest number of retries in a row.
+                    description: Maximum number of consecutive retries.
                     minimum: 0
                     type: integer
                   max_backoff:
-                    description: Longest wait before any retry.
+                    description: Maximum backoff before any retry.
                     type: string
                   min_backoff:
-                    description: Longest wait before the first retry.
+                    description: Maximum backoff before the first retry.
                     type: string
                   on_failure:
                     description: What to do when all retries of a write have failed.
                     enum:
                     - stall
+                    - stop
                     - skip
                     type: string
                   reset_after:
                     description: >-
-                      A commit without rows resets the count of retries only if the last failure was
-                      at least this long ago.
+                      A commit without rows resets the retry count only if the last failure was at
+                      least this long ago.
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
@@ -118,12 +119,12 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               source:
-                description: What is read.
+                description: What the sink reads.
                 properties:
                   allow_short_retention:
                     type: boolean
                   envelope:
-                    description: "How changes are expressed. Default: as the sink asks for them."
+                    description: "How changes are represented. Default: the envelope that the sink requests."
                     enum:
                     - upsert
                     - diff
@@ -134,7 +135,7 @@ spec:
                     description: The column, or the list of columns, that identifies a row.
                     x-kubernetes-preserve-unknown-fields: true
                   key_check:
-                    description: How to treat a key that Materialize has not proved.
+                    description: How to treat a key that Materialize has not proved unique.
                     enum:
                     - warn
                     - watch
@@ -147,18 +148,19 @@ spec:
                     description: A table, source or materialized view.
                     type: string
                   on_history_loss:
-                    description: What to do when the history since the last commit is gone.
+                    description: What to do when the history since the last commit is lost.
                     enum:
                     - resync
                     - stall
+                    - stop
                     - resnapshot
                     - skip-to-now
                     type: string
                   on_key_violation:
-                    description: What to do when several rows have the same key.
                     enum:
                     - reject
                     - stall
+                    - stop
                     type: string
                   on_new_columns:
                     description: What to do when columns were added to an object.
@@ -173,9 +175,10 @@ spec:
                     - follow
                     type: string
                   on_view_error:
-                    description: What to do when a view computes an error.
+                    description: What to do when a view produces an error.
                     enum:
                     - stall
+                    - stop
                     - wait
                     type: string
                   refollow:
@@ -185,18 +188,18 @@ spec:
                     minimum: 0
                     type: integer
                   views:
-                    description: Several objects that are read together, instead of `object`.
+                    description: Several objects to read together, as an alternative to `object`.
                     items:
-                      description: One of several objects.
+                      description: One of several objects that are read together.
                       properties:
                         key:
-                          description: As [`Source::key`].
+                          description: The columns that identify a row.
                           x-kubernetes-preserve-unknown-fields: true
                         name:
-                          description: As [`Source::name`].
+                          description: "The name that the sink sees. Default: the object's own name."
                           type: string
                         object:
-                          description: As [`Source::object`].
+                          description: A table, source or materialized view.
                           type: string
                       required:
                       - object
@@ -220,10 +223,10 @@ spec:
             description: What the sink's pod last reported.
             properties:
               component:
-                description: The name and the version of the component.
+                description: The component's name and version.
                 type: string
               conditions:
-                description: "`Accepted`: the spec is in effect. `Ready`: with it, the target is kept up to date."
+                description: "`Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with that spec."
                 items:
                   description: An aspect of the resource's state.
                   properties:
@@ -231,13 +234,13 @@ spec:
                       description: When `status` last changed.
                       type: string
                     message:
-                      description: The cause, and what to do.
+                      description: A human-readable explanation, with the next step.
                       type: string
                     observedGeneration:
-                      description: The generation that the condition is about.
+                      description: The generation that the condition was computed from.
                       type: integer
                     reason:
-                      description: The cause, in one word.
+                      description: A machine-readable reason.
                       type: string
                     status:
                       description: "`True` or `False`."
@@ -255,7 +258,7 @@ spec:
                   type: object
                 type: array
               lastError:
-                description: The last failure, which may be over.
+                description: The most recent error. The sink may have recovered since.
                 properties:
                   code:
                     description: One of the program's error codes.
@@ -272,7 +275,7 @@ spec:
                 - time
                 type: object
               observedGeneration:
-                description: The generation that this status is about.
+                description: The generation that this status was computed from.
                 type: integer
               pod:
                 description: The pod that is responsible for the sink.

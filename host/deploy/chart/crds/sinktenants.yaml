@@ -40,25 +40,25 @@ spec:
         description: A tenant of mz-wasm-sink, with the grants and limits that the operator gives it.
         properties:
           spec:
-            description: What the tenant's sinks may reach and use. Limits apply to each sink.
+            description: The grants and limits of the tenant's sinks. The limits apply to each sink.
             properties:
               buffer:
-                description: Where changes wait until their timestamp is complete.
+                description: The buffer for changes whose timestamp is not yet complete.
                 properties:
                   memory:
-                    description: Bytes in memory; the rest goes to disk.
+                    description: Bytes to buffer in memory. The rest is spilled to disk.
                     type: string
                   spill:
-                    description: Bytes on disk at most.
+                    description: Maximum bytes to spill to disk.
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               capabilities:
-                description: The settings of further capabilities, such as `redis`.
+                description: Settings for additional capabilities, such as `redis`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               checkpoint:
-                description: "Required: the shared store for sinks that keep no checkpoint in their target."
+                description: "Required: the shared checkpoint store for sinks that store no checkpoint in their target."
                 properties:
                   store:
                     description: "`postgres:NAME` or `materialize:SCHEMA.TABLE`."
@@ -66,15 +66,15 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               dead_letter:
-                description: "Where dead letters are kept. Default: beside the checkpoints in PostgreSQL."
+                description: "Where dead letters are stored. Default: with the checkpoints in PostgreSQL."
                 properties:
                   store:
-                    description: "`postgres:NAME`: a table, over that connection."
+                    description: "`postgres:NAME`: a table, accessed through that connection."
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               grants:
-                description: What can be reached over HTTP.
+                description: What the sinks may access over HTTP.
                 properties:
                   http:
                     items:
@@ -83,7 +83,9 @@ spec:
                         ca_file:
                           properties:
                             secretKeyRef:
-                              description: The key of a Secret in the namespace of the pods that holds the content.
+                              description: >-
+                                The Secret key that holds the content. The Secret must be in the pods'
+                                namespace.
                               properties:
                                 key:
                                   type: string
@@ -100,7 +102,9 @@ spec:
                         client_cert_file:
                           properties:
                             secretKeyRef:
-                              description: The key of a Secret in the namespace of the pods that holds the content.
+                              description: >-
+                                The Secret key that holds the content. The Secret must be in the pods'
+                                namespace.
                               properties:
                                 key:
                                   type: string
@@ -117,7 +121,9 @@ spec:
                         client_key_file:
                           properties:
                             secretKeyRef:
-                              description: The key of a Secret in the namespace of the pods that holds the content.
+                              description: >-
+                                The Secret key that holds the content. The Secret must be in the pods'
+                                namespace.
                               properties:
                                 key:
                                   type: string
@@ -144,17 +150,17 @@ spec:
                             type: string
                           type: array
                         rate:
-                          description: What is allowed per second. Without a number, there is no limit.
+                          description: Rate limits per second. An unset field means no limit.
                           properties:
                             received_per_second:
-                              description: Bytes in the bodies of answers, as the server sends them.
+                              description: Bytes of response bodies, as sent by the server.
                               type: string
                             requests_per_second:
                               description: Requests.
                               minimum: 1
                               type: integer
                             sent_per_second:
-                              description: Bytes in the bodies of requests.
+                              description: Bytes of request bodies.
                               type: string
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
@@ -174,7 +180,7 @@ spec:
                     description: An egress proxy.
                     properties:
                       bypass:
-                        description: Hosts that are reached directly, with their subdomains.
+                        description: Hosts that bypass the proxy, including their subdomains.
                         items:
                           type: string
                         type: array
@@ -194,39 +200,39 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               http_rate:
-                description: How fast all sinks together may use HTTP.
+                description: HTTP rate limits across all of the tenant's sinks.
                 properties:
                   received_per_second:
-                    description: Bytes in the bodies of answers, as the server sends them.
+                    description: Bytes of response bodies, as sent by the server.
                     type: string
                   requests_per_second:
                     description: Requests.
                     minimum: 1
                     type: integer
                   sent_per_second:
-                    description: Bytes in the bodies of requests.
+                    description: Bytes of request bodies.
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               ledger:
-                description: "Where the ledgers of delivered rows are kept. Default: beside the dead letters in PostgreSQL."
+                description: "Where the ledgers of delivered rows are stored. Default: with the dead letters in PostgreSQL."
                 properties:
                   max_size:
-                    description: The largest size of a sink's ledger.
+                    description: The maximum size of a sink's ledger.
                     type: string
                   store:
-                    description: "`postgres:NAME`: tables, over that connection."
+                    description: "`postgres:NAME`: tables, accessed through that connection."
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               limits:
-                description: The limits of the sandbox.
+                description: The sandbox limits.
                 properties:
                   call_timeout:
-                    description: How long one call may take.
+                    description: Timeout for one call.
                     type: string
                   component:
-                    description: What the component may be made of.
+                    description: Limits on the component's structure and compilation.
                     properties:
                       compile_memory:
                         description: Memory of the compiler process, in bytes.
@@ -248,10 +254,10 @@ spec:
                         minimum: 0
                         type: integer
                       fetch_timeout:
-                        description: How long it may take to fetch the component from a registry.
+                        description: Timeout for fetching the component from a registry.
                         type: string
                       functions:
-                        description: Functions with code.
+                        description: Functions with a body.
                         minimum: 0
                         type: integer
                       imports:
@@ -259,7 +265,7 @@ spec:
                         minimum: 0
                         type: integer
                       instance_size:
-                        description: Bytes that the host keeps for all instances, beside memories and tables.
+                        description: Host memory for all instances in bytes, excluding linear memories and tables.
                         type: string
                       instances:
                         description: Instances of modules and components.
@@ -274,14 +280,14 @@ spec:
                         minimum: 0
                         type: integer
                       nesting:
-                        description: Levels of components and modules nested in each other.
+                        description: Nesting depth of components and modules.
                         minimum: 0
                         type: integer
                       size:
-                        description: Bytes of the file.
+                        description: Size of the file, in bytes.
                         type: string
                       table_elements:
-                        description: Elements of all tables, at the start and after they grow.
+                        description: Elements of all tables, initially and after growth.
                         minimum: 0
                         type: integer
                       tables:
@@ -295,77 +301,77 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   cpu_timeout:
-                    description: CPU time of one call, in the sink's code and in the host's code for it.
+                    description: CPU time per call, including the host's work on behalf of the sink.
                     type: string
                   dead_letter_file:
-                    description: Bytes of the file of dead letters, or of the sink's rows in their table.
+                    description: >-
+                      Size of the dead-letter file, or of the sink's rows in the dead-letter table,
+                      in bytes.
                     type: string
                   handles:
-                    description: Handles that the sink has not dropped.
+                    description: Open resource handles.
                     minimum: 0
                     type: integer
                   host_memory:
-                    description: "Bytes of the host's memory for the sink: requests, responses, and rows in transit."
+                    description: "Host memory for the sink in bytes: requests, responses, and rows in transit."
                     type: string
                   http_exchanges:
-                    description: HTTP exchanges that the sink has started and not waited for.
+                    description: HTTP exchanges that the sink has started but not awaited.
                     minimum: 0
                     type: integer
                   http_headers:
-                    description: >-
-                      Bytes of the URL and the headers of one request, and of the headers of one
-                      response.
+                    description: Size of a request's URL and headers, or of a response's headers, in bytes.
                     type: string
                   http_in_flight:
-                    description: HTTP exchanges at the same time. Further ones wait.
+                    description: Concurrent HTTP exchanges. Additional ones are queued.
                     minimum: 0
                     type: integer
                   http_rate:
-                    description: How fast the sink may use HTTP.
+                    description: Rate limits for the sink's HTTP traffic.
                     properties:
                       received_per_second:
-                        description: Bytes in the bodies of answers, as the server sends them.
+                        description: Bytes of response bodies, as sent by the server.
                         type: string
                       requests_per_second:
                         description: Requests.
                         minimum: 1
                         type: integer
                       sent_per_second:
-                        description: Bytes in the bodies of requests.
+                        description: Bytes of request bodies.
                         type: string
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   http_request:
-                    description: Bytes of one request body.
+                    description: Size of a request body, in bytes.
                     type: string
                   http_response:
-                    description: Bytes of one response body.
+                    description: Size of a response body, in bytes.
                     type: string
                   http_timeout:
-                    description: How long an HTTP exchange may take.
+                    description: Timeout for an HTTP exchange.
                     type: string
                   idle_timeout:
-                    description: How long a call may take without new rows.
+                    description: Timeout for a call that reads no new rows.
                     type: string
                   log_lines_per_second:
-                    description: Log lines of the sink per second.
+                    description: Log lines per second.
                     minimum: 0
                     type: integer
                   log_per_day:
-                    description: Bytes of log text of the sink per day.
+                    description: Bytes of log output per day.
                     type: string
                   memory:
-                    description: "Bytes of memory of the sink: its linear memories and tables."
+                    description: "The sink's memory in bytes: its linear memories and tables."
                     type: string
                   postgres_result:
-                    description: Bytes of the result of one statement.
+                    description: Size of one statement's result, in bytes.
                     type: string
                   postgres_transactions:
-                    description: PostgreSQL transactions at the same time.
+                    description: Concurrent PostgreSQL transactions.
                     minimum: 0
                     type: integer
                   random:
-                    description: Random bytes that one call may take.
+                    description: Random bytes per call.
                     type: string
                   reject_bytes:
                     description: Bytes of dead letters that one write may produce.
@@ -375,30 +381,32 @@ spec:
                     minimum: 0
                     type: integer
                   reject_rows_in_all:
-                    description: Rows that the sink may reject until the program ends.
+                    description: Rows that the sink may reject over the lifetime of the process.
                     minimum: 0
                     type: integer
                   renew_above:
                     description: >-
-                      Bytes of the sink's memory above which it gets a new instance before its next
-                      write.
+                      If the sink's memory exceeds this many bytes, it gets a new instance before its
+                      next write.
                     type: string
                   stop_within:
-                    description: How long the host waits for the sink to finish after a request to stop.
+                    description: How long the host waits for the sink to finish after a stop request.
                     type: string
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               materialize:
-                description: How Materialize is reached.
+                description: The connection to Materialize.
                 properties:
                   cluster:
-                    description: The cluster that runs the subscription; the user's default otherwise.
+                    description: "The cluster that runs the subscription. Default: the user's default cluster."
                     type: string
                   password_file:
-                    description: The file that holds the password. It is read again for every connection.
+                    description: The file that holds the password. It is reread for every connection.
                     properties:
                       secretKeyRef:
-                        description: The key of a Secret in the namespace of the pods that holds the content.
+                        description: >-
+                          The Secret key that holds the content. The Secret must be in the pods'
+                          namespace.
                         properties:
                           key:
                             type: string
@@ -418,36 +426,38 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               namespaces:
-                description: "The namespaces whose Sinks belong to this tenant. Default: the one with its name."
+                description: "The namespaces whose Sinks belong to this tenant. Default: the namespace with the tenant's name."
                 items:
                   type: string
                 type: array
               objects:
-                description: "The objects that may be read: full names, in which `*` stands for any part."
+                description: >-
+                  The objects that the tenant may read, as fully qualified names in which `*`
+                  matches any part.
                 items:
                   type: string
                 type: array
               postgres:
                 additionalProperties:
-                  description: A connection, under the name that the sink uses for it.
+                  description: A PostgreSQL connection, under the name that the sink uses for it.
                   properties:
                     idle_timeout:
-                      description: How long a transaction may wait for its next statement.
+                      description: How long a transaction may be idle between statements.
                       type: string
                     lock_timeout:
-                      description: How long a statement may wait for a lock.
+                      description: Timeout for acquiring a lock.
                       type: string
                     password_secret:
                       description: The secret that holds the password, if it is not in the URL.
                       type: string
                     statement_timeout:
-                      description: How long the server may take for one statement, or for one piece of a COPY.
+                      description: Timeout for one statement, or for one chunk of a COPY.
                       type: string
                     url:
                       description: A PostgreSQL URL.
                       type: string
                     url_secret:
-                      description: The secret that holds the URL instead.
+                      description: The secret that holds the URL, as an alternative to `url`.
                       type: string
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
@@ -455,15 +465,15 @@ spec:
                 type: object
               registries:
                 additionalProperties:
-                  description: A registry, or a part of one, from which components may come.
+                  description: A registry, or a part of one, from which components may be fetched.
                   properties:
                     certificates:
-                      description: >-
-                        A file with certificate authorities (PEM) that are trusted beside those of the
-                        system.
+                      description: A file with CA certificates (PEM) to trust in addition to the system's.
                       properties:
                         secretKeyRef:
-                          description: The key of a Secret in the namespace of the pods that holds the content.
+                          description: >-
+                            The Secret key that holds the content. The Secret must be in the pods'
+                            namespace.
                           properties:
                             key:
                               type: string
@@ -478,18 +488,20 @@ spec:
                       - secretKeyRef
                       type: object
                     password_secret:
-                      description: The secret that holds the password or the token of the user.
+                      description: The secret that holds the user's password or token.
                       type: string
                     private:
-                      description: Private address ranges to which the registry may lead.
+                      description: Private address ranges that the registry may resolve or redirect to.
                       items:
                         type: string
                       type: array
                     public_key:
-                      description: A file with a public key (PEM). Only what this key has signed is used.
+                      description: A public key file (PEM). Only components signed with this key are run.
                       properties:
                         secretKeyRef:
-                          description: The key of a Secret in the namespace of the pods that holds the content.
+                          description: >-
+                            The Secret key that holds the content. The Secret must be in the pods'
+                            namespace.
                           properties:
                             key:
                               type: string
@@ -504,28 +516,30 @@ spec:
                       - secretKeyRef
                       type: object
                     url:
-                      description: How the names of its components begin, such as `oci://ghcr.io/acme`.
+                      description: The prefix of its image names, such as `oci://ghcr.io/acme`.
                       type: string
                     username:
-                      description: The user.
+                      description: The user name.
                       type: string
                   required:
                   - url
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
-                description: The registries from which components may come, by name.
+                description: The registries from which components may be fetched, by name.
                 type: object
               secrets:
                 additionalProperties:
                   description: >-
-                    Where a secret comes from, and how the sink can send it over HTTP. Exactly one
-                    of `env`, `file` and `command` is set.
+                    The source of a secret, and how the sink may send it over HTTP. Set exactly one
+                    of `env`, `file` and `command`.
                   properties:
                     file:
                       description: A file.
                       properties:
                         secretKeyRef:
-                          description: The key of a Secret in the namespace of the pods that holds the content.
+                          description: >-
+                            The Secret key that holds the content. The Secret must be in the pods'
+                            namespace.
                           properties:
                             key:
                               type: string
@@ -540,33 +554,35 @@ spec:
                       - secretKeyRef
                       type: object
                     header:
-                      description: "The only header that may have it. Default: `authorization`."
+                      description: "The only header that may carry it. Default: `authorization`."
                       type: string
                     hosts:
-                      description: The hosts that may get it. A secret without them never leaves the host as it is.
+                      description: >-
+                        The hosts that may receive the secret. Without any, its value never leaves the
+                        host.
                       items:
                         type: string
                       type: array
                     template:
-                      description: "The whole value of this header, with `{}` in the place of the secret. Default: `Bearer {}`."
+                      description: "The full header value, with `{}` as a placeholder for the secret. Default: `Bearer {}`."
                       type: string
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
-                description: Where secrets come from, by name.
+                description: Secret sources, by name.
                 type: object
               sessions:
-                description: "Connections to Materialize at the same time, for all sinks together. Default: ten for each sink that the tenant may have."
+                description: "Maximum concurrent connections to Materialize, across all of the tenant's sinks. Default: ten per allowed sink."
                 minimum: 1
                 type: integer
               share:
                 description: >-
-                  When the processor is busy, a tenant with a share of 2 gets twice the time of
-                  one with 1.
+                  The tenant's CPU weight. Under contention, a share of 2 gets twice the CPU time
+                  of a share of 1.
                 minimum: 1
                 type: integer
               signing:
                 additionalProperties:
-                  description: A rule as it is written, with the settings of all types.
+                  description: A request signing rule. Which settings apply depends on its type.
                   properties:
                     access_key_secret:
                       type: string
@@ -602,20 +618,22 @@ spec:
                   - hosts
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
-                description: How the host signs requests, by name.
+                description: Request signing rules, by name.
                 type: object
               sinks:
-                description: The number of sinks.
+                description: The maximum number of sinks.
                 minimum: 0
                 type: integer
               status_token:
-                description: With this token, the tenant can look at its sinks.
+                description: A token that lets the tenant view its sinks.
                 properties:
                   file:
                     description: A file.
                     properties:
                       secretKeyRef:
-                        description: The key of a Secret in the namespace of the pods that holds the content.
+                        description: >-
+                          The Secret key that holds the content. The Secret must be in the pods'
+                          namespace.
                         properties:
                           key:
                             type: string
@@ -648,13 +666,13 @@ spec:
                       description: When `status` last changed.
                       type: string
                     message:
-                      description: The cause, and what to do.
+                      description: A human-readable explanation, with the next step.
                       type: string
                     observedGeneration:
-                      description: The generation that the condition is about.
+                      description: The generation that the condition was computed from.
                       type: integer
                     reason:
-                      description: The cause, in one word.
+                      description: A machine-readable reason.
                       type: string
                     status:
                       description: "`True` or `False`."
@@ -677,7 +695,7 @@ spec:
                   type: string
                 type: array
               observedGeneration:
-                description: The generation that this status is about.
+                description: The generation that this status was computed from.
                 type: integer
               sinks:
                 description: The Sinks that count towards `spec.sinks`.
