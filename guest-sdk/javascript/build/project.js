@@ -16,7 +16,7 @@ const CONTRACTS = ['0.1.0', '0.1.1', '0.1.2'];
 const SOURCES = ['src/sink.ts', 'src/sink.js'];
 
 export async function readProject(folder) {
-  const manifest = await read(folder, 'package.json', 'run this in a sink's project directory');
+  const manifest = await read(folder, 'package.json', "run this in a sink's project directory");
   const source = SOURCES.find((name) => existsSync(join(folder, name)));
   if (!source) throw new Refusal(`${folder} has neither ${SOURCES.join(' nor ')}`);
   const world = await read(folder, 'wit/world.wit', 'it declares the capabilities that the sink may request');
