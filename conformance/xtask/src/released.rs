@@ -4,9 +4,10 @@
 //! published libraries are pointed at this workspace. What remains of it is the code of a user:
 //! programs, sinks, examples and integration tests.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use toml::{Table, Value};
@@ -41,12 +42,12 @@ pub fn check() -> Result<()> {
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());
         export(&root, commit, &folder)?;
-        upgrade(&root, release, &folder)?;
         redirect(&folder, release, &root, &libraries)?;
         let mut check = process::cargo(&["check", "--workspace", "--all-targets", "--keep-going"])?;
         check.arg("--manifest-path").arg(folder.join("Cargo.toml"));
         check.arg("--target-dir").arg(&target);
-        if let Err(error) = process::run(&mut check) {
+        let output = check.arg("--message-format=short").output()?;
+        if let Err(error) = compare_errors(&root, release, &output) {
             eprintln!("{error:#}");
             broken.push(release);
         }
@@ -74,19 +75,37 @@ fn require_commit(root: &Path, commit: &str) -> Result<()> {
     Ok(())
 }
 
-/// Applies the upgrade steps of the changelog, if the release has any. They are needed only where a
-/// later release has an incompatible item of the same name.
-fn upgrade(root: &Path, release: &str, folder: &Path) -> Result<()> {
-    let patch = root.join(format!(
-        "conformance/fixtures/releases/{release}/upgrade.patch"
+/// Compares the places of compile errors with the release's `conflicts.txt`. That lists the uses of
+/// items to which a later release gave an incompatible definition.
+fn compare_errors(root: &Path, release: &str, output: &Output) -> Result<()> {
+    let list = root.join(format!(
+        "conformance/fixtures/releases/{release}/conflicts.txt"
     ));
-    if !patch.exists() {
-        return Ok(());
-    }
-    // Otherwise git would resolve the paths in the enclosing repository.
-    let mut apply = git(folder);
-    apply.env("GIT_CEILING_DIRECTORIES", folder.parent().unwrap_or(folder));
-    process::run(apply.args(["apply", "--unidiff-zero"]).arg(patch))
+    let list = fs::read_to_string(list).unwrap_or_default();
+    let expected: BTreeSet<_> = list
+        .lines()
+        .filter(|it| !it.starts_with('#'))
+        .map(place)
+        .collect();
+    let messages = String::from_utf8_lossy(&output.stderr);
+    let errors = || messages.lines().filter(|line| line.contains(": error"));
+    let new: BTreeSet<_> = errors()
+        .filter(|line| !expected.contains(place(line)))
+        .collect();
+    ensure!(new.is_empty(), "{}", Vec::from_iter(new).join("\n"));
+    let found: BTreeSet<_> = errors().map(place).collect();
+    let stale: Vec<_> = expected.difference(&found).collect();
+    ensure!(
+        stale.is_empty(),
+        "{messages}\nno error at these places of conflicts.txt: {stale:?}"
+    );
+    ensure!(output.status.success() || !found.is_empty(), "{messages}");
+    Ok(())
+}
+
+/// The `FILE:LINE:COLUMN` at the start of a line.
+fn place(line: &str) -> &str {
+    line.split(": ").next().unwrap_or_default()
 }
 
 fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {

@@ -11,6 +11,13 @@ const HTTP: &[&str] = &["https", "http"];
 
 pub(crate) fn postgres(target: &Target) -> Result<Preset, TargetError> {
     const PASSWORD: &str = "PGPASSWORD";
+    // A valid URL may have a later `@`, as in `?user=me@example.com`.
+    if Url::parse(target.address).is_err() && has_unencoded_password(target) {
+        return Err(TargetError::Unsupported(
+            "an unencoded /, ? or # in its password (write them as %2F, %3F and %23, or put the password \
+             in PGPASSWORD instead)",
+        ));
+    }
     let mut url = target.url(&["postgres", "postgresql"])?;
     let password = take_password(&mut url);
     let mut tables = format!("[postgres.main]\nurl = {}\n", Value::from(url.as_str()));
@@ -122,14 +129,7 @@ pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
 pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
     // The variable that redis-cli reads.
     const PASSWORD: &str = "REDISCLI_AUTH";
-    // These characters end the host part, so the rest of the password would be printed as a path or query.
-    let login_and_rest = target.address.split_once("://").unwrap_or_default().1;
-    if let Some((_, rest)) = login_and_rest.split_once(['/', '?', '#'])
-        && rest
-            .split("password=")
-            .next()
-            .is_some_and(|rest| rest.contains('@'))
-    {
+    if has_unencoded_password(target) {
         return Err(TargetError::Unsupported(
             "an unencoded /, ? or # in its password (write them as %2F, %3F and %23, or put the password \
              in REDISCLI_AUTH instead)",
@@ -152,6 +152,18 @@ pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
         credential: password.map(|password| (PASSWORD, password)),
         ..Preset::default()
     })
+}
+
+/// `/`, `?` and `#` end the host part, so the rest of such a password would be read as a path or query.
+fn has_unencoded_password(target: &Target) -> bool {
+    let login_and_rest = target.address.split_once("://").unwrap_or_default().1;
+    let rest = login_and_rest
+        .split_once(['/', '?', '#'])
+        .unwrap_or_default()
+        .1;
+    rest.split("password=")
+        .next()
+        .is_some_and(|rest| rest.contains('@'))
 }
 
 pub(crate) fn redis_streams(target: &Target) -> Result<Preset, TargetError> {
@@ -220,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unencoded_redis_password_gets_advice_about_encoding() {
+    fn an_unencoded_password_gets_advice_about_encoding() {
         for password in [
             "a/hunter",
             "12/hunter",
@@ -235,6 +247,8 @@ mod tests {
                 "{error}"
             );
         }
+        let error = preset("postgres", "postgres://u:a/hunter@h/db").err();
+        assert!(error.is_some_and(|error| error.to_string().contains("PGPASSWORD")));
         for address in ["redis://:a@b@h/0", "redis://h/0?password=a@b"] {
             let credential = preset("redis", address).unwrap().credential;
             assert_eq!(credential, Some(("REDISCLI_AUTH", "a@b".into())));

@@ -21,37 +21,54 @@ const IMPERATIVES: &str = "add allow alter ask build cast change check choose co
 /// Words with which a condition or a purpose before the advice begins.
 const CONDITIONS: [&str; 7] = ["if", "to", "for", "once", "otherwise", "unless", "please"];
 
+/// What precedes a server's hint.
+const HINT: &str = "hint: ";
+
+const SENTENCE: &[&str] = &["; ", ". "];
+const ANY: &[&str] = &["; ", ". ", ": "];
+
 /// A longer first clause is split after its subject.
 const SUMMARY_WIDTH: usize = 80;
 
 /// Returns the lines of an error. All but the first are indented.
 pub fn lines(code: &str, message: &str) -> Vec<String> {
     let message = one_line(message);
-    let clauses = clause_starts(&message, &["; ", ". "]);
-    let advice = clause_starts(&message, &["; ", ". ", ": "])
+    // The sink's own message names the problem, so the call that failed is a detail.
+    let (call, message) = match message.split_once("): ") {
+        Some((call, rest))
+            if code.starts_with("sink-") && clause_starts(call, SENTENCE).is_empty() =>
+        {
+            (format!("{call})"), rest)
+        }
+        _ => (String::new(), message.as_str()),
+    };
+    let first_clause = clause_starts(message, SENTENCE).first().copied();
+    // An earlier colon follows a location or the name of a setting.
+    let follows_statement = |&start: &usize| {
+        first_clause.is_some_and(|end| start >= end) || message[..start].matches(' ').count() >= 5
+    };
+    let advice = clause_starts(message, ANY)
         .into_iter()
-        // A colon in the first clause follows a location or a subject, not a complete statement.
-        .filter(|start| clauses.first().is_some_and(|first| start >= first))
+        .filter(follows_statement)
         .find(|&start| is_advice(&message[start..]));
     let (problem, advice) = message.split_at(advice.unwrap_or(message.len()));
-    let mut end = clauses.first().map_or(problem.len(), |&first| first);
+    let mut end = first_clause.unwrap_or(usize::MAX).min(problem.len());
     if end > SUMMARY_WIDTH {
-        let is_statement = |&start: &usize| problem[..start].matches(' ').count() >= 5;
         let colons = clause_starts(&problem[..end], &[": "]);
-        end = colons.into_iter().find(is_statement).unwrap_or(end);
+        end = colons.into_iter().find(follows_statement).unwrap_or(end);
     }
     let (summary, detail) = problem.split_at(end);
     let mut lines = vec![format!("error[{code}]: {}", without_separator(summary))];
-    if !detail.is_empty() {
-        lines.push(format!("  {}", without_separator(detail)));
-    }
-    let mut letters = advice.chars();
-    if let Some(first) = letters.next() {
-        lines.push(format!(
-            "  help: {}{}",
-            first.to_ascii_lowercase(),
-            letters.as_str()
-        ));
+    let details = [without_separator(detail), &call];
+    lines.extend(
+        details
+            .iter()
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("  {it}")),
+    );
+    if !advice.is_empty() {
+        let advice = advice.strip_prefix(HINT).unwrap_or(advice);
+        lines.push(format!("  help: {}", without_capital(advice)));
     }
     lines
 }
@@ -77,28 +94,38 @@ fn clause_starts(message: &str, separators: &[&str]) -> Vec<usize> {
 }
 
 fn is_advice(rest: &str) -> bool {
-    let first_word = |text: &str| {
-        text.split([' ', ','])
-            .next()
-            .unwrap_or_default()
-            .to_lowercase()
-    };
-    let is_imperative = |text: &str| IMPERATIVES.split(' ').any(|verb| verb == first_word(text));
-    let end = clause_starts(rest, &["; ", ". "]).first().copied();
-    let clause = &rest[..end.unwrap_or(rest.len())];
-    let is_conditional = CONDITIONS.contains(&first_word(clause).as_str())
+    let end = clause_starts(rest, SENTENCE).first().copied();
+    let clause = without_capital(&rest[..end.unwrap_or(rest.len())]);
+    let (first, after) = clause.split_once([' ', ',']).unwrap_or((&clause, ""));
+    let is_conditional = CONDITIONS.contains(&first)
         && (clause.split(", ").skip(1).any(is_imperative)
-            || clause.split_once(' ').is_some_and(|(first, rest)| {
-                !first.eq_ignore_ascii_case("to") && is_imperative(rest)
-            }));
-    is_imperative(clause) || is_conditional
+            || (first != "to" && is_imperative(after)));
+    let is_marked = [HINT, "for example", "`mz-wasm-sink ", "`dlq "]
+        .iter()
+        .any(|it| clause.starts_with(it));
+    is_marked || is_conditional || is_imperative(&clause)
+}
+
+fn is_imperative(clause: &str) -> bool {
+    let (verb, object) = clause.split_once(' ').unwrap_or((clause, ""));
+    // A server may quote a request, as in `filter [...]`.
+    IMPERATIVES.split(' ').any(|it| it == verb)
+        && !object.starts_with("[\"")
+        && !object.starts_with('{')
+}
+
+/// Lowers the capital that begins a sentence, but not a keyword such as `GRANT`.
+fn without_capital(sentence: &str) -> String {
+    match sentence.as_bytes() {
+        [b'A'..=b'Z', b'a'..=b'z', ..] => sentence[..1].to_lowercase() + &sentence[1..],
+        _ => sentence.to_owned(),
+    }
 }
 
 fn without_separator(clause: &str) -> &str {
-    let stripped = ["; ", ". ", ": "]
-        .iter()
-        .find_map(|it| clause.strip_suffix(it));
-    stripped.unwrap_or(clause)
+    ANY.iter()
+        .find_map(|it| clause.strip_suffix(it))
+        .unwrap_or(clause)
 }
 
 #[cfg(test)]
@@ -137,6 +164,22 @@ mod tests {
                 "column \"a; set b\" (x. Run y) is é",
             ),
             ("a\nerror[b]: c\u{1b}", "a error[b]: c\\u{1b}"),
+            (
+                "invalid password; hint: Check it",
+                "invalid password\n  help: check it",
+            ),
+            (
+                "no schema; run CREATE SCHEMA s; GRANT x",
+                "no schema\n  help: run CREATE SCHEMA s; GRANT x",
+            ),
+            (
+                "too large; filter [\"And\"]",
+                "too large\n  filter [\"And\"]",
+            ),
+            (
+                "the endpoint responded with 401: check it",
+                "the endpoint responded with 401\n  help: check it",
+            ),
             ("", ""),
         ] {
             assert_eq!(
@@ -144,5 +187,16 @@ mod tests {
                 format!("error[code]: {expected}")
             );
         }
+    }
+
+    #[test]
+    fn the_summary_of_a_sink_error_is_the_sinks_message() {
+        let message = "the sink failed in write (full): the disk is full; free some space";
+        let expected = [
+            "error[sink-retryable]: the disk is full",
+            "  the sink failed in write (full)",
+            "  help: free some space",
+        ];
+        assert_eq!(lines("sink-retryable", message), expected);
     }
 }

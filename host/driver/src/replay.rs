@@ -29,6 +29,9 @@ pub enum ReplayFailure {
     /// The target.
     #[error(transparent)]
     Write(#[from] CommandFailure),
+    /// No longer returned, because a running worker now waits for the replay.
+    #[error("a worker is running; stop it, and try again")]
+    WorkerRuns,
 }
 
 /// What a sink has declared about replays. Internal.

@@ -1,5 +1,6 @@
 //! The connection options of the first release, which knew only Materialize.
 
+use std::borrow::Borrow;
 use std::ops::{Deref, DerefMut};
 
 use mz_sink_connect::{Names, Problem};
@@ -28,6 +29,12 @@ impl ConnectOptions {
                 Problem::Tls(reason) => OptionsError::Tls(reason),
                 other => OptionsError::Other(other.to_string()),
             })
+    }
+}
+
+impl Borrow<mz_sink_connect::ConnectOptions> for ConnectOptions {
+    fn borrow(&self) -> &mz_sink_connect::ConnectOptions {
+        &self.0
     }
 }
 

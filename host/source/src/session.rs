@@ -1,5 +1,6 @@
 //! One connection to Materialize.
 
+use std::borrow::Borrow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,8 @@ impl Session {
     ///
     /// # Errors
     /// What the server reported, or why it could not be reached or trusted.
-    pub async fn connect(options: &ConnectOptions) -> Result<Self, ServerError> {
+    pub async fn connect(options: &impl Borrow<ConnectOptions>) -> Result<Self, ServerError> {
+        let options = options.borrow();
         Ok(Self {
             target: options.target().to_owned(),
             connection: connect(options).await?,

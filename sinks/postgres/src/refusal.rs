@@ -53,13 +53,21 @@ pub(crate) fn is_collision(refusal: &Refusal) -> bool {
 
 /// What refuses a row.
 pub(crate) fn reason(refusal: &Refusal) -> String {
-    let table = refusal.table.as_deref().unwrap_or("?");
+    // The constraints of a domain have no table.
+    let table =
+        (refusal.table.as_ref()).map_or(String::new(), |table| format!(" of the table {table:?}"));
     let code = &refusal.code;
     if let Some(constraint) = &refusal.constraint {
-        return format!("the constraint {constraint:?} of the table {table:?} (SQLSTATE {code})");
+        return format!("the constraint {constraint:?}{table} (SQLSTATE {code})");
     }
     if let Some(column) = &refusal.column {
-        return format!("the column {column:?} of the table {table:?} (SQLSTATE {code})");
+        return format!("the column {column:?}{table} (SQLSTATE {code})");
+    }
+    // The server's message has the bytes of the value, without quotes.
+    if ["22P05", "22021"].contains(&code.as_str()) {
+        return format!(
+            "the database's encoding, which lacks one of its characters (SQLSTATE {code})"
+        );
     }
     match is_raised(code) || code.starts_with("23") {
         true => format!("a trigger or function in the database (SQLSTATE {code})"),

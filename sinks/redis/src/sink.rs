@@ -214,8 +214,14 @@ fn check_existing_keys(
     );
     let advice = format!("choose another sink.views.{}.key", pattern.view);
     if candidate.is_new && claim.snapshots.contains(&pattern) && !claim.takes_over {
+        // Without that rule, the sink cannot see whether the keys are another sink's.
+        let rule = if candidate.has_hidden_peers {
+            "add %R~mz-wasm-sink:* to the user's ACL and "
+        } else {
+            ""
+        };
         let message = format!(
-            "{problem}; {advice}, or set sink.existing_keys = \"replace\" to overwrite and delete them"
+            "{problem}; {advice}, or {rule}set sink.existing_keys = \"replace\" to overwrite and delete them"
         );
         Err(Error::permanent("keys-exist", message))
     } else if candidate.has_hidden_peers {

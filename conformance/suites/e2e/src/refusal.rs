@@ -63,11 +63,11 @@ impl Ended {
         let errors = output.lines().filter(|line| line.starts_with("error"));
         assert_eq!(errors.count(), 1, "{output}");
         // Whatever a server or a component reports, the error comes last: a summary, and at most
-        // one line each of detail and help before the notes.
+        // two lines of detail and one of help before the notes.
         let more: Vec<_> = self.error().lines().skip(1).collect();
         assert!(more.iter().all(|line| line.starts_with("  ")), "{output}");
         let notes = more.iter().filter(|line| line.starts_with("  note: "));
-        assert!(more.len() - notes.count() <= 2, "{output}");
+        assert!(more.len() - notes.count() <= 3, "{output}");
         let controls = |c: char| c.is_control() && c != '\n';
         assert!(!output.contains(controls), "{output:?}");
     }

@@ -25,6 +25,13 @@ pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
 fn notes_for(message: &str) -> Vec<String> {
     const SECTIONS: &str =
         "buffer checkpoint commit dead_letter grants ledger limits retry sink source";
+    const FLAGS: [(&str, &str); 5] = [
+        ("source.object", "--from"),
+        ("source.key", "--key"),
+        ("materialize.url", "MATERIALIZE_URL"),
+        ("postgres.main.url", "--to"),
+        ("capabilities.redis.main.url", "--to"),
+    ];
     if message.contains("password_secret") {
         let variable = if message.contains("postgres.") {
             "PGPASSWORD"
@@ -36,21 +43,30 @@ fn notes_for(message: &str) -> Vec<String> {
         )];
     }
     let mut notes = Vec::new();
-    if message.contains("`mz-wasm-sink ") || message.contains("`resnapshot") {
+    let mentions = |command| {
+        ["`", "`mz-wasm-sink "]
+            .iter()
+            .any(|it| message.contains(&format!("{it}{command}")))
+    };
+    if ["check", "dlq", "resnapshot", "retire", "status", "verify"]
+        .into_iter()
+        .any(mentions)
+    {
         notes.push("give that command the same sink, --from, --key and --to".into());
     }
-    let is_setting = |word: &str| {
-        let (section, name) = word.split_once('.').unwrap_or_default();
-        // `--key` stands for this one.
-        word != "source.key" && !name.is_empty() && SECTIONS.split(' ').any(|it| it == section)
+    let words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
+    let words: Vec<_> = words.map(|word| word.trim_end_matches('.')).collect();
+    let flags = FLAGS.iter().filter(|(setting, _)| words.contains(setting));
+    notes.extend(flags.map(|(setting, flag)| format!("with --from, {flag} stands for {setting}")));
+    let needs_file = |word: &&str| {
+        let section = word.split_once('.').unwrap_or_default().0;
+        SECTIONS.split(' ').any(|it| it == section)
+            && FLAGS.iter().all(|(setting, _)| setting != word)
     };
-    let mut words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
-    if message.contains(" = \"") || words.any(is_setting) {
+    if message.contains(" = \"") || words.iter().any(needs_file) {
         notes.push(
             "to change a setting, give the same arguments to `init` and edit its file".into(),
         );
-    } else if message.contains("source.key") {
-        notes.push("with --from, set source.key with --key".into());
     }
     notes
 }
@@ -101,7 +117,7 @@ impl Endpoints {
         let builtin = component.and_then(|it| Builtin::named(&it.to_string()));
         let (component, builtin) = component.zip(builtin).ok_or_else(|| {
             let text = format!(
-                "--from needs a built-in sink ({}); others need --config",
+                "--from needs a built-in sink ({}); use --config for others",
                 Builtin::names()
             );
             Failure::usage("arguments", text)
@@ -145,6 +161,8 @@ mod tests {
                 &["REDISCLI_AUTH"],
             ),
             ("no key; set source.key", &["--key"]),
+            ("unreachable; check postgres.main.url", &["--to"]),
+            ("see `mz-wasm-sink example-config`", &[]),
             ("too large; raise buffer.spill", &["`init`"]),
             (
                 "run `mz-wasm-sink resnapshot`, or set on_x = \"y\"",

@@ -54,6 +54,8 @@ pub enum Event {
     SpillFailed(String),
     /// Answers [`Command::DeadLetter`]. After an error, no later frontier may be committed.
     DeadLettered(Result<(), String>),
+    /// The first release's form of [`Self::DeadLettered`] with an error.
+    DeadLetterFailed(String),
     /// What the driver has found in the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),

@@ -305,7 +305,7 @@ impl Session {
             }
             Event::SpillFailed(message) => self.fail(SessionError::Spill(message)),
             Event::DeadLettered(Ok(())) => self.letters = self.letters.saturating_sub(1),
-            Event::DeadLettered(Err(message)) => {
+            Event::DeadLettered(Err(message)) | Event::DeadLetterFailed(message) => {
                 // A write that was to follow would commit past the rows.
                 let writes = self.commands.len();
                 self.commands.retain(|c| !c.is_write());

@@ -108,7 +108,7 @@ pub async fn listen(
         let server = server.map_err(|error| {
             let text = format!(
                 "admin.listen: cannot listen on {address}: {error}; choose another port, or stop \
-                 the process that uses it; `serve --listen` overrides the address for this process"
+                 the process that uses it; with `serve`, --listen also sets the address"
             );
             Failure::usage("config", text)
         })?;

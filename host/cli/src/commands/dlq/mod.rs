@@ -35,8 +35,8 @@ enum Command {
     /// Write dead letters to the target after fixing their cause.
     ///
     /// A sink that stores rows receives the view's row as of the committed frontier. An event sink
-    /// receives the original event, with its idempotency key. A running worker waits during the
-    /// replay. A dead letter is kept if the sink rejects it again, or if several rows still have
+    /// receives the original event, with its idempotency key. Pause a running worker first, unless
+    /// its dead letters are in a table. A dead letter is kept if the sink rejects it again, or if several rows still have
     /// its key.
     Replay(replay::Arguments),
     /// Delete dead letters without delivering their rows.

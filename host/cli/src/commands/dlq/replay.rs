@@ -46,7 +46,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         return output::print("no dead letters\n");
     }
     let question = format!(
-        "write {} to the target of {:?}? A running worker waits during the replay.",
+        "write {} to the target of {:?}?",
         counted(chosen.len()),
         config.sink_id
     );

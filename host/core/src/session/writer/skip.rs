@@ -85,8 +85,13 @@ impl InFlight {
     }
 
     /// An operator may allow that the target misses a batch, but not that it misses a snapshot. A
-    /// write without rows has nothing to skip.
+    /// write without rows has nothing to skip. A ledger must have recorded the batch, or the next
+    /// resync would not know of the rows that a replay sends.
     fn can_be_skipped(&self) -> bool {
-        self.purpose == Purpose::Batch && self.info.snapshot_of.is_empty() && self.info.rows > 0
+        let is_recorded = self.plan.is_none() || self.prepared.is_some();
+        self.purpose == Purpose::Batch
+            && self.info.snapshot_of.is_empty()
+            && self.info.rows > 0
+            && is_recorded
     }
 }

@@ -71,6 +71,9 @@ async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
 
     let rival = cache(&redis, "rival", &table).await;
     rival.fails("run", "keys-exist").await;
+    rival
+        .fails("run", "add %R~mz-wasm-sink:* to the user's ACL and set")
+        .await;
     let rival = rival.replacing();
     rival.fails("run", ADVICE).await;
     rival.succeeds("retire --yes").await;

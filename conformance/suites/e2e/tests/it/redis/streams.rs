@@ -132,3 +132,35 @@ async fn only_the_undelivered_rows_of_a_skipped_batch_are_dead_letters() {
         assert_eq!(dead_letters.lines().count(), 400 - delivered);
     }
 }
+
+/// A later resync would not know of the rows that a replay has sent, and would miss their deletes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_the_ledger_has_not_recorded_is_not_skipped() {
+    let mut redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let config = edited(
+        &redis.config(&[&table]),
+        "builtin:redis",
+        "builtin:redis-streams",
+    );
+    let config = edited(
+        &config,
+        "attempts = 300",
+        "attempts = 1, on_failure = 'skip'",
+    );
+    let mut host = redis.spawn("run", &config).unwrap();
+    redis.committed(&table, &mut host).await.unwrap();
+    host.terminate().unwrap();
+    host.end(e2e::PATIENCE).await.unwrap().assert_clean();
+
+    // A worker reads the checkpoint before it first writes to the ledger.
+    let config = edited(&config, "idle_interval = '100ms'", "idle_interval = '1h'");
+    let mut host = redis.spawn("run", &config).unwrap();
+    super::logged(&mut host, "resuming from the last commit").await;
+    redis.nodes[0].kill();
+    sql(&redis, &table, "UPDATE $t SET v = 'new'").await;
+    let ended = host.end(e2e::PATIENCE).await.unwrap();
+    assert_eq!(ended.code, Some(3), "{}", ended.output);
+    let dead_letters = std::fs::read_to_string(redis.world.file("dead-letters.jsonl"));
+    assert_eq!(dead_letters.unwrap(), "");
+}
