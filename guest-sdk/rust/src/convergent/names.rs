@@ -32,7 +32,7 @@ impl Unread {
     #[must_use]
     pub fn why(self) -> &'static str {
         match self {
-            Unread::Replaced => "replaced by a newer snapshot",
+            Unread::Replaced => "retired by a newer snapshot or the removal of its view",
             Unread::Abandoned => "left by a failed snapshot",
         }
     }

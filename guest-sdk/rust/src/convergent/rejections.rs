@@ -20,7 +20,8 @@ pub struct RejectedRow {
 }
 
 impl RejectedRow {
-    fn reject(&self, batch: &mut impl Batch) -> Result<(), Error> {
+    /// Makes it a dead letter.
+    pub fn reject(&self, batch: &mut impl Batch) -> Result<(), Error> {
         Ok(batch.reject_with_server_message(
             self.position,
             self.category,
@@ -84,10 +85,10 @@ impl Rejections {
             "all-rows-rejected",
             format!(
                 "the server rejected {} rows of the snapshot of view `{}` and accepted none. The first \
-                 is a dead letter: {}",
+                 is a dead letter: {}. Fix the cause or the rows, and restart the sink",
                 self.held.len(),
                 self.view,
-                self.held[0].message
+                self.held[0].message.trim_end_matches('.')
             ),
         ))
     }
