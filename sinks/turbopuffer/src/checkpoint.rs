@@ -21,7 +21,7 @@ use mz_sink_guest::{Error, Failure, Http};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::client::{Client, Trouble};
+use crate::client::{CHECK_BASE_URL, Client, Trouble, with_advice};
 use crate::ids;
 use crate::pointers::{Patch, Pointers};
 
@@ -128,7 +128,7 @@ impl ControlDocument {
         let page: Page = match client.query(&self.namespace, query.to_string().into_bytes()) {
             Ok(page) => page,
             Err(Trouble::NoNamespace(_)) => Page { rows: Vec::new() },
-            Err(Trouble::BadRequest(failure)) => return Err(self.unfit(&failure)),
+            Err(Trouble::SchemaConflict(failure)) => return Err(self.unfit(&failure)),
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
         self.pointers.set_stored(Patch::new());
@@ -211,12 +211,13 @@ impl ControlDocument {
             }
             Ok(_) => Ok(false),
             Err(Trouble::NoNamespace(failure)) if before.is_none() => {
-                Err(Error::Permanent(failure))
+                // This write creates the namespace, so the path must be wrong.
+                Err(Error::Permanent(with_advice(failure, CHECK_BASE_URL)))
             }
             Err(Trouble::NoNamespace(_)) => Err(Error::Conflict(None)),
             Err(Trouble::NotProcessed(failure)) => Err(Error::Retryable(failure)),
             Err(Trouble::MaybeProcessed(failure)) => Err(Error::Unknown(failure)),
-            Err(Trouble::BadRequest(failure)) => Err(self.unfit(&failure)),
+            Err(Trouble::SchemaConflict(failure)) => Err(self.unfit(&failure)),
             Err(trouble) => Err(trouble.of_idempotent()),
         }
     }
@@ -245,7 +246,7 @@ impl ControlDocument {
                 Ok(true)
             }
             Ok(_) | Err(Trouble::NoNamespace(_)) => Ok(false),
-            Err(Trouble::BadRequest(failure)) => Err(self.unfit(&failure)),
+            Err(Trouble::SchemaConflict(failure)) => Err(self.unfit(&failure)),
             Err(trouble) => Err(trouble.of_idempotent()),
         }
     }

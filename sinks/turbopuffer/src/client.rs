@@ -1,8 +1,9 @@
-//! Requests to turbopuffer, and what the responses mean. Only this module looks at statuses and at
-//! the texts of responses.
+//! Requests to turbopuffer.
+
+mod response;
 
 use mz_sink_guest::convergent::retry;
-use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
+use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, Log, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -12,85 +13,14 @@ use crate::config::Config;
 use crate::namespace_settings::Pinning;
 use crate::schema::Table;
 
-/// The maximum number of characters of the server's own text in a message.
-const MAX_SERVER_TEXT: usize = 300;
+pub(crate) use response::{CHECK_BASE_URL, FIX_THE_CAUSE, Rejection, Trouble, with_advice};
+use response::{Operation, answered, unanswered};
 
 /// Namespaces in a page of a listing: the maximum that turbopuffer returns.
 const PAGE: usize = 1000;
 
-/// Why a request did not succeed. The caller decides what follows from it.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
-    /// Certainly not processed; a retry may succeed.
-    NotProcessed(Failure),
-    /// May have been processed.
-    MaybeProcessed(Failure),
-    /// Rejected; a retry would be rejected, too.
-    Refused(Failure),
-    /// Rejected because of its content: for example, an attribute has another type than in the
-    /// namespace.
-    BadRequest(Failure),
-    /// A write of rows was rejected because of its content or size. Some of its rows may be acceptable.
-    RowsRejected(Failure, Rejection),
-    /// turbopuffer says that the namespace does not exist.
-    NoNamespace(Failure),
-}
-
-/// The response of a server that rejected row values.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Rejection {
-    pub(crate) status: u16,
-    /// It may quote row values, so it belongs only in a dead letter.
-    pub(crate) server_message: String,
-}
-
-impl Rejection {
-    pub(crate) fn of(response: &Response) -> Self {
-        Self {
-            status: response.status,
-            server_message: server_message(response).0,
-        }
-    }
-
-    /// The server's message for an error. Use it only if the request had no row values.
-    pub(crate) fn quoted(&self) -> String {
-        shortened(&self.server_message)
-    }
-}
-
-impl std::fmt::Debug for Rejection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "status {}", self.status)
-    }
-}
-
-impl Trouble {
-    /// The failure, if a retry may succeed.
-    pub(crate) fn transient(&self) -> Option<&Failure> {
-        match self {
-            Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => Some(failure),
-            _ => None,
-        }
-    }
-
-    /// Whether the API key lacks the permission for the request.
-    pub(crate) fn is_forbidden(&self) -> bool {
-        matches!(self, Trouble::Refused(failure) if matches!(&*failure.code, "forbidden" | "unauthorized"))
-    }
-
-    /// For requests that can be sent again without harm, and whose namespace must exist.
-    pub(crate) fn of_idempotent(self) -> Error {
-        match self {
-            Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => {
-                Error::Retryable(failure)
-            }
-            Trouble::Refused(failure)
-            | Trouble::BadRequest(failure)
-            | Trouble::RowsRejected(failure, _)
-            | Trouble::NoNamespace(failure) => Error::Permanent(failure),
-        }
-    }
-}
+const CHECK_ENCRYPTION: &str = "If the encryption key is at fault, check `encryption.key_name` and that \
+                                turbopuffer is allowed to use that key";
 
 /// The fields of a write's response that are used here.
 #[derive(Debug, Deserialize)]
@@ -146,16 +76,6 @@ pub(crate) struct Writing<E> {
     operation: Operation,
 }
 
-/// What a request does. This determines the permission that it needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Operation {
-    Read,
-    List,
-    Write,
-    /// The server's message may quote row values, so errors must not include it.
-    WriteRows,
-}
-
 impl<H: Http> Client<H> {
     pub(crate) fn new(host: H, config: &Config) -> Result<Self, Error> {
         Ok(Client {
@@ -201,6 +121,11 @@ impl<H: Http> Client<H> {
         self.start_write(namespace, body, Operation::Write)?.wait()
     }
 
+    /// Writes a document with made-up values. Unlike for rows, errors include the server's message.
+    pub(crate) fn write_probe(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
+        self.start_write(namespace, body, Operation::Probe)?.wait()
+    }
+
     /// Declares the schema of a namespace that must exist.
     pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
         let mut body = br#"{"create_namespace":false,"#.to_vec();
@@ -227,6 +152,17 @@ impl<H: Http> Client<H> {
         table.push_schema(&mut body);
         body.push(b'}');
         self.write(namespace, body)
+            .map_err(|trouble| match trouble {
+                Trouble::NoNamespace(failure) => {
+                    Trouble::Refused(with_advice(failure, CHECK_BASE_URL))
+                }
+                Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)
+                    if config.encryption.is_some() =>
+                {
+                    Trouble::BadRequest(with_advice(failure, CHECK_ENCRYPTION))
+                }
+                other => other,
+            })
     }
 
     /// Pins or unpins a namespace.
@@ -239,15 +175,33 @@ impl<H: Http> Client<H> {
         answered::<IgnoredAny>(namespace, self.host.send(request), Operation::Write).map(drop)
     }
 
-    /// Queries a namespace.
+    /// Queries a namespace. The query must have no keys or values of rows.
     pub(crate) fn query<T: DeserializeOwned>(
         &self,
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<T, Trouble> {
+        self.send_query(namespace, body, Operation::Read)
+    }
+
+    /// Queries a namespace with a filter on keys. Errors omit the server's message, which may quote them.
+    pub(crate) fn query_by_key<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        body: Vec<u8>,
+    ) -> Result<T, Trouble> {
+        self.send_query(namespace, body, Operation::ReadByKey)
+    }
+
+    fn send_query<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        body: Vec<u8>,
+        operation: Operation,
+    ) -> Result<T, Trouble> {
         let request = self.post(&format!("/v2/namespaces/{namespace}/query"), body);
         let response = self.host.start(request).and_then(Exchange::wait);
-        answered(namespace, response, Operation::Read)
+        answered(namespace, response, operation)
     }
 
     /// Whether a namespace exists.
@@ -347,109 +301,6 @@ impl<E: Exchange> Writing<E> {
     }
 }
 
-fn unanswered(namespace: &str, error: HttpError) -> Trouble {
-    let failure = |code, why: &str, text: &str| {
-        Failure::new(
-            code,
-            format!("request to namespace `{namespace}` {why}: {text}"),
-        )
-    };
-    match &error {
-        // The host's text names the line to add to the configuration.
-        HttpError::Denied(text) => Trouble::Refused(Failure::new("http-denied", text)),
-        HttpError::NotSent(text) => {
-            Trouble::NotProcessed(failure("not-sent", "could not be sent", text))
-        }
-        HttpError::MaybeSent(text) => {
-            Trouble::MaybeProcessed(failure("no-answer", "got no response", text))
-        }
-        HttpError::Limit(text) => {
-            Trouble::NotProcessed(failure("http-limit", "exceeded a host limit", text))
-        }
-        HttpError::Invalid(text) => {
-            Trouble::Refused(failure("invalid-request", "is not valid HTTP", text))
-        }
-    }
-}
-
-fn answered<T: DeserializeOwned>(
-    namespace: &str,
-    response: Result<Response, HttpError>,
-    operation: Operation,
-) -> Result<T, Trouble> {
-    let response = response.map_err(|error| unanswered(namespace, error))?;
-    if response.status == 200 {
-        return serde_json::from_slice(&response.body).map_err(|_| {
-            Trouble::MaybeProcessed(Failure::new(
-                "unexpected-answer",
-                format!(
-                    "namespace `{namespace}`: the response is not in turbopuffer's format. \
-                     Check `base_url`"
-                ),
-            ))
-        });
-    }
-    let (text, genuine) = server_message(&response);
-    let text = if operation == Operation::WriteRows {
-        "the response is not shown, because it may contain row values."
-    } else {
-        &text
-    };
-    let (code, hint) = match response.status {
-        401 => ("unauthorized", " Check the secret that holds the API key."),
-        403 => (
-            "forbidden",
-            match operation {
-                Operation::Read => " The API key needs the read permission.",
-                Operation::List => " The API key needs the list permission.",
-                Operation::Write | Operation::WriteRows => {
-                    " The API key needs the write permission."
-                }
-            },
-        ),
-        404 if genuine => ("no-namespace", ""),
-        404 => ("not-found", " Check `base_url`."),
-        413 => ("request-too-large", " Lower `max_request_bytes`."),
-        429 => ("rate-limited", ""),
-        300..=399 => (
-            "redirected",
-            " Redirects are not followed: check `base_url`.",
-        ),
-        500.. => ("server-error", ""),
-        _ => ("refused", ""),
-    };
-    let failure = Failure::new(
-        code,
-        format!(
-            "turbopuffer returned {} for namespace `{namespace}`: {}{hint}",
-            response.status,
-            shortened(text)
-        ),
-    )
-    .retry_after_ms(response.retry_after_ms());
-    Err(match response.status {
-        400 | 413 | 422 if operation == Operation::WriteRows => {
-            Trouble::RowsRejected(failure, Rejection::of(&response))
-        }
-        400 => Trouble::BadRequest(failure),
-        404 if genuine => Trouble::NoNamespace(failure),
-        // A conflict with other work in the namespace, and too many requests.
-        409 | 425 | 429 => Trouble::NotProcessed(failure),
-        // 202: not done yet. 408: the server stopped waiting. 5xx: nobody knows whether it was
-        // processed.
-        200..=299 | 408 | 500.. => Trouble::MaybeProcessed(failure),
-        _ => Trouble::Refused(failure),
-    })
-}
-
-/// Returns the message of an error response, and whether the response has turbopuffer's format.
-fn server_message(response: &Response) -> (String, bool) {
-    match serde_json::from_slice(&response.body) {
-        Ok(ServerError { error }) => (error, true),
-        Err(_) => (String::from_utf8_lossy(&response.body).into_owned(), false),
-    }
-}
-
 #[derive(Deserialize)]
 struct Listing {
     namespaces: Vec<Listed>,
@@ -459,19 +310,4 @@ struct Listing {
 #[derive(Deserialize)]
 struct Listed {
     id: String,
-}
-
-#[derive(Deserialize)]
-struct ServerError {
-    error: String,
-}
-
-/// Shortens a text and puts it on one line.
-fn shortened(text: &str) -> String {
-    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    let mut short: String = chars.by_ref().take(MAX_SERVER_TEXT).collect();
-    if chars.next().is_some() {
-        short.push('…');
-    }
-    short
 }

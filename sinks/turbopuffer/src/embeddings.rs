@@ -105,10 +105,8 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
                 vectors => vectors?,
             }),
             _ if texts.len() == 1 && !with_dimensions => {
-                if !embedded
-                    .iter()
-                    .any(|result| matches!(result, Embedded::Vector(_)))
-                {
+                // The service may have begun to reject every text since it returned a vector.
+                if !matches!(embedded.last(), Some(Embedded::Vector(_))) {
                     self.probe()?;
                 }
                 embedded.push(Embedded::Refused(Rejection::of(&response)));

@@ -281,7 +281,7 @@ pub(crate) fn close(table: &Table, out: &mut Vec<u8>) {
     close_schema(table, out);
 }
 
-fn close_schema(table: &Table, out: &mut Vec<u8>) {
+pub(crate) fn close_schema(table: &Table, out: &mut Vec<u8>) {
     out.push(b',');
     table.push_schema(out);
     out.push(b'}');

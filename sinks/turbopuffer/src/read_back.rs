@@ -65,12 +65,22 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
             "include_attributes": names,
             "consistency": { "level": "strong" },
         });
-        let found = self.client.query(namespace, query.to_string().into_bytes());
+        let body = query.to_string().into_bytes();
+        let found = if after.is_some() {
+            self.client.query_by_key(namespace, body)
+        } else {
+            self.client.query(namespace, body)
+        };
         let found: Found = match found {
             Ok(found) => found,
             Err(Trouble::NoNamespace(_)) => {
                 let namespace = namespace.clone();
                 return Err(missing(self, view, &namespace));
+            }
+            // The host asks for fewer rows. If even one fails, the size was not the cause.
+            Err(trouble) if limit > 1 && trouble.may_be_too_large() => {
+                let message = trouble.of_idempotent().to_string();
+                return Err(Error::permanent("page-too-large", message));
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
         };

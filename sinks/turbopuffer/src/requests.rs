@@ -7,6 +7,7 @@
 mod probe;
 mod recovery;
 mod reuse;
+mod suspects;
 mod transformed;
 mod writes;
 
@@ -65,8 +66,6 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
         }
     }
     writes.finish(batch)?;
-    for rejections in &mut writes.rejections {
-        rejections.flush(batch)?;
-    }
+    writes.blame_remaining(batch)?;
     Ok(writes.is_long_snapshot())
 }

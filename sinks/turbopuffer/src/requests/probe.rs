@@ -1,16 +1,107 @@
-//! A write without row values, which shows whether a namespace rejects every write.
+//! Writes without row values, which show whether a namespace rejects documents whatever their values are.
 //!
-//! The probe has the schema, the condition and the columns of a real write, and is embedded like one. It is
-//! a tombstone with timestamp 0, so readers do not see it, it replaces no row, and every row replaces it.
+//! A probe has the schema and the columns of a real write, and is embedded like one. It has three steps:
+//!
+//! 1. A tombstone with timestamp 0. Readers do not see it, it replaces no row, and every row replaces it.
+//! 2. A live document with the same id, because a server that is over a quota may still accept tombstones.
+//!    It is conditional on the id being unused, so the server checks it and then skips it.
+//! 3. A delete of the tombstone.
 
-use mz_sink_guest::Error;
+use mz_sink_guest::convergent::{Place, Unsent};
+use mz_sink_guest::{Clock, Error, Http, Log};
 use serde_json::{Map, Value, json};
 
+use super::recovery::unsent;
+use super::writes::Writes;
+use crate::client::{FIX_THE_CAUSE, Trouble, Written};
 use crate::encode;
 use crate::ids::IdRule;
 use crate::schema::Table;
 
+/// Distinguishes the probe's document from a row with the same id.
+const GENERATION: u64 = (1 << 53) - 1;
+
 const UUID: &str = "ffffffff-ffff-4fff-bfff-ffffffffffff";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Document {
+    Tombstone,
+    Live,
+}
+
+impl<H: Http + Clock + Log> Writes<'_, H> {
+    /// Fails if the namespace rejects writes whatever their rows are. The server's message can be shown,
+    /// because these requests have no row values.
+    pub(super) fn probe(&self, table: &Table, view: usize, place: &Place) -> Result<(), Unsent> {
+        if let Err(Trouble::SchemaConflict(failure)) = self.client.declare(&place.name, table) {
+            let message = format!(
+                "turbopuffer rejects the configured schema of view `{}`: {}. If you changed `types` or \
+                 `id_type`, change it back; otherwise {}",
+                table.view,
+                failure.message,
+                self.document.start_again()
+            );
+            return Err(Error::permanent("schema-conflict", message).into());
+        }
+        let mut may_arrive_late = false;
+        let mut send = |document| -> Result<Written, Unsent> {
+            let body = upsert(table, document, self.stamp.written_at_ms)?;
+            let written = self.with_retries(table, false, || {
+                let written = self.client.write_probe(&place.name, body.clone());
+                may_arrive_late |= document == Document::Live
+                    && matches!(written, Err(Trouble::MaybeProcessed(_)));
+                written
+            });
+            written.map_err(|trouble| failed(trouble, view, place))
+        };
+        send(Document::Tombstone)?;
+        let live = send(Document::Live);
+        // Otherwise the tombstone stays, so that a late request cannot store the live document.
+        if !may_arrive_late {
+            let remove = || self.client.write(&place.name, delete(table));
+            if live.as_ref().is_ok_and(|live| live.rows_upserted() > 0) {
+                // Another worker's probe deleted the tombstone, so readers can see the document.
+                let removed = self.client.retrying(remove);
+                removed.map_err(|trouble| unsent(trouble, view))?;
+            } else {
+                // If this fails, a harmless tombstone remains.
+                let _ = remove();
+            }
+        }
+        live.map(drop)
+    }
+
+    /// The error for a write of rows that cannot be recovered. If its status does not explain it, a probe
+    /// may fail too, with a message that can be shown.
+    pub(super) fn explain(
+        &self,
+        trouble: Trouble,
+        table: &Table,
+        view: usize,
+        place: &Place,
+    ) -> Unsent {
+        if trouble.is_unexplained()
+            && let Err(error @ Unsent::Error(Error::Permanent(_))) = self.probe(table, view, place)
+        {
+            return error;
+        }
+        unsent(trouble, view)
+    }
+}
+
+fn failed(trouble: Trouble, view: usize, place: &Place) -> Unsent {
+    let Trouble::RowsRejected(failure, rejection) = trouble else {
+        return unsent(trouble, view);
+    };
+    let message = format!(
+        "turbopuffer returned {} for namespace `{}`, even for a test document without row values: {}. \
+         {FIX_THE_CAUSE}",
+        rejection.status,
+        place.name,
+        rejection.quoted()
+    );
+    Error::permanent(failure.code, message).into()
+}
 
 fn id(table: &Table) -> Value {
     match table.id {
@@ -20,8 +111,8 @@ fn id(table: &Table) -> Value {
     }
 }
 
-/// The body of the probe.
-pub(super) fn upsert(table: &Table) -> Result<Vec<u8>, Error> {
+/// The body of a write of the probe's document.
+fn upsert(table: &Table, document: Document, written_at_ms: u64) -> Result<Vec<u8>, Error> {
     let schema: Map<String, Value> = serde_json::from_str(&table.schema)?;
     let is_native = |name: &str| {
         table
@@ -39,8 +130,11 @@ pub(super) fn upsert(table: &Table) -> Result<Vec<u8>, Error> {
             continue;
         }
         let value = match entry.get("type").unwrap_or(entry).as_str() {
-            // These include `deleted`, `mz_timestamp` and `written_at`.
+            _ if name == "deleted" => json!(document == Document::Tombstone),
+            _ if name == "generation" => json!(GENERATION),
+            _ if name == "written_at" => json!(written_at_ms),
             Some("bool") => json!(true),
+            // These include `mz_timestamp`.
             Some("int" | "uint") => json!(0),
             Some("float") => json!(0.5),
             Some("uuid") => json!(UUID),
@@ -51,16 +145,22 @@ pub(super) fn upsert(table: &Table) -> Result<Vec<u8>, Error> {
         encode::open_column(name, &mut out);
         out.extend_from_slice(value.to_string().as_bytes());
     }
-    encode::close(table, &mut out);
+    match document {
+        Document::Tombstone => encode::close(table, &mut out),
+        Document::Live => {
+            out.extend_from_slice(br#"]},"upsert_condition":["id","Eq",null]"#);
+            encode::close_schema(table, &mut out);
+        }
+    }
     Ok(out)
 }
 
 /// The body of a write that deletes the probe's document, but no real one with the same id.
-pub(super) fn delete(table: &Table) -> Vec<u8> {
+fn delete(table: &Table) -> Vec<u8> {
     let request = json!({
         "create_namespace": false,
         "deletes": [id(table)],
-        "delete_condition": ["And", [["deleted", "Eq", true], ["written_at", "Eq", 0]]],
+        "delete_condition": ["generation", "Eq", GENERATION],
     });
     request.to_string().into_bytes()
 }

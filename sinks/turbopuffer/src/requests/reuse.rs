@@ -57,13 +57,14 @@ pub(super) fn stored_vectors<H: Http + Clock + Log>(
                 "limit": part.len(),
                 "include_attributes": included,
             });
-            let page: Page =
-                match client.retrying(|| client.query(namespace, query.to_string().into_bytes())) {
-                    Ok(page) => page,
-                    // It was deleted, or written with other settings.
-                    Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => break,
-                    Err(error) => return Err(error.of_idempotent()),
-                };
+            let page: Page = match client
+                .retrying(|| client.query_by_key(namespace, query.to_string().into_bytes()))
+            {
+                Ok(page) => page,
+                // It was deleted, or written with other settings.
+                Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => break,
+                Err(error) => return Err(error.of_idempotent()),
+            };
             let by_hash: HashMap<_, _> = page
                 .rows
                 .iter()

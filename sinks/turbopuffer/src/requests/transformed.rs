@@ -7,7 +7,6 @@ use mz_sink_guest::convergent::{Parts, Unsent};
 use mz_sink_guest::{Batch, Clock, Http, Log, Op};
 use serde_json::Value;
 
-use super::recovery::unsent;
 use super::reuse;
 use super::writes::{Input, Writes};
 use crate::client::Trouble;
@@ -141,7 +140,7 @@ fn keep_vectors<'a, H: Http + Clock + Log, B: Batch>(
                 left.extend(parts.halve(part).err());
                 continue;
             }
-            Err(trouble) => return Err(unsent(trouble, chunk.view())),
+            Err(trouble) => return Err(writes.explain(trouble, table, chunk.view(), place)),
         };
         let ids = written.patched_ids().iter().map(Value::to_string);
         let patched: HashSet<String> = ids.collect();

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent, Window};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
+use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble, Writing};
 use crate::config::Config;
@@ -23,11 +24,13 @@ pub(crate) struct Writes<'a, H: Http> {
     pub(super) document: &'a ControlDocument,
     pub(super) tables: &'a [Table],
     /// One for each view; `None` when the batch must not have rows for it.
-    places: &'a [Option<Place>],
+    pub(super) places: &'a [Option<Place>],
     pub(super) stamp: Stamp,
     pub(super) limits: Limits,
     /// One for each view.
     pub(super) rejections: Vec<Rejections>,
+    /// One for each view.
+    pub(super) suspects: Vec<Suspects>,
     in_flight: Window<InFlight<'a, H::Exchange>>,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
@@ -96,6 +99,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             in_flight: Window::new(config.requests_in_flight as usize),
             bytes_per_row: 0,
             started: 0,
+            suspects: tables.iter().map(|_| Suspects::default()).collect(),
             rejections: tables
                 .iter()
                 .map(|table| Rejections::new(&table.view))
@@ -274,7 +278,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             }
         };
         self.in_flight.succeeded();
-        self.accepted(&write, rows.len());
+        self.accepted(&write, &rows);
         // In a new namespace, only a repeated request finds documents that its condition skips.
         if write.place.is_new && written.rows_upserted() != rows.len() as u64 {
             return Err(Unsent::Error(Error::retryable(

@@ -2,12 +2,18 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use mz_sink_guest::testing::ChunkBatch;
-use mz_sink_guest::{Error, Sink};
+use mz_sink_guest::{Error, Failure, Sink};
 use serde_json::{Value, json};
 use turbopuffer_sim::Account;
 
+mod advice;
+mod evidence;
+
 use crate::support::world::*;
 use crate::support::*;
+
+const FIX_THE_CAUSE: &str =
+    "Fix the cause, for example in the account's quotas or billing, and try again";
 
 fn reject_value(world: &World, value: &str) {
     world.server.set_account(Account {
@@ -27,6 +33,14 @@ fn titles(world: &World) -> Value {
 
 fn rejected(batch: &ChunkBatch) -> Vec<u64> {
     batch.rejected.iter().map(|rejected| rejected.row).collect()
+}
+
+#[track_caller]
+fn permanent<T>(result: Result<T, Error>) -> Failure {
+    match result.map(drop) {
+        Err(Error::Permanent(failure)) => failure,
+        other => panic!("not permanent: {other:?}"),
+    }
 }
 
 fn worlds() -> [World; 3] {
@@ -132,7 +146,9 @@ fn an_error_that_no_row_causes_stops_the_sink_and_is_shown() {
                 panic!("not permanent");
             };
             assert!(
-                failure.message.ends_with("over quota at probe"),
+                failure
+                    .message
+                    .ends_with(&format!("over quota at probe. {FIX_THE_CAUSE}")),
                 "{failure}"
             );
             assert_eq!(
@@ -147,10 +163,11 @@ fn an_error_that_no_row_causes_stops_the_sink_and_is_shown() {
 fn an_error_that_begins_or_ends_during_isolation_blames_no_row() {
     let world = World::new(json!({}));
     world.write(snapshot(1)).unwrap();
-    // Writes are counted from 0, and the second one is the probe.
+    // Writes are counted from 0, and the second and third are the probe.
     for (rows, fails, succeeds) in [
         (1, (|n| n == 0) as fn(u32) -> bool, true),
         (4, |n| n != 1, false),
+        (4, |n| n != 1 && n != 2, false),
     ] {
         let mut writes = 0..;
         world.intercept(move |_, request| {

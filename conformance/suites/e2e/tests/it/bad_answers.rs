@@ -29,7 +29,7 @@ async fn an_answer_that_will_not_change_ends_the_run_at_once() {
         for (fault, says) in [
             (
                 status(401),
-                ["401", "Check the secret that holds the API key"],
+                ["401", "help: check the secret that holds the API key"],
             ),
             (status(403), ["403", "The API key needs the"]),
             (status(422), ["422", "fault injected"]),
@@ -95,7 +95,7 @@ async fn a_wrong_api_key_is_told_without_showing_it() {
         &world,
         &wrong,
         1,
-        &["401", "Check the secret that holds the API key"],
+        &["401", "help: check the secret that holds the API key"],
     )
     .await;
 }
