@@ -5,9 +5,10 @@
 
 use std::io::{BufRead, BufReader};
 use std::num::NonZero;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use crate::share::Share;
 use crate::{packages, process, setup};
@@ -15,6 +16,9 @@ use crate::{packages, process, setup};
 /// How many tests of a program run at the same time. Many of them wait for other processes, so with
 /// one test per processor, a quarter of the machine would be idle.
 const THREADS: &str = "RUST_TEST_THREADS";
+
+/// The test program that takes as long as all others together.
+const LONGEST: &str = "end_to_end";
 
 /// Builds all programs. Tests start programs of other packages, but `cargo test` builds only those of their
 /// own package.
@@ -53,6 +57,61 @@ pub fn all(arguments: &[String], share: &Share) -> Result<()> {
     packages::install()?;
     build()?;
     let mut command = process::cargo(&["test", "--workspace", "--no-fail-fast"])?;
+    configure(&mut command, share)?;
+    if !arguments.is_empty() {
+        return counted(command.args(arguments));
+    }
+    // cargo runs one program at a time, and several of the shorter ones mostly wait.
+    let (mut longest, mut others) = (Vec::new(), Vec::new());
+    for (name, mut program) in programs()? {
+        configure(&mut program, share)?;
+        let lane = if name == LONGEST {
+            &mut longest
+        } else {
+            &mut others
+        };
+        lane.push(program);
+    }
+    command.arg("--doc");
+    others.push(command);
+    let (first, second) = std::thread::scope(|scope| {
+        let second = scope.spawn(|| tallied(&mut others));
+        (tallied(&mut longest), second.join())
+    });
+    let second = second.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    report(&[first?, second?])
+}
+
+/// The name and command of each test program.
+fn programs() -> Result<Vec<(String, Command)>> {
+    let mut build = process::cargo(&["test", "--workspace", "--no-run", "--quiet"])?;
+    let messages = process::output(build.arg("--message-format=json-render-diagnostics"))?;
+    let mut programs = Vec::new();
+    for line in messages.lines() {
+        let message: serde_json::Value = serde_json::from_str(line)?;
+        let (Some(executable), Some(manifest), Some(name), Some(true)) = (
+            message["executable"].as_str(),
+            message["manifest_path"].as_str(),
+            message["target"]["name"].as_str(),
+            message["profile"]["test"].as_bool(),
+        ) else {
+            continue;
+        };
+        let folder = Path::new(manifest).parent().context("no folder")?;
+        let mut command = process::command(executable)?;
+        command
+            .current_dir(folder)
+            .env("CARGO_MANIFEST_DIR", folder);
+        programs.push((name.to_owned(), command));
+    }
+    ensure!(
+        programs.iter().any(|(name, _)| name == LONGEST),
+        "cargo has not built {LONGEST}"
+    );
+    Ok(programs)
+}
+
+fn configure(command: &mut Command, share: &Share) -> Result<()> {
     if std::env::var_os(THREADS).is_none() {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         command.env(THREADS, (2 * processors).to_string());
@@ -67,7 +126,7 @@ pub fn all(arguments: &[String], share: &Share) -> Result<()> {
     command.env("PATH", packages::compilers()?);
     command.env("ZIG_GLOBAL_CACHE_DIR", cache.join("zig"));
     command.env("GOCACHE", cache.join("go-build"));
-    counted(command.args(arguments))
+    Ok(())
 }
 
 /// Runs the tests that need no other program: unit tests and vectors.
@@ -89,15 +148,32 @@ pub fn quick() -> Result<()> {
 
 /// Runs the tests and prints how many there were.
 fn counted(command: &mut Command) -> Result<()> {
-    let (tally, passed) = tallied(command)?;
+    report(&[tallied(std::slice::from_mut(command))?])
+}
+
+/// Prints the failures again, so that later output does not bury them, and then the totals.
+fn report(runs: &[Run]) -> Result<()> {
+    runs.iter().for_each(|run| print!("{}", run.failures));
+    let sum = |count: fn(&Tally) -> u64| runs.iter().map(|run| count(&run.tally)).sum::<u64>();
     println!(
         "{} tests passed, {} failed, {} ignored",
-        tally.passed, tally.failed, tally.ignored
+        sum(|it| it.passed),
+        sum(|it| it.failed),
+        sum(|it| it.ignored)
     );
-    if !passed {
-        bail!("not all tests passed");
-    }
+    ensure!(
+        runs.iter().all(|run| run.failures.is_empty()),
+        "not all tests passed"
+    );
     Ok(())
+}
+
+/// The outcome of several commands.
+#[derive(Default)]
+struct Run {
+    tally: Tally,
+    /// Empty if all have succeeded.
+    failures: String,
 }
 
 /// The totals over all test programs.
@@ -132,29 +208,32 @@ impl Tally {
     }
 }
 
-/// Runs `cargo test`, shows its output, and counts the tests.
-fn tallied(command: &mut Command) -> Result<(Tally, bool)> {
-    let mut child = command
-        .stdout(Stdio::piped())
-        .spawn()
-        .context("could not start cargo")?;
-    let output = child.stdout.take().context("cargo's output is not piped")?;
-    let mut tally = Tally::default();
-    let (mut failures, mut is_failure) = (String::new(), false);
-    for line in BufReader::new(output).split(b'\n') {
-        let line = line.context("reading what the tests write")?;
-        let line = String::from_utf8_lossy(&line);
-        println!("{line}");
-        tally.count(&line);
-        is_failure = (is_failure || line == "failures:") && !line.starts_with("test result: ");
-        if is_failure {
-            failures.extend([&line, "\n"]);
+/// Runs commands one after the other, shows their output, and counts the tests.
+fn tallied(commands: &mut [Command]) -> Result<Run> {
+    let mut run = Run::default();
+    for command in commands {
+        let shown = process::shown(command);
+        println!("running {shown}");
+        let child = command.stdout(Stdio::piped()).spawn();
+        let mut child = child.with_context(|| format!("could not start `{shown}`"))?;
+        let output = child.stdout.take().context("the output is not piped")?;
+        let mut is_failure = false;
+        for line in BufReader::new(output).split(b'\n') {
+            let line = line.context("reading what the tests write")?;
+            let line = String::from_utf8_lossy(&line);
+            println!("{line}");
+            run.tally.count(&line);
+            is_failure = (is_failure || line == "failures:") && !line.starts_with("test result: ");
+            if is_failure {
+                run.failures.extend([&line, "\n"]);
+            }
+        }
+        let status = child.wait().context("waiting for the tests")?;
+        if !status.success() {
+            run.failures += &format!("`{shown}` failed with {status}\n");
         }
     }
-    // Otherwise they are buried under the output of later test programs.
-    print!("{failures}");
-    let status = child.wait().context("waiting for cargo")?;
-    Ok((tally, status.success()))
+    Ok(run)
 }
 
 #[cfg(test)]

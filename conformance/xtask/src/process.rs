@@ -57,8 +57,15 @@ pub fn programs(names: &[&str], features: &[&str]) -> Result<PathBuf> {
 /// variables that the outer `cargo run` has set for this crate are removed. The caller's toolchain
 /// stays.
 pub fn cargo(arguments: &[&str]) -> Result<Command> {
-    let mut command = Command::new("cargo");
-    command.args(arguments).current_dir(root()?);
+    let mut cargo = command("cargo")?;
+    cargo.args(arguments);
+    Ok(cargo)
+}
+
+/// The same for any program.
+pub fn command(program: &str) -> Result<Command> {
+    let mut command = Command::new(program);
+    command.current_dir(root()?);
     for (name, _) in std::env::vars_os() {
         if describes_this_crate(&name) {
             command.env_remove(name);

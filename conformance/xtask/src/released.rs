@@ -13,9 +13,10 @@ use anyhow::{Context, Result, ensure};
 use toml::{Table, Value};
 
 use crate::process;
+use crate::share::Share;
 use crate::workspace::{Package, packages};
 
-/// The commits of the releases whose library interfaces must keep working.
+/// The commits of the releases whose library interfaces must keep working, the latest first.
 const RELEASES: [&str; 3] = [
     "fee698d757fc470be4c96b8fab1bdf8f01e48eeb",
     "74a59a704986e6b3309934e09683215abdd827c0",
@@ -28,8 +29,8 @@ fn folder_of(package: &Package) -> Result<Value> {
     Ok(folder.into())
 }
 
-/// Checks every release, even if an earlier one fails.
-pub fn check() -> Result<()> {
+/// Checks the latest release and one of the older ones, or all in a full run.
+pub fn check(share: &Share) -> Result<()> {
     let (root, target) = (process::root()?, process::target()?);
     for commit in RELEASES {
         require_commit(&root, commit)?;
@@ -37,7 +38,13 @@ pub fn check() -> Result<()> {
     let mut libraries = packages(&root)?;
     libraries.retain(Package::is_published_library);
     let mut broken = Vec::new();
-    for commit in RELEASES {
+    let older = 1 + share.rotation as usize % (RELEASES.len() - 1);
+    let chosen = [RELEASES[0], RELEASES[older]];
+    for &commit in if share.is_full {
+        &RELEASES[..]
+    } else {
+        &chosen
+    } {
         let release = &commit[..7];
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());

@@ -188,7 +188,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "released",
         about: "the programs, sinks and tests of earlier releases compile with today's libraries",
-        run: |_| passed(released::check()),
+        run: |options| passed(released::check(&options.share())),
         is_quick: false,
     },
     Step {

@@ -32,7 +32,11 @@ const SUMMARY_WIDTH: usize = 80;
 
 /// Returns the lines of an error. All but the first are indented.
 pub fn lines(code: &str, message: &str) -> Vec<String> {
-    let message = one_line(message);
+    let message = one_line(
+        message
+            .strip_prefix(&format!("{code}: "))
+            .unwrap_or(message),
+    );
     // The sink's own message names the problem, so the call that failed is a detail.
     let (call, message) = match message.split_once("): ") {
         Some((call, rest))
@@ -180,6 +184,7 @@ mod tests {
                 "the endpoint responded with 401: check it",
                 "the endpoint responded with 401\n  help: check it",
             ),
+            ("code: it repeats the code", "it repeats the code"),
             ("", ""),
         ] {
             assert_eq!(

@@ -50,7 +50,7 @@ async fn a_released_component_gets_the_http_capability_of_its_options() {
         http: HttpClient::deny_all(),
         postgres: PostgresClient::deny_all(),
         sink_id: "test".into(),
-        config_json: r#"{"url": "http://kv.test"}"#.into(),
+        config_json: r#"{"url": "http://kv.test", "store": "s"}"#.into(),
     };
     let error = PluginSink::new(component, options).open(&[]).await;
     let error = format!("{:?}", error.expect_err("nothing is granted"));

@@ -338,7 +338,7 @@ mod tests {
         let error = run("while :; do echo s3cret; done", COMMAND_LIMIT).unwrap_err();
         assert!(error.contains("wrote more than 65536 bytes"), "{error}");
         let error = from_file(Path::new("/dev/zero")).unwrap_err();
-        assert!(error.contains("more than 65536 bytes"), "{error}");
+        assert!(error.contains("larger than 65536 bytes"), "{error}");
     }
 
     #[test]

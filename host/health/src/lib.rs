@@ -283,7 +283,7 @@ mod tests {
     fn every_reason_has_a_code_and_a_next_step() {
         for reason in StuckReason::ALL {
             assert!(!reason.code().contains(' '));
-            assert!(reason.to_string().contains(": "), "{reason}");
+            assert!(reason.to_string().contains("; "), "{reason}");
         }
     }
 }

@@ -155,7 +155,7 @@ mod tests {
             assert_eq!(checked(id, true), Ok(()), "{id}");
         }
         for (id, says) in [
-            ("nothing", "only snapshot, empty-batches"),
+            ("nothing", "the scenarios are snapshot, empty-batches"),
             ("random/lost", "random-7"),
             ("random-x", "random-N"),
             ("conflict", "sends events"),

@@ -210,7 +210,7 @@ mod tests {
             ("x-*-y", "is not a valid header name"),
             ("x-*-*", "is not a valid header name"),
             ("two words*", "is not a valid header name"),
-            ("Host", "the header host says"),
+            ("Host", "the header host controls"),
         ] {
             let error = Pattern::parse(pattern).unwrap_err();
             assert!(error.contains(says), "{error}");

@@ -271,7 +271,7 @@ async fn bad_arguments_get_advice_instead_of_a_prompt_or_a_file() {
         .expect(
             &format!("run turbopuffer --from totals {to}"),
             2,
-            "needs MATERIALIZE_URL",
+            "requires MATERIALIZE_URL",
         )
         .await;
 }

@@ -124,7 +124,11 @@ async fn of_two_workers_the_older_is_fenced_and_the_target_stays_right() {
     let ended = older.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(3), "{}", ended.output);
     assert!(ended.output.contains("fenced"), "{}", ended.output);
-    assert!(ended.output.contains("Run one worker"), "{}", ended.output);
+    assert!(
+        ended.output.contains("help: run one worker"),
+        "{}",
+        ended.output
+    );
     world
         .sql(&[&format!("DELETE FROM {t} WHERE k = 1")])
         .await

@@ -97,14 +97,10 @@ async fn an_undecodable_value_names_its_view_column_and_timestamp() {
     let time = control
         .apply(&s.expand("$a.shifts"), vec![(row, 1)])
         .unwrap();
-    let output = host.end(PATIENCE).await.unwrap().output;
+    let ended = host.end(PATIENCE).await.unwrap();
+    let (error, output) = (ended.error(), &ended.output);
     let names = ["shifts", "starts", &time.to_string()];
-    assert!(
-        output
-            .lines()
-            .any(|line| names.iter().all(|name| line.contains(name))),
-        "{output}"
-    );
+    assert!(names.iter().all(|name| error.contains(name)), "{output}");
     assert!(!output.contains("canary"), "{output}");
 }
 

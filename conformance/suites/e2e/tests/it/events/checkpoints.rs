@@ -122,7 +122,7 @@ async fn a_sink_without_any_checkpoint_and_one_with_two_are_refused() {
         .unwrap();
     assert_eq!(ended.code, Some(1), "{}", ended.output);
     assert!(
-        ended.output.contains("; set checkpoint.store"),
+        ended.output.contains("help: set checkpoint.store"),
         "{}",
         ended.output
     );

@@ -105,7 +105,7 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
     let deployed = std::fs::read_to_string(world.file("mz-wasm-sink.toml")).unwrap();
     let per_view = format!("{deployed}\n[sink.tables.{view}]\nname = '{view}'\n");
     for (overrides, code, message) in [
-        ("", 2, "Add `tables = {}` to [test.sink]"),
+        ("", 2, "help: add `tables = {}` to [test.sink]"),
         ("[test.sink]\ntables = {}", 0, "as the sink e2e-dev"),
     ] {
         std::fs::write(&file, format!("{per_view}{overrides}")).unwrap();

@@ -64,7 +64,7 @@ async fn a_target_that_cannot_be_reached_or_read_is_told() {
 async fn what_cannot_be_selected_is_told_with_what_there_is() {
     let kit = Kit::new("kv-rust", KV);
     for (id, says) in [
-        ("nothing", "only snapshot, empty-batches"),
+        ("nothing", "the scenarios are snapshot, empty-batches"),
         (
             "changes/lost@999",
             "there is no call 999; in this run, the sink makes calls 1 to ",

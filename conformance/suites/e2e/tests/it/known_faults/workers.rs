@@ -114,7 +114,7 @@ async fn a_batch_that_the_target_refused_is_not_committed_by_a_clean_end() {
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
     let mut refused = late("POST", "/v2/namespaces/e2e-", "\"upsert_columns\"");
-    refused.fault.status = Some(422);
+    refused.fault.status = Some(403);
     world.turbopuffer.add_faults([refused]);
     let before = world.now(&table).await.unwrap();
     let update = format!("UPDATE {} SET v = 'changed'", table.name);

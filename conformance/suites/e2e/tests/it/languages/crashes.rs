@@ -77,9 +77,20 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
     assert!(after.epoch > stored.epoch);
     if let Some(control) = kv.world.control() {
         let statements = control.statements();
-        let last = statements.iter().rfind(|sql| sql.contains("SUBSCRIBE"));
-        let last = last.unwrap();
-        assert!(last.contains("SNAPSHOT = false"), "{last}");
+        let mut subscriptions = statements
+            .iter()
+            .rev()
+            .filter(|sql| sql.contains("SUBSCRIBE"));
+        // A kill can leave the ledger invalid. Its rebuild reads a snapshot that the sink does not get.
+        let (output, last) = (host.output(), subscriptions.next().unwrap());
+        let rebuilds =
+            output.contains("rebuilding the ledger") && !last.contains("SNAPSHOT = false");
+        let last = if rebuilds {
+            subscriptions.next().unwrap()
+        } else {
+            last
+        };
+        assert!(last.contains("SNAPSHOT = false"), "{last}\n{output}");
     }
 }
 

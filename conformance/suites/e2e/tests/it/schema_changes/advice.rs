@@ -175,7 +175,7 @@ async fn play(kind: Kind, actions: &[Action]) {
                 let ended = worker.end(PATIENCE).await.unwrap();
                 ended.error().clone_into(&mut error);
                 assert!(
-                    error.contains(code) && error.contains(advice),
+                    error.contains(code) && ended.says(advice),
                     "{}",
                     ended.output
                 );
