@@ -54,5 +54,5 @@ async fn a_released_component_gets_the_http_capability_of_its_options() {
     };
     let error = PluginSink::new(component, options).open(&[]).await;
     let error = format!("{:?}", error.expect_err("nothing is granted"));
-    assert!(error.contains("grants.http"), "{error}");
+    assert!(error.contains("http://kv.test is not granted"), "{error}");
 }
