@@ -66,15 +66,12 @@ async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
     touching.abort();
     let (_, table, kv) = &directory.sinks[0];
     kv.world.unsubscribed(table).await.unwrap();
-    let frontier = || {
-        let stored = directory.sinks[0].2.stored().unwrap();
-        stored.map(|stored| stored.frontier)
-    };
-    let before = frontier();
     directory.insert(0, 2).await.unwrap();
     directory.insert(2, 2).await.unwrap();
     directory.caught_up(2, &mut host).await.unwrap();
-    assert_eq!(frontier(), before, "nothing is written any more");
+    // A write in flight may still have advanced the frontier.
+    let rows = kv.stored().unwrap().unwrap().texts(&table.name).count();
+    assert_eq!(rows, 1, "no later row is written");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -140,22 +140,16 @@ async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others()
         "the operator has not granted this sink to the tenant",
     )
     .await;
-    let frontiers = || -> Vec<_> {
-        let stored = directory.sinks.iter().map(|(.., kv)| kv.stored().unwrap());
-        stored.map(|stored| stored.unwrap().frontier).collect()
-    };
-    let unsubscribed = async || {
-        for (_, table, kv) in &directory.sinks {
-            kv.world.unsubscribed(table).await.unwrap();
-        }
-    };
-    unsubscribed().await;
-    let before = frontiers();
-    for sink in 0..4 {
+    for (sink, (_, table, kv)) in directory.sinks.iter().enumerate() {
+        kv.world.unsubscribed(table).await.unwrap();
         directory.insert(sink, 2).await.unwrap();
     }
-    unsubscribed().await;
-    assert_eq!(frontiers(), before, "nothing is written any more");
+    for (_, table, kv) in &directory.sinks {
+        kv.world.unsubscribed(table).await.unwrap();
+        // A write in flight may still have advanced the frontier.
+        let rows = kv.stored().unwrap().unwrap().texts(&table.name).count();
+        assert_eq!(rows, 1, "no later row is written");
+    }
 
     directory.write(file, &granted).unwrap();
     for sink in 0..2 {
