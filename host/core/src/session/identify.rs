@@ -184,7 +184,7 @@ impl Session {
         match found.as_ref().and_then(|found| found.frontier) {
             None => self.reader.check_not_over(self.config.up_to)?,
             Some(frontier) => {
-                if !self.has_reached(frontier)? {
+                if !self.has_reached(frontier)? || self.looks_before_rewind(frontier) {
                     self.writer.forget_opened();
                     return Ok(());
                 }
@@ -205,6 +205,18 @@ impl Session {
         let snapshots = self.reader.expired.snapshots();
         self.writer
             .claim(found, snapshots, &self.config, &mut self.commands)
+    }
+
+    /// Reads the catalog again before a rewind. After a slow start, the last lookup can be older than
+    /// the checkpoint, which then only seems to be ahead.
+    fn looks_before_rewind(&mut self, from: Frontier) -> bool {
+        let mut objects = self.reader.objects().iter();
+        let looks = objects.any(|found| found.object.check_reached(from).is_err())
+            && self.rewinds_from.replace(from) != Some(from);
+        if looks {
+            self.reader.look_up_again(&mut self.commands);
+        }
+        looks
     }
 
     /// Whether the objects have reached a frontier that was committed. Another worker may have

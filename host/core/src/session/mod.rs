@@ -76,6 +76,8 @@ pub struct Session {
     reopens_to_rewind: bool,
     /// The frontier that it was last moved back to.
     rewound_to: Option<Frontier>,
+    /// The frontier that was read before the last lookup, and that would be moved back.
+    rewinds_from: Option<Frontier>,
     /// The generation and the catalog ids of a checkpoint that is older than the last lookup.
     read_before_lookup: Option<(u64, Vec<String>)>,
     /// A committed frontier that was found ahead of the objects.
@@ -113,6 +115,7 @@ impl Session {
             must_reopen: false,
             reopens_to_rewind: false,
             rewound_to: None,
+            rewinds_from: None,
             read_before_lookup: None,
             reader: Reader::new(seed ^ 0x5eed_5eed, config.views.len(), policy),
             config,
