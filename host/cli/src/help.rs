@@ -1,6 +1,7 @@
 //! Groups the commands in `--help`, which clap lists under a single heading.
 
 use clap::Command;
+use clap::error::{ContextKind, ErrorKind};
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Basic", &["demo", "init", "check", "run"]),
@@ -28,6 +29,30 @@ const GROUPS: [(&str, &[&str]); 6] = [
     // Also takes every command that is not listed.
     ("Other", &[]),
 ];
+
+/// Names the full program if `mz-wasm-sink-server` lacks the requested command.
+pub fn explained(error: clap::Error) -> clap::Error {
+    let name = error
+        .get(ContextKind::InvalidSubcommand)
+        .map(ToString::to_string);
+    let is_first = |name: &String| {
+        std::env::args_os()
+            .nth(1)
+            .is_some_and(|first| first == **name)
+    };
+    let is_known = |name: &String| GROUPS.iter().any(|(_, names)| names.contains(&&**name));
+    match name.filter(|name| {
+        error.kind() == ErrorKind::InvalidSubcommand && is_first(name) && is_known(name)
+    }) {
+        Some(name) => clap::Error::raw(
+            error.kind(),
+            format!(
+                "mz-wasm-sink-server does not include `{name}`\n  help: run `mz-wasm-sink {name}`\n"
+            ),
+        ),
+        None => error,
+    }
+}
 
 /// Replaces the list of commands with one list for each group.
 pub fn grouped(command: Command) -> Command {

@@ -145,7 +145,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let matches = help::grouped(Arguments::command()).get_matches();
+    let matches = help::grouped(Arguments::command()).try_get_matches();
+    let matches = matches.unwrap_or_else(|error| help::explained(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     signals::survive_long_files();
     let format = match &arguments.command {

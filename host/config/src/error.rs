@@ -29,7 +29,7 @@ pub enum ConfigError {
     },
     /// A field is missing, unknown, or has a value it cannot have.
     #[error(
-        "{}{}: {field}: {message} (`mz-wasm-sink example-config` explains every setting)",
+        "{}{}: {field}: {message}; `mz-wasm-sink example-config` explains every setting",
         file.display(),
         line.map(|line| format!(":{line}")).unwrap_or_default()
     )]
@@ -53,7 +53,7 @@ pub enum ConfigError {
     },
     /// The sink's own settings are not what it wants.
     #[error(
-        "{}: {} (`mz-wasm-sink inspect` shows the settings of a sink)",
+        "{}: {}; `mz-wasm-sink inspect` shows the settings of a sink",
         file.display(),
         wrong.join("; ")
     )]
@@ -83,4 +83,11 @@ impl ConfigError {
             Self::Schema(_) => None,
         }
     }
+}
+
+/// Advice for a misspelled name, if one of `known` is close to it.
+pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    let distances = known.map(|known| (strsim::osa_distance(name, known), known));
+    let (distance, closest) = distances.min()?;
+    (distance <= closest.len() / 3).then(|| format!("; rename it to `{closest}`"))
 }

@@ -176,8 +176,20 @@ pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (S
                 "is not allowed in this file; use password_env or password_file".into(),
             )
         }
-        None => (path, without_values(message)),
+        None => (
+            path,
+            corrected(message).unwrap_or_else(|| without_values(message)),
+        ),
     }
+}
+
+/// Replaces serde's list of fields by the one that was probably meant.
+fn corrected(message: &str) -> Option<String> {
+    let (name, known) = message
+        .strip_prefix("unknown field `")?
+        .split_once("`, expected ")?;
+    let advice = super::error::correction(name, known.split('`').skip(1).step_by(2))?;
+    Some(format!("unknown field `{name}`{advice}"))
 }
 
 /// Takes the value out of a message such as `invalid type: string "...", expected a map`: it may

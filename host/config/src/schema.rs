@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use jsonschema::{PatternOptions, Validator};
+use jsonschema::error::ValidationErrorKind;
+use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde_json::Value;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, correction};
 
 mod effort;
 
@@ -31,7 +32,9 @@ pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result
         .take(SHOWN)
         .map(|error| {
             let place = place(config, error.instance_path().as_str());
-            short(&format!("{place}: {}", error.masked_with("the value")))
+            let problem = unknown_setting(&error, schema_json);
+            let problem = problem.unwrap_or_else(|| error.masked_with("the value").to_string());
+            short(&format!("{place}: {problem}"))
         })
         .collect();
     if wrong.is_empty() {
@@ -42,6 +45,23 @@ pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result
             wrong,
         })
     }
+}
+
+/// Describes a setting that the schema does not list.
+fn unknown_setting(error: &ValidationError, schema_json: &str) -> Option<String> {
+    let ValidationErrorKind::AdditionalProperties { unexpected } = error.kind() else {
+        return None;
+    };
+    let schema: Value = serde_json::from_str(schema_json).ok()?;
+    let (object, _) = error.schema_path().as_str().rsplit_once('/')?;
+    let known = schema
+        .pointer(&format!("{object}/properties"))?
+        .as_object()?;
+    let describe = |name: &String| {
+        let advice = correction(name, known.keys().map(String::as_str));
+        format!("unknown setting `{name}`{}", advice.unwrap_or_default())
+    };
+    Some(Vec::from_iter(unexpected.iter().map(describe)).join("; "))
 }
 
 /// Prepares a schema for these settings. The schema is not trusted: references to other documents
@@ -130,6 +150,10 @@ mod tests {
         for (config, says) in [
             (json!({}), "sink: \"namespace\" is a required property"),
             (json!({ "namespace": "HUNTER2" }), "sink.namespace: "),
+            (
+                json!({ "namespace": "a", "mdoe": "HUNTER2" }),
+                "sink: unknown setting `mdoe`; rename it to `mode`",
+            ),
             (
                 json!({ "namespace": { "a": "HUNTER2" } }),
                 "sink.namespace: ",

@@ -16,6 +16,9 @@ const AUTHORIZATION: &str = "28";
 /// "Invalid password". A server sends it for a wrong password, and we use it for a missing one.
 const INVALID_PASSWORD: &str = "28P01";
 
+/// "Invalid catalog name".
+const UNKNOWN_DATABASE: &str = "3D000";
+
 /// "Protocol violation": the settings of client and server do not match.
 const NO_AGREEMENT: &str = "08P01";
 
@@ -64,6 +67,10 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
             if sent.trim() != sent {
                 hint.push_str("; the password begins or ends with whitespace");
             }
+        }
+        // Sinks get only the message.
+        if reported.code.as_deref() == Some(UNKNOWN_DATABASE) {
+            reported.message += &format!("; create it, or correct the database in {url}");
         }
         return reported;
     }

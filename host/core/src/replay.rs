@@ -127,8 +127,8 @@ impl std::fmt::Display for Stays {
             Self::NoValues => "an older version wrote it without values that are now required",
             Self::OtherColumns => "its columns no longer match the view",
             Self::Refused => {
-                "the sink rejected it again; if you have fixed the object, run the sink until it \
-                 has committed that change"
+                "the sink rejected the row again; fix it in the view, and run the sink until it has \
+                 committed that change"
             }
             Self::EventRefused => {
                 "the sink rejected the event again; fix the receiver, or discard the event if a \

@@ -186,7 +186,15 @@ impl Session {
     }
 
     fn reported(&self, error: &Error) -> ServerError {
-        self.connection.lost.explain(error)
+        let mut error = self.connection.lost.explain(error);
+        // A pooler may not pass the version on, so its absence alone is no error.
+        if error.code.is_some() && self.mz_version().is_none() {
+            error.hint = Some(format!(
+                "check the URL, because {} does not identify itself as Materialize, whose default port is 6875",
+                self.target
+            ));
+        }
+        error
     }
 }
 

@@ -150,7 +150,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             let mut write = Write::begin(store, expected, next)?;
             // An operator's command must succeed even if another sink owns a stream, or this one could not be retired.
             if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
-                prepare(&mut write, &self.context, &self.streams)?;
+                prepare(&mut write, &self.context, &self.streams, info.upper)?;
             }
             let mut positions = Positions::default();
             let result = append(&mut write, &self.context, batch, &mut positions)
@@ -170,6 +170,7 @@ fn prepare<H: Redis + Log>(
     write: &mut Write<H>,
     context: &Context<Settings>,
     streams: &[Pattern],
+    frontier: u64,
 ) -> Result {
     let settings = &context.config;
     let key = |pattern: &Pattern| {
@@ -179,7 +180,7 @@ fn prepare<H: Redis + Log>(
             .unwrap_or(&pattern.view)
             .clone()
     };
-    if !write.store.holds(streams)? {
+    if !write.store.holds(streams, frontier)? {
         let claim = Claim {
             patterns: streams,
             snapshots: &[],

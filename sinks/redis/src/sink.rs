@@ -129,7 +129,7 @@ fn write_batch<H: Redis + Log>(
     };
     let check =
         |store: &Store<H>, candidate: &Candidate<'_>| check_existing_keys(store, candidate, &claim);
-    if reshapes || !write.store.holds(&patterns)? {
+    if reshapes || !write.store.holds(&patterns, info.upper)? {
         write.claim(&claim, check)?;
         owner = write.store.owner()?;
     }

@@ -9,10 +9,12 @@ use sha2::{Digest, Sha256};
 
 use crate::calendar::DateTime;
 use crate::liquid::{Object, Value, quoted};
+use crate::progress::RowId;
 
 pub(crate) struct Change<'a> {
     pub view: &'a View,
     pub position: u64,
+    pub id: RowId,
     pub time: u64,
     pub op: Op,
     pub is_snapshot: bool,
@@ -29,6 +31,7 @@ impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
     pub fn new(
         row: &JsonRow,
+        id: RowId,
         sink_id: &str,
         view: &'a View,
         is_snapshot: bool,
@@ -38,6 +41,7 @@ impl<'a> Change<'a> {
         Ok(Self {
             view,
             position: row.position,
+            id,
             time: row.timestamp,
             op: row.op,
             is_snapshot,
@@ -54,6 +58,7 @@ impl<'a> Change<'a> {
         Self {
             view,
             position: 0,
+            id: (0, 0),
             time: 0,
             op,
             is_snapshot: false,

@@ -4,7 +4,8 @@
 //! takes over: it calls `write` again later, and what was accepted is not sent again.
 //!
 //! That backoff pauses all keys. With `max_retries`, requests go through a [`Queue`] instead, in which
-//! a failed one waits without pausing other keys.
+//! a failed one waits without pausing other keys. When only such requests are left, the write is deferred, so that the
+//! host can add newer changes to the batch.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -40,7 +41,9 @@ pub(crate) struct Delivery<'a, H: Http> {
     config: &'a Config,
     pub batch: &'a mut dyn Batch,
     info: Info,
-    progress: &'a mut Progress,
+    /// Whether the host can add changes to the batch, which it does not for a snapshot, resync or replay.
+    can_grow: bool,
+    pub progress: &'a mut Progress,
     flights: VecDeque<Flight<'a, H>>,
     /// The correlation keys of the events in flight.
     busy: HashSet<Rc<str>>,
@@ -67,6 +70,9 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             host,
             config,
             batch,
+            can_grow: info.snapshot_of.is_empty()
+                && !resyncs.contains(&true)
+                && info.committed.is_some_and(|it| it < info.upper),
             info,
             progress,
             flights: VecDeque::new(),
@@ -85,14 +91,21 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             let halves = self.progress.halve(events);
             return halves.into_iter().try_for_each(|half| self.send(half));
         }
-        events.retain(|event| !self.progress.is_settled(&event.change));
+        let length = events.len();
+        events.retain(|event| !self.progress.is_settled(event.change.id));
         if events.is_empty() {
             return Ok(());
         }
+        if events.len() < length {
+            // The remainder may have been halved, too.
+            return self.send(events);
+        }
         if self.config.max_retries().is_some() {
-            self.queue.push_back(events);
+            let due_ms = self.progress.due_ms(&events);
+            self.queue.push_back(events, due_ms);
             return self
-                .run_while(|it| it.queue.is_full() || !it.has_free_slot() && !it.queue.is_empty());
+                .run_while(|it| it.queue.is_full() || !it.has_free_slot() && !it.queue.is_empty())
+                .map(drop);
         }
         while !self.has_free_slot()
             || events
@@ -121,13 +134,25 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         Ok(())
     }
 
-    /// Waits for everything that was sent.
+    /// Waits for everything that was sent, or defers the write until the next retry.
     pub fn finish(mut self) -> Result {
+        let now_ms = self.run_while(|it| !it.flights.is_empty())?;
+        if self.can_grow
+            && let Some(due_ms) = self.queue.next_due_ms(now_ms)
+        {
+            self.progress.is_deferred = true;
+            let failure = Failure::new("mz-deferred", "events are waiting for their next retry");
+            return Err(Error::Retryable(
+                failure.retry_after_ms(Some((due_ms - now_ms) as u32)),
+            ));
+        }
         self.run_while(|it| !it.flights.is_empty() || !it.queue.is_empty())
+            .map(drop)
     }
 
-    /// Starts the queued requests that are ready, and waits for responses or retries in between.
-    fn run_while(&mut self, must_wait: fn(&Self) -> bool) -> Result {
+    /// Starts the queued requests that are ready, and waits for responses or retries in between. Returns
+    /// the time at which it last looked for ready requests.
+    fn run_while(&mut self, must_wait: fn(&Self) -> bool) -> Result<u64> {
         loop {
             let now_ms = self.now_ms();
             while self.has_free_slot()
@@ -136,7 +161,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
                 self.launch(events)?;
             }
             if !must_wait(self) {
-                return Ok(());
+                return Ok(now_ms);
             }
             if !self.flights.is_empty() {
                 self.settle_oldest()?;
@@ -341,19 +366,23 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         if failures <= max_retries {
             let pause = requested.max(FIRST_BACKOFF_MS << (failures.min(MAX_BACKOFFS) - 1));
             self.log_retry(&failure, pause);
-            let due_ms = self.now_ms() + u64::from(pause);
-            self.queue.push_front(events, due_ms);
+            self.requeue(events, pause);
         } else if events.len() > 1 {
             // An event becomes a dead letter only when it has failed alone.
             for half in self.progress.halve(events).into_iter().rev() {
-                let due_ms = self.now_ms() + u64::from(requested);
-                self.queue.push_front(half, due_ms);
+                self.requeue(half, requested);
             }
         } else {
             let message = format!("{}; sink.max_retries is exhausted", failure.message);
             self.reject_all(&events, &Rejection::new(failure.code, message))?;
         }
         Ok(None)
+    }
+
+    fn requeue(&mut self, events: Vec<Event<'a>>, pause_ms: u32) {
+        let due_ms = self.now_ms() + u64::from(pause_ms);
+        self.progress.set_due_ms(&events, due_ms);
+        self.queue.push_front(events, due_ms);
     }
 
     fn log_retry(&self, failure: &Failure, pause_ms: u32) {

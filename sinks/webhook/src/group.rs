@@ -12,6 +12,7 @@ use mz_sink_guest::{Error, Result};
 use crate::change::Change;
 use crate::config::{Config, RequestPer};
 use crate::endpoint::Event;
+use crate::progress::Progress;
 
 /// How many bytes of rows are searched for several changes of a key.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
@@ -56,8 +57,12 @@ impl<'a> Grouper<'a> {
     }
 }
 
-/// Keeps the last change of each key in each window, in their order.
-pub(crate) fn last_of_each_key(changes: Vec<Change>) -> Result<Vec<Change>> {
+/// Keeps the last change of each key in each window, in their order. The others are skipped for good, because
+/// the windows of a grown batch can differ.
+pub(crate) fn last_of_each_key<'a>(
+    changes: Vec<Change<'a>>,
+    progress: &mut Progress,
+) -> Result<Vec<Change<'a>>> {
     let mut kept: Vec<Option<Change>> = Vec::new();
     let mut latest = HashMap::new();
     let mut bytes = 0;
@@ -68,14 +73,14 @@ pub(crate) fn last_of_each_key(changes: Vec<Change>) -> Result<Vec<Change>> {
             bytes = change.json.len();
         }
         let earlier = latest.insert(change.correlation_key.clone(), kept.len());
-        if earlier
-            .and_then(|index| kept[index].take())
-            .is_some_and(|earlier| earlier.time == change.time)
-        {
-            return Err(Error::permanent(
-                "wrong-envelope",
-                "sink.request_per = \"key\" needs the upsert envelope: remove source.envelope",
-            ));
+        if let Some(earlier) = earlier.and_then(|index| kept[index].take()) {
+            if earlier.time == change.time {
+                return Err(Error::permanent(
+                    "wrong-envelope",
+                    "sink.request_per = \"key\" needs the upsert envelope: remove source.envelope",
+                ));
+            }
+            progress.skip(earlier.id);
         }
         kept.push(Some(change));
     }

@@ -36,10 +36,10 @@ impl<'a> Queue<'a> {
         self.waiting.len() > MAX_REQUESTS || self.bytes > MAX_BYTES
     }
 
-    /// Adds events that have not been sent.
-    pub fn push_back(&mut self, events: Vec<Event<'a>>) {
+    /// Adds events that follow all queued ones.
+    pub fn push_back(&mut self, events: Vec<Event<'a>>, due_ms: u64) {
         self.bytes += size(&events);
-        self.waiting.push_back(Waiting { events, due_ms: 0 });
+        self.waiting.push_back(Waiting { events, due_ms });
     }
 
     /// Adds events that were in flight, and so precede all other changes of their keys.

@@ -1,5 +1,7 @@
 //! Opens the sink, and passes each batch from changes to requests.
 
+use std::collections::BTreeMap;
+
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Envelope, Guarantee, Http, JsonRow, Log, Op, PullError,
     Result, Sink, json_rows,
@@ -87,12 +89,12 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let ignores_snapshot =
             config.snapshot == Selection::Ignore && batch.info().committed.is_none();
         let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
-        let change_of = |row: &JsonRow| {
+        let change_of = |row: &JsonRow, id| {
             let view = views
                 .get(row.view)
                 .ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))?;
             let is_snapshot = snapshots.contains(&(row.view as u32));
-            Change::new(row, sink_id, view, is_snapshot, resyncs[row.view])
+            Change::new(row, id, sink_id, view, is_snapshot, resyncs[row.view])
         };
         let is_ignored = |change: &Change| {
             (change.is_snapshot && ignores_snapshot)
@@ -102,13 +104,19 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let pull_bytes = if per_key { WINDOW_BYTES } else { PULL_BYTES };
         let mut delivery = Delivery::new(&self.host, config, batch, &resyncs, &mut self.progress);
         let mut grouper = Grouper::default();
+        let mut counts = BTreeMap::new();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
-            let mut changes = json_rows(&rows)?
-                .iter()
-                .map(change_of)
-                .collect::<Result<_>>()?;
+            let mut changes = Vec::new();
+            for row in json_rows(&rows)? {
+                let count = counts.entry(row.view).or_insert(0);
+                let id = (row.view, std::mem::replace(count, *count + 1));
+                // Settled events still determine which others share a request.
+                if config.request_per == RequestPer::Batch || !delivery.progress.is_settled(id) {
+                    changes.push(change_of(&row, id)?);
+                }
+            }
             if per_key {
-                changes = last_of_each_key(changes)?;
+                changes = last_of_each_key(changes, delivery.progress)?;
             }
             for change in changes {
                 if is_ignored(&change) {

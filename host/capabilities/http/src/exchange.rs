@@ -213,6 +213,8 @@ impl Shared {
         }
         if let Some(advice) = super::tls::advice(&text) {
             text += &format!("; {advice}");
+        } else if text.contains("tcp connect error") {
+            text += "; check the URL and that the server is up";
         }
         let text = self.keyring.current().mask(url).text(text);
         match not_sent {

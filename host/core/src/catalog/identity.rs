@@ -189,11 +189,7 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
                 .filter(|c| !not.contains(c))
                 .map(|(name, ty)| format!("{name} {ty}"))
                 .collect();
-            if list.is_empty() {
-                "nothing".to_string()
-            } else {
-                list.join(", ")
-            }
+            list.join(", ")
         };
         let (gone, new) = (
             show(&then.columns, &now.columns),
@@ -203,6 +199,10 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             object: now.object.clone(),
             difference: if gone == new {
                 "their order changed".into()
+            } else if gone.is_empty() {
+                format!("added {new}")
+            } else if new.is_empty() {
+                format!("removed {gone}")
             } else {
                 format!("was {gone}, is now {new}")
             },

@@ -12,7 +12,7 @@ impl Session {
     /// When the next commit may start, if there is something to commit.
     pub(super) fn next_commit(&self) -> Option<Now> {
         if !self.writer.is_ready() {
-            return None;
+            return self.next_extension().map(|(at, _)| at);
         }
         if self.writer.has_unrecorded_gap() {
             return Some(self.writer.last_commit());
@@ -52,6 +52,19 @@ impl Session {
         Some(self.writer.last_commit().saturating_add(interval))
     }
 
+    /// When a deferred batch gets the rows that have arrived since, and how many bytes of them.
+    fn next_extension(&self) -> Option<(Now, usize)> {
+        let extension = self
+            .writer
+            .next_extension(self.reader.lower()?, &self.config)?;
+        let is_ordinary = !self.must_reopen
+            && !self.reader.has_snapshot()
+            && !self.reader.is_loading()
+            && !self.reader.is_rebuilding()
+            && self.reader.expired.is_empty();
+        (is_ordinary && self.reader.has_closed_rows()).then_some(extension)
+    }
+
     /// Maintenance comes before the next write, because under a steady load the sink would never be
     /// idle.
     pub(super) fn maintain_if_due(&mut self) {
@@ -65,10 +78,16 @@ impl Session {
         if self.next_commit().is_none_or(|at| at > self.now) {
             return;
         }
+        let extension = self.next_extension();
         let (config, out) = (&self.config, &mut self.commands);
         let has_effects = (self.reader.has_closed_rows() || self.reader.has_snapshot())
             && !self.reader.is_rebuilding();
-        let written = if has_effects && self.writer.has_foreign_tag() {
+        let written = if let Some((_, max_bytes)) = extension {
+            match self.reader.take(max_bytes, out) {
+                Some((taken, ..)) => self.writer.extend(taken, config, out),
+                None => return,
+            }
+        } else if has_effects && self.writer.has_foreign_tag() {
             self.writer.drop_tag(config, out)
         } else if let Some((taken, lower, reload)) = self.reader.take(config.max_commit_bytes, out)
         {

@@ -2,6 +2,7 @@
 //! the checkpoint back.
 
 mod attempt;
+mod defer;
 mod ledger;
 mod maintain;
 mod results;
@@ -24,6 +25,7 @@ use crate::ledger::{Gap, Plan};
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, View};
+use defer::Deferral;
 use ledger::LedgerState;
 pub(super) use ledger::Reload;
 
@@ -46,6 +48,9 @@ struct InFlight {
     prepared: Option<(u64, u64)>,
     /// The gap that it closes.
     gap: Option<Gap>,
+    deferral: Option<Deferral>,
+    /// Whether an attempt has ended without a known outcome.
+    may_land_late: bool,
 }
 
 /// What a write is for.
@@ -87,6 +92,8 @@ enum Then {
     Open(Option<Box<InFlight>>),
     Claim,
     Write(Box<InFlight>),
+    /// The sink has asked to continue this write later.
+    Deferred(Box<InFlight>),
     ReadBack(Box<InFlight>),
 }
 
@@ -193,11 +200,18 @@ impl Writer {
         matches!(self.state, State::Ready)
     }
 
-    /// Whether a call to the sink may have effects that are not known yet.
+    /// Whether a call to the sink may have effects that are not known yet, or is about to be continued.
     pub(super) fn is_in_flight(&self) -> bool {
         matches!(
             self.state,
-            State::Opening(_) | State::Writing(_) | State::ReadingBack(_) | State::Maintaining
+            State::Opening(_)
+                | State::Writing(_)
+                | State::ReadingBack(_)
+                | State::Maintaining
+                | State::Waiting {
+                    then: Then::Deferred(_),
+                    ..
+                }
         )
     }
 
@@ -227,7 +241,7 @@ impl Writer {
             State::Writing(f) | State::ReadingBack(f) | State::Opening(Some(f)) => Some(f),
             State::Waiting { then, .. } => match then {
                 Then::Open(f) => f.as_ref(),
-                Then::Write(f) | Then::ReadBack(f) => Some(f),
+                Then::Write(f) | Then::Deferred(f) | Then::ReadBack(f) => Some(f),
                 Then::Claim => None,
             },
             State::Unopened
@@ -334,7 +348,9 @@ impl Writer {
             Then::Open(pending) => self.reopen(pending, out),
             // This reads the checkpoint that the other worker has written.
             Then::Claim => self.reopen(None, out),
-            Then::Write(in_flight) => return self.send_again(in_flight, config, out),
+            Then::Write(in_flight) | Then::Deferred(in_flight) => {
+                return self.send_again(in_flight, config, out);
+            }
             Then::ReadBack(in_flight) => {
                 out.push_back(Command::ReadCheckpoint);
                 self.state = State::ReadingBack(in_flight);

@@ -28,14 +28,24 @@ impl Acknowledged {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a new record, unless this is another attempt at the same batch.
+    /// Starts a new record, unless this is another attempt at the same batch, which may have grown.
     pub(super) fn begin(&self, write: &Write) {
         let (mut state, segments) = (self.state(), identify(&write.segments));
         // A snapshot is never skipped, and netting changes the positions.
         if write.net || !write.info.snapshot_of.is_empty() {
             *state = State::default();
         } else if state.segments != segments {
-            let rows = vec![false; write.segments.iter().map(|it| it.rows).sum()];
+            let mut earlier = state.segments.iter().peekable();
+            let (mut settled, mut rows) = (state.rows.iter(), Vec::new());
+            for segment @ (.., length) in &segments {
+                match earlier.next_if_eq(&segment) {
+                    Some(_) => rows.extend(settled.by_ref().take(*length)),
+                    None => rows.resize(rows.len() + length, false),
+                }
+            }
+            if earlier.peek().is_some() {
+                rows.fill(false);
+            }
             *state = State { segments, rows };
         }
     }

@@ -220,7 +220,7 @@ impl Ledger {
         let expected = write.expected.as_deref();
         let kept = self.pending.take().filter(|it| it.tag == plan.tag);
         let pending = match kept {
-            Some(pending) => pending,
+            Some(pending) => self.extend(pending, prepare, write, plan).await?,
             None => {
                 let tag = expected.and_then(ledger::tag);
                 self.fence(sink, expected, tag.as_deref()).await?;

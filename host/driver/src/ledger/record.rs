@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::ledger::{
-    Corrupt, Layout, LedgerBug, Mode, Plan, Report, Run, State, Table, Version, has_ledger_bug,
+    self, Corrupt, Layout, LedgerBug, Mode, Plan, Report, Run, State, Table, Version,
+    has_ledger_bug,
 };
 use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
@@ -14,7 +15,7 @@ use super::compare::{ViewRows, sort_memory};
 use super::log::Sorter;
 use super::spool::Spool;
 use super::{Error, Ledger};
-use crate::batch::{BatchReader, Prepare};
+use crate::batch::{Acknowledged, BatchReader, Prepare};
 use crate::disk::blocking;
 
 /// A batch that is recorded, and not known to be committed.
@@ -82,6 +83,18 @@ impl Pending {
     }
 }
 
+/// Every row of a write, without its checkpoints.
+fn rows_of(write: &Write) -> Write {
+    Write {
+        info: write.info.clone(),
+        views: write.views.clone(),
+        segments: write.segments.clone(),
+        net: false,
+        expected: None,
+        next: String::new(),
+    }
+}
+
 impl Ledger {
     /// Durably puts the keys of a batch in doubt. `committed` is the tag of the stored checkpoint.
     pub(super) async fn record(
@@ -101,14 +114,7 @@ impl Ledger {
             teed: Vec::new(),
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
-        let mut reader = prepare.batch(&Write {
-            info: write.info.clone(),
-            views: write.views.clone(),
-            segments: write.segments.clone(),
-            net: false,
-            expected: None,
-            next: String::new(),
-        })?;
+        let mut reader = prepare.batch(&rows_of(write))?;
         let mut tables = BTreeMap::new();
         for (view, index) in write.views.iter().zip(0..) {
             let table = self.record_view(&mut reader, write, plan, index, &mut pending);
@@ -134,6 +140,30 @@ impl Ledger {
         manifest.latest = times.chain(snapshot).fold(manifest.latest, u64::max);
         let listed = pending.marks.iter().map(|run| run.bytes).sum();
         self.log.publish(listed, true).await?;
+        Ok(pending)
+    }
+
+    /// Records the rows by which a deferred batch has grown since its last attempt, if any.
+    pub(super) async fn extend(
+        &mut self,
+        earlier: Pending,
+        prepare: &Prepare,
+        write: &Write,
+        plan: &Plan,
+    ) -> Result<Pending, Error> {
+        if earlier.upper == write.info.upper {
+            return Ok(earlier);
+        }
+        let mut added = rows_of(write);
+        added.segments.retain(|it| it.min >= earlier.upper);
+        // The sink's acknowledgements belong to the whole batch.
+        let prepare = Prepare {
+            acknowledged: Acknowledged::default(),
+            ..prepare.clone()
+        };
+        let committed = write.expected.as_deref().and_then(ledger::tag);
+        let mut pending = self.record(&prepare, &added, plan, committed).await?;
+        pending.marks.extend(earlier.marks);
         Ok(pending)
     }
 

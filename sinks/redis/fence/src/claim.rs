@@ -14,6 +14,7 @@
 //!
 //! If the ACL hides other sinks, the keys themselves are the only evidence: a pattern must have none when it is
 //! claimed. It then stays *vacant* until its first row, and is checked again before that row is written.
+//! The keys of an owner can all be absent at that moment, so a sink that can see the others keeps watching them.
 
 use std::collections::BTreeMap;
 
@@ -58,17 +59,28 @@ impl Candidate<'_> {
     }
 }
 
-impl<H: Redis> Store<H> {
-    /// Whether the sink may write to these patterns without [`Write::claim`].
-    pub fn holds(&self, patterns: &[Pattern]) -> Result<bool> {
+impl<H: Redis + Log> Store<H> {
+    /// Whether the sink may write the changes up to `frontier` to these patterns without [`Write::claim`].
+    pub fn holds(&mut self, patterns: &[Pattern], frontier: u64) -> Result<bool> {
         let own = self.owner()?;
         let record = &own.record;
         let is_held = |pattern| own.patterns().any(|own| own == pattern);
-        Ok((record.is_verified || self.has_claimed)
-            && record.displaced_by.is_none()
-            && record.claiming.is_empty()
-            && record.streams.iter().all(|own| patterns.contains(own))
-            && patterns.iter().all(is_held))
+        Ok(
+            ((record.is_verified && !record.is_blind) || self.has_claimed)
+                && record.displaced_by.is_none()
+                && record.claiming.is_empty()
+                && record.streams.iter().all(|own| patterns.contains(own))
+                && patterns.iter().all(is_held)
+                && !self.is_contested(frontier)?,
+        )
+    }
+
+    pub(crate) fn warn_of_hidden_peers(&mut self) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let message = "the Redis user cannot check which keys other sinks own; add these rules to its ACL";
+            let rules = format!("+scan {READ_PEERS}");
+            self.host.log(Level::Warn, message, &[("rules", &rules)]);
+        }
     }
 }
 
@@ -149,15 +161,14 @@ impl<H: Redis + Log> Write<'_, H> {
             is_incomplete,
         } = self.store.peers()?;
         if is_incomplete {
-            let message = "the Redis user cannot check which keys other sinks own; add these rules to its ACL";
-            let rules = format!("+scan {READ_PEERS}");
-            self.store
-                .host
-                .log(Level::Warn, message, &[("rules", &rules)]);
+            self.store.warn_of_hidden_peers();
         }
         for peer in &peers {
             // A release without this protocol, or a loss of data, can leave two owners.
-            if own.patterns().any(|own| peer.overlaps(own)) && !outranks(own, peer) {
+            let is_outranked = own.patterns().any(|own| peer.overlaps(own)) && !outranks(own, peer);
+            // Such a peer would never stop, and has overwritten this sink's rows.
+            let must_yield = peer.has_written_blindly_to(own) && peer.has_authority_over(own);
+            if is_outranked || must_yield {
                 own.release(&Vec::from_iter(peer.patterns().cloned()));
                 own.record.displaced_by = Some(peer.id.clone());
                 return Err(displaced(&peer.id));
@@ -196,7 +207,8 @@ impl<H: Redis + Log> Write<'_, H> {
             }
             // If the keys were this sink's already, the other one also stops by itself when it starts.
             let is_takeover = new.iter().any(|new| peer.overlaps(new));
-            if unless_denied(self.displace(peer, &wanted))?.is_none() && is_takeover {
+            let is_denied = unless_denied(self.displace(peer, &wanted))?.is_none();
+            if is_denied && is_takeover {
                 let (id, key) = (&peer.id, state_key(&peer.id));
                 return Err(Error::permanent(
                     "redis-denied",
@@ -205,6 +217,9 @@ impl<H: Redis + Log> Write<'_, H> {
                          --keep-data, or add `~{key} ~{key}:*` to the user's ACL"
                     ),
                 ));
+            }
+            if is_denied && peer.record.is_blind {
+                continue;
             }
             own.record.predecessors.insert(peer.id.clone());
             own.record
@@ -217,6 +232,7 @@ impl<H: Redis + Log> Write<'_, H> {
         }
         own.record.vacant = vacant;
         own.record.is_verified |= !is_incomplete;
+        own.record.is_blind = is_incomplete;
         Ok(())
     }
 

@@ -27,6 +27,7 @@ mod receipt;
 mod shape;
 mod slots;
 mod store;
+mod watch;
 mod write;
 
 pub use claim::{Candidate, Claim};

@@ -7,10 +7,12 @@ use mz_sink_guest::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::pattern::Pattern;
-use crate::store::{KEY_PREFIX, READ_PEERS, SCAN_COUNT, SLOTS_PER_CALL, State, Store};
+use crate::store::{Cursor, KEY_PREFIX, READ_PEERS, SCAN_COUNT, SLOTS_PER_CALL, State, Store};
 
 /// SCAN without the markers of retired sinks, of which the test kit leaves hundreds.
 const PEERS: &str = include_str!("lua/peers.lua");
+
+pub(crate) const UNREADABLE: &str = "ownership-unreadable";
 
 /// The field `ownership` of a sink's state. Releases that do not know it ignore it.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -20,6 +22,8 @@ pub(crate) struct Record {
     pub is_verified: bool,
     /// Whether all its patterns passed a claim. Without access to the other sinks, that shows that each had no keys.
     pub is_exclusive: bool,
+    /// Whether its ACL hid other sinks from its last claim.
+    pub is_blind: bool,
     /// The patterns in `owned` that it has not written to. Any key there is someone else's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub vacant: Vec<Pattern>,
@@ -85,6 +89,12 @@ impl Owner {
 
     pub(crate) fn overlaps(&self, pattern: &Pattern) -> bool {
         self.patterns().any(|own| !own.is_disjoint(pattern))
+    }
+
+    /// Whether it writes keys of `other`, and cannot find that out.
+    pub(crate) fn has_written_blindly_to(&self, other: &Self) -> bool {
+        let is_shared = |own: &Pattern| other.overlaps(own) && !self.vacant().contains(own);
+        self.record.is_blind && self.record.displaced_by.is_none() && self.patterns().any(is_shared)
     }
 
     /// Gives up every pattern that overlaps one of `lost`.
@@ -159,23 +169,36 @@ impl<H: Redis> Store<H> {
 
     /// Finds the other sinks with SCAN. It returns every key that exists throughout, whatever the ACL's patterns.
     pub(crate) fn peers(&self) -> Result<Peers> {
+        self.scan_peers(&mut Some("0".into()), usize::MAX, &BTreeSet::new())
+    }
+
+    /// The sinks on the next pages of a SCAN.
+    pub(crate) fn scan_peers(
+        &self,
+        cursor: &mut Cursor,
+        pages: usize,
+        ignored: &BTreeSet<String>,
+    ) -> Result<Peers> {
         let (mut peers, mut ids) = (Peers::default(), BTreeSet::new());
-        let (glob, mut cursor) = (format!("{KEY_PREFIX}*"), Some("0".to_owned()));
-        while cursor.is_some() {
+        let glob = format!("{KEY_PREFIX}*");
+        for _ in 0..pages {
+            if cursor.is_none() {
+                break;
+            }
             // In a cluster, a script cannot read the keys of several slots.
             let command = if self.tags.is_some() {
                 Command::new("SCAN")
             } else {
                 Command::eval(PEERS, Vec::new())
             };
-            let page = unless_denied(self.scan_with(command, &glob, &mut cursor, SCAN_COUNT))?;
+            let page = unless_denied(self.scan_with(command, &glob, cursor, SCAN_COUNT))?;
             peers.is_incomplete |= page.is_none();
             for key in page.flatten().unwrap_or_default() {
                 let key = String::from_utf8_lossy(&key);
                 ids.extend(key.split(':').nth(1).map(String::from));
             }
         }
-        ids.remove(&self.id);
+        ids.retain(|id| *id != self.id && !ignored.contains(id));
         for ids in Vec::from_iter(ids).chunks(SLOTS_PER_CALL) {
             let replies = self.send_unchecked(ids.iter().map(|id| State::query(id)).collect())?;
             for (id, reply) in ids.iter().zip(replies) {
@@ -229,7 +252,7 @@ impl<H: Redis> Store<H> {
 fn damaged(id: &str) -> Error {
     let id: String = id.escape_debug().take(128).collect();
     Error::permanent(
-        "ownership-unreadable",
+        UNREADABLE,
         format!(
             "cannot parse the ownership record in the hash {KEY_PREFIX}{id}; upgrade this sink if a newer version wrote the record, or delete the hash"
         ),

@@ -9,6 +9,7 @@ use crate::memory::{self, OUT_OF_MEMORY, is_out_of_memory};
 use crate::operation::Operation;
 use crate::ownership::Record;
 use crate::slots::{self, HashingPolicy, SLOTS, Tags};
+use crate::watch::Watch;
 
 /// The keys of the sinks' own begin with this.
 pub const KEY_PREFIX: &str = "mz-wasm-sink:";
@@ -102,6 +103,9 @@ pub struct Store<H> {
     pub(crate) state: State,
     /// Whether a claim has succeeded, perhaps without access to the other sinks.
     pub(crate) has_claimed: bool,
+    /// Whether the lack of that access has been logged.
+    pub(crate) has_warned: bool,
+    pub(crate) watch: Watch,
     /// Only in a cluster, which includes a sharded server behind a proxy.
     pub(crate) tags: Option<Tags>,
     /// Unknown until a key needs it.
@@ -131,6 +135,8 @@ impl<H: Redis> Store<H> {
             key,
             state: State::default(),
             has_claimed: false,
+            has_warned: false,
+            watch: Watch::default(),
             tags: None,
             hashing_policy: None,
             is_full: false,

@@ -74,16 +74,17 @@ fn column(text: &str) -> Column {
 pub fn outputs(config: &Value, key: &Value, inputs: &[String], field: &str) -> Result<Vec<Value>> {
     let host = Host::default();
     let mut sink = host.open(config, &json!([["v", key, ["id int64", "x text"]]]))?;
-    let output = |input: &String| {
+    let output = |(lower, input): (u64, &String)| {
         let mut batch = JsonBatch::new([format!(
             r#"[{{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"row":{{"id":7,"x":{input}}}}}]"#
         )]);
+        batch.info.lower = lower;
         sink.write(&mut batch, None, "")?;
         let request = host.transcript.take().into_iter().next();
         assert_eq!(request.is_some(), batch.rejected.is_empty());
         Ok(request.unwrap_or_default()[field].clone())
     };
-    inputs.iter().map(output).collect()
+    (0..).zip(inputs).map(output).collect()
 }
 
 pub struct Pending<'a>(&'a Host, Value);

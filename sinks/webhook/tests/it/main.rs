@@ -1,6 +1,7 @@
 //! Runs the sink natively against a scripted host.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod deferral;
 mod failures;
 mod golden;
 mod host;

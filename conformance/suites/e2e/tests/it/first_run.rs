@@ -277,6 +277,26 @@ async fn bad_arguments_get_advice_instead_of_a_prompt_or_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_server_database_or_setting_gets_advice() {
+    let mut shell = Shell::new().await;
+    let database = postgres_server::database().await.unwrap();
+    let url = database.url();
+    let absent = format!("{}/absent", url.rsplit_once('/').unwrap().0);
+    let line = format!("run postgres --from totals --to {absent}");
+    shell
+        .expect(&line, 1, "help: create it, or correct the database in")
+        .await;
+    shell
+        .variables
+        .push(("MATERIALIZE_URL", url.to_owned().leak()));
+    shell
+        .expect(&line, 1, "does not identify itself as Materialize")
+        .await;
+    shell.write(CONFIG, "sink_id = 's'\nsource.objetc = 'orders'");
+    shell.expect("run", 2, "help: rename it to `object`").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_built_in_sink_is_an_ordinary_component_that_a_file_overrides() {
     let shell = Shell::new().await;
     let example = shell

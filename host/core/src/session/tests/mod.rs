@@ -2,6 +2,7 @@
 
 mod claim;
 mod command;
+mod defer;
 mod disk;
 mod end;
 mod large;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::{InFlight, Outcome, Purpose, Reload, State, Writer};
 use crate::batch::BatchInfo;
-use crate::checkpoint::{Checkpoint, FORMAT};
+use crate::checkpoint::{Checkpoint, FORMAT, ViewIdentity};
 use crate::cut::Taken;
 use crate::evolution::Annotations;
 use crate::ledger::Mode;
@@ -143,14 +143,8 @@ impl Writer {
         }
     }
 
-    /// A write without segments, and without a text yet.
-    fn in_flight(
-        &self,
-        purpose: Purpose,
-        info: BatchInfo,
-        frontier: Option<Frontier>,
-        config: &SessionConfig,
-    ) -> InFlight {
+    /// The identities in the checkpoint of a write.
+    pub(super) fn next_views(&self, info: &BatchInfo) -> Vec<ViewIdentity> {
         let views = self.identities.iter().zip(0..).filter_map(|(now, view)| {
             if info.snapshot_of.contains(&view) {
                 return Some(now.clone());
@@ -162,6 +156,17 @@ impl Writer {
             identity.needs_snapshot |= self.announced.contains(&(view as usize));
             Some(identity)
         });
+        views.collect()
+    }
+
+    /// A write without segments, and without a text yet.
+    fn in_flight(
+        &self,
+        purpose: Purpose,
+        info: BatchInfo,
+        frontier: Option<Frontier>,
+        config: &SessionConfig,
+    ) -> InFlight {
         InFlight {
             next: Checkpoint {
                 format: FORMAT,
@@ -171,7 +176,7 @@ impl Writer {
                 generation: self.generation,
                 frontier,
                 component: config.component_digest.clone(),
-                views: views.collect(),
+                views: self.next_views(&info),
             },
             info,
             segments: Vec::new(),
@@ -183,6 +188,8 @@ impl Writer {
             plan: None,
             prepared: None,
             gap: None,
+            deferral: None,
+            may_land_late: false,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::batch::BatchInfo;
 use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
 use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionConfig, SessionError};
-use crate::types::{Guarantee, Timestamp};
+use crate::types::{Frontier, Guarantee, Timestamp};
 
 /// Why a batch has whole views.
 #[derive(Debug, Default)]
@@ -108,14 +108,21 @@ impl Writer {
         }
     }
 
+    /// Notes that the ledger gets the changes below `upper`.
+    pub(super) fn advance_ledger(&mut self, upper: Frontier) {
+        if let Some(Status::Valid { latest }) = &mut self.ledger.status {
+            *latest = upper.saturating_sub(1).max(*latest);
+        }
+    }
+
     /// Decides how the ledger records a batch.
     pub(super) fn plan_ledger(&mut self, info: &BatchInfo, reload: Reload) -> Option<Plan> {
-        let mode = match self.ledger.status.as_mut()? {
+        let mode = match self.ledger.status.as_ref()? {
             Status::Unavailable(_) => return None,
             _ if info.rows == 0 && info.snapshot_of.is_empty() => return None,
             _ if reload.is_rebuild => Mode::Rebuild,
-            Status::Valid { latest } => {
-                *latest = info.upper.saturating_sub(1).max(*latest);
+            Status::Valid { .. } => {
+                self.advance_ledger(info.upper);
                 Mode::Append
             }
             _ if info.snapshot_of.len() == self.identities.len() => Mode::Reset,

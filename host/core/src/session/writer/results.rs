@@ -66,6 +66,7 @@ impl Writer {
             State::Writing(in_flight) => in_flight,
             other => return self.unexpected("Written", other),
         };
+        in_flight.may_land_late |= !matches!(result, Err(SinkError::Retryable(_)));
         match result {
             Ok(()) => {
                 let text = in_flight.next_text.clone();
@@ -74,8 +75,8 @@ impl Writer {
             Err(SinkError::Conflict(found)) => {
                 self.settle(now, found.as_deref(), in_flight, config, out)
             }
-            Err(error @ SinkError::Retryable(_)) => {
-                self.retry(now, "write", error, Then::Write(in_flight), config, out)
+            Err(SinkError::Retryable(failure)) => {
+                self.defer_or_retry(now, failure, in_flight, config, out)
             }
             Err(error @ SinkError::Trapped(_)) => self.retry(
                 now,

@@ -197,7 +197,7 @@ async fn what_was_refused_again_is_written_once_its_cause_is_mended() {
     for _ in 0..2 {
         let ended = dlq(&world, replay).await;
         says(&ended, 1, "0 dead letters replayed with 0 rows");
-        says(&ended, 1, "rejected it again");
+        says(&ended, 1, "rejected the row again");
     }
     assert_eq!(letters(&world), 1);
     world.proof(&table, None).await.unwrap_err();

@@ -116,6 +116,31 @@ async fn of_sinks_that_are_empty_at_first_only_the_first_with_a_row_continues() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_owner_without_keys_yields_to_a_newcomer_that_cannot_see_it() {
+    let redis = Redis::start().await.unwrap();
+    let (first, later) = (filled(&redis, 1).await, filled(&redis, 2).await);
+    let owner = Sink::cache(&redis, "owner", &first, "user:{k}")
+        .with_printed_acl()
+        .await;
+    let log = Sink::stream(&redis, "log", &first, "events")
+        .with_printed_acl()
+        .await;
+    let mut host = owner.start().await;
+    drop(log.start().await);
+    sql(&redis, &first, "DELETE FROM $t").await;
+    owner.committed(&mut host).await;
+
+    let newcomer = cache(&redis, "newcomer", &later).await;
+    drop(newcomer.start().await);
+    drop(stream(&redis, "rival", &later).await.start().await);
+    stops(host, "displaced").await;
+    owner.fails("run", "displaced").await;
+    log.fails("run", "displaced").await;
+    owner.succeeds("retire --yes").await;
+    newcomer.succeeds("verify").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stream_is_claimed_unless_that_could_trim_the_entries_of_a_hidden_sink() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use e2e::{Host, PATIENCE};
 use event_receiver::Received;
 
-use super::{FAST, Site, logged, until};
+use super::{FAST, ORDERS, Site, logged, until};
 
 const REJECTS: &str = "[sink]\nstatuses = { 422 = 'reject' }";
 
@@ -311,4 +311,38 @@ async fn an_event_that_is_too_large_or_keeps_failing_is_a_dead_letter_that_can_b
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_changes_pass_an_event_that_keeps_failing_and_a_crash_loses_neither() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.edit("[sink]", "[sink]\nmax_retries = 100");
+    let refused = site.refuse_bad(500);
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    site.new_events();
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 3"])
+        .await;
+    until(&mut host, async |_| !refused.lock().unwrap().is_empty()).await;
+    let before = site.receiver.received().len();
+    for (count, k) in [(1, 1), (2, 2)] {
+        site.sql(&[&format!("UPDATE data.blue SET v = 'new' WHERE k = {k}")])
+            .await;
+        until(&mut host, async |_| {
+            site.receiver.received().len() == before + count
+        })
+        .await;
+    }
+    assert_eq!(site.new_events(), [(1, false), (2, false)]);
+
+    // The ledger must know of the added rows, or the resync would miss that one has changed back.
+    drop(host);
+    site.sql(&["UPDATE data.blue SET v = 'a' WHERE k = 1"])
+        .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    site.receiver.refuse(|_| None);
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    assert_eq!(site.new_events(), [(1, true), (2, true), (3, true)]);
 }

@@ -1,0 +1,116 @@
+//! Lets a batch grow while an event sink waits to retry some of its rows, so that they delay no others.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{InFlight, Outcome, Purpose, State, Then, Writer};
+use crate::batch::{Failure, SinkError};
+use crate::cut::Taken;
+use crate::ledger::Mode;
+use crate::session::command::Command;
+use crate::session::{Now, SessionConfig, SessionError};
+use crate::types::{Frontier, Guarantee};
+
+/// The code of a retryable error with which a sink defers a write.
+const DEFERRED: &str = "mz-deferred";
+
+/// A batch must stop growing, or a steady trickle of failing rows would prevent every commit.
+const GROWTH_TIME: Duration = Duration::from_secs(60);
+/// The sink pulls the whole batch in each attempt.
+const GROWTH_BYTES: usize = 16 << 20;
+/// After this, a deferral is an ordinary failure, which operators see.
+const DEFERRAL_TIME: Duration = Duration::from_secs(600);
+const MIN_WAIT: Duration = Duration::from_millis(10);
+const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// When a write was deferred.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deferral {
+    first: Now,
+    last: Now,
+}
+
+impl Writer {
+    /// Handles a retryable error of a write.
+    pub(super) fn defer_or_retry(
+        &mut self,
+        now: Now,
+        failure: Failure,
+        mut in_flight: Box<InFlight>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        let first = in_flight.deferral.map_or(now, |it| it.first);
+        if failure.code != DEFERRED || now.saturating_sub(first) >= DEFERRAL_TIME {
+            let error = SinkError::Retryable(failure);
+            return self.retry(now, "write", error, Then::Write(in_flight), config, out);
+        }
+        in_flight.deferral = Some(Deferral { first, last: now });
+        let wait = Duration::from_millis(failure.retry_after_ms.unwrap_or(0).into());
+        self.state = State::Waiting {
+            until: now.saturating_add(wait.clamp(MIN_WAIT, MAX_WAIT)),
+            then: Then::Deferred(in_flight),
+        };
+        Outcome::Nothing
+    }
+
+    /// When the deferred batch may get the rows from `lower` on, and how many bytes of them.
+    pub(in crate::session) fn next_extension(
+        &self,
+        lower: Frontier,
+        config: &SessionConfig,
+    ) -> Option<(Now, usize)> {
+        let State::Waiting {
+            then: Then::Deferred(in_flight),
+            ..
+        } = &self.state
+        else {
+            return None;
+        };
+        let (info, deferral) = (&in_flight.info, in_flight.deferral?);
+        let limit = config.max_commit_bytes.min(GROWTH_BYTES);
+        let room = limit.saturating_sub(info.bytes as usize);
+        let can_grow = config.guarantee == Guarantee::AtLeastOnce
+            && !config.netted
+            && in_flight.purpose == Purpose::Batch
+            && info.rows > 0
+            && info.upper == lower
+            && info.snapshot_of.is_empty()
+            && in_flight.plan.iter().all(|plan| plan.mode == Mode::Append)
+            // A late attempt would commit fewer rows under the same ledger tag.
+            && !in_flight.may_land_late
+            && deferral.last.saturating_sub(deferral.first) < GROWTH_TIME
+            && room > 0;
+        let at = deferral.last.saturating_add(config.commit_interval);
+        can_grow.then_some((at, room))
+    }
+
+    /// Writes the deferred batch again, with these rows after the earlier ones of their views.
+    pub(in crate::session) fn extend(
+        &mut self,
+        taken: Taken,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SessionError> {
+        let State::Waiting {
+            then: Then::Deferred(mut in_flight),
+            ..
+        } = std::mem::replace(&mut self.state, State::Stopped)
+        else {
+            let (event, state) = ("an extension", "no write is deferred");
+            return Err(SessionError::Unexpected { event, state });
+        };
+        for segment in &taken.segments {
+            in_flight.info.rows += segment.rows as u64;
+            in_flight.info.bytes += segment.bytes as u64;
+        }
+        in_flight.segments.extend(taken.segments);
+        in_flight.segments.sort_by_key(|segment| segment.view);
+        in_flight.info.upper = taken.upper;
+        in_flight.next.frontier = Some(taken.upper);
+        in_flight.next.views = self.next_views(&in_flight.info);
+        in_flight.prepared = None;
+        self.advance_ledger(taken.upper);
+        self.send(in_flight, config, out)
+    }
+}

@@ -1,0 +1,59 @@
+//! Notices a sink that has claimed this sink's keys because its ACL hid this sink from it.
+
+use std::collections::BTreeSet;
+
+use mz_sink_guest::redis::Redis;
+use mz_sink_guest::{Error, Level, Log, Result};
+
+use crate::ownership::UNREADABLE;
+use crate::store::{Cursor, Store};
+
+/// Together, these bound the load on a large database.
+const INTERVAL_MS: u64 = 5000;
+const PAGES: usize = 5;
+
+/// A scan for other sinks that is spread over many writes.
+#[derive(Default)]
+pub(crate) struct Watch {
+    cursor: Cursor,
+    /// The frontier from which the scan continues.
+    due: u64,
+    /// The sinks that check their own claims, or that have been reported.
+    ignored: BTreeSet<String>,
+}
+
+impl<H: Redis + Log> Store<H> {
+    /// Continues the scan if that is due, and returns whether this sink must yield keys to another.
+    pub(crate) fn is_contested(&mut self, frontier: u64) -> Result<bool> {
+        if frontier < self.watch.due {
+            return Ok(false);
+        }
+        self.watch.due = frontier.saturating_add(INTERVAL_MS);
+        let mut cursor = self.watch.cursor.take().or_else(|| Some("0".into()));
+        let peers = self.scan_peers(&mut cursor, PAGES, &self.watch.ignored);
+        self.watch.cursor = cursor;
+        let peers = match peers {
+            // That stops claims, but must not stop a running sink.
+            Err(Error::Permanent(failure)) if failure.code == UNREADABLE => return Ok(false),
+            peers => peers?,
+        };
+        if peers.is_incomplete {
+            self.warn_of_hidden_peers();
+        }
+        let own = self.owner()?;
+        for peer in peers.known {
+            if peer.has_written_blindly_to(&own) {
+                if peer.has_authority_over(&own) {
+                    return Ok(true);
+                }
+                // Any tenant can forge its own record, so that must not stop another's sink.
+                let message = "a sink of another tenant also writes this sink's keys; retire it with --keep-data, and run `verify --repair`";
+                self.host.log(Level::Error, message, &[]);
+            } else if !peer.record.is_verified || peer.record.is_blind {
+                continue;
+            }
+            self.watch.ignored.insert(peer.id);
+        }
+        Ok(false)
+    }
+}
