@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::background::Background;
 use crate::{
     cargo_test, checks, crates, deny, guests, install, kubernetes, linters, materialize,
     meilisearch, opensearch, pgvector, privileged, process, released, sdks, setup, share, sim,
@@ -214,6 +215,9 @@ const STEPS: &[Step] = &[
 /// The steps that run only with `--full`, or if they are named.
 const FULL_ONLY: [&str; 3] = ["install", "valkey", "slow"];
 
+/// These mostly wait, so a run that includes `tests` starts them in the background after that step.
+const WAITING: [&str; 2] = ["kubernetes", "soak"];
+
 const CLIPPY: [&str; 6] = [
     "clippy",
     "--workspace",
@@ -263,7 +267,11 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let mut done = Vec::new();
     let mut skipped = Vec::new();
+    let mut background = None;
     for step in options.steps() {
+        if background.is_some() && WAITING.contains(&step.name) {
+            continue;
+        }
         println!("\n== {}: {}", step.name, step.about);
         let began = Instant::now();
         let ended = (step.run)(options).with_context(|| {
@@ -279,6 +287,15 @@ pub fn run(options: &Options) -> Result<()> {
             }
         }
         done.push((step.name, time));
+        // A full run rebuilds programs with other features while these would use them.
+        if step.name == "tests" && !options.full && WAITING.into_iter().all(includes) {
+            background = Some(Background::start(&WAITING, &share)?);
+        }
+    }
+    if let Some(background) = background {
+        let began = Instant::now();
+        background.finish()?;
+        done.push(("waiting for the background steps", began.elapsed()));
     }
     println!("\n{}", table(&done));
     let but = match skipped.is_empty() {

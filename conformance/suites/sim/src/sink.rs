@@ -68,10 +68,6 @@ impl ModelSink {
         match fault {
             Fault::Retryable => {
                 failed.retry_after_ms = self.link.dice.pick(&[None, None, Some(0), Some(2_500)]);
-                let sends_events = self.link.sim.state().profile.kind == Kind::AtLeastOnce;
-                if sends_events && failed.retry_after_ms.is_some() {
-                    failed.code = "mz-deferred".into();
-                }
                 SinkError::Retryable(failed)
             }
             Fault::Trap => {

@@ -401,11 +401,11 @@ impl Session {
         }
         if let Some(outcome) = &self.ending {
             let is_late = self.ends_by.is_some_and(|by| by <= self.now);
-            if self.writer.is_in_flight() && is_late {
+            if self.awaits_sink() && is_late {
                 // The next start reads the result from the target, as after a crash.
                 self.commands.push_back(Command::Tell(Notice::NotAwaited));
             }
-            if !self.writer.is_in_flight() || is_late {
+            if !self.awaits_sink() || is_late {
                 self.commands.push_back(Command::Stop(outcome.clone()));
                 self.writer.stop();
                 self.stopped = true;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Now, Session};
+use super::{Now, Outcome, Session};
 use crate::hold;
 
 /// Unlike a commit, a heartbeat is not paced by the source.
@@ -63,6 +63,13 @@ impl Session {
             && !self.reader.is_rebuilding()
             && self.reader.expired.is_empty();
         (is_ordinary && self.reader.has_closed_rows()).then_some(extension)
+    }
+
+    /// Whether the end of the session waits for the sink. A shutdown completes a deferred write, so that the
+    /// next start repeats nothing. After a failure, such as a lost dead letter, it must not commit.
+    pub(super) fn awaits_sink(&self) -> bool {
+        let is_shutdown = matches!(self.ending, Some(Outcome::ShutDown));
+        self.writer.is_in_flight() || (is_shutdown && self.writer.is_deferred())
     }
 
     /// Maintenance comes before the next write, because under a steady load the sink would never be

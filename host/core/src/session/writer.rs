@@ -200,18 +200,11 @@ impl Writer {
         matches!(self.state, State::Ready)
     }
 
-    /// Whether a call to the sink may have effects that are not known yet, or is about to be continued.
+    /// Whether a call to the sink may have effects that are not known yet.
     pub(super) fn is_in_flight(&self) -> bool {
         matches!(
             self.state,
-            State::Opening(_)
-                | State::Writing(_)
-                | State::ReadingBack(_)
-                | State::Maintaining
-                | State::Waiting {
-                    then: Then::Deferred(_),
-                    ..
-                }
+            State::Opening(_) | State::Writing(_) | State::ReadingBack(_) | State::Maintaining
         )
     }
 

@@ -8,6 +8,7 @@ use mz_sink_core::types::Envelope;
 use super::link::{Answer, Link, failure, replace};
 use crate::bug::ModelBug;
 use crate::point::point;
+use crate::profile::Fault;
 use crate::target::{Change, Commit, Effect, Store, Subject};
 use crate::wire;
 
@@ -51,6 +52,13 @@ impl Link {
             self.send_effects(effects.to_vec()).await?;
         }
         point(&self.sim, self.worker, "effects delivered").await;
+        let advances = commit.info.committed != Some(commit.info.upper);
+        let may_defer = advances && commit.info.rows > 0 && self.sim.state().may(Fault::Retryable);
+        if may_defer && !early && self.dice.chance(400) {
+            let mut deferral = failure("mz-deferred");
+            deferral.retry_after_ms = Some(2_500);
+            return Err(SinkError::Retryable(deferral));
+        }
         if early || stored {
             return Ok(());
         }

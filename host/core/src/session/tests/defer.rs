@@ -71,3 +71,11 @@ fn a_shutdown_waits_for_it() {
     assert_eq!(script.later(), ["write 100..200 with 1 rows"]);
     assert_eq!(script.on(Event::Written(Ok(())))[0], "committed 200");
 }
+
+#[test]
+fn a_failure_ends_the_session_at_once() {
+    let mut script = writing(Guarantee::AtLeastOnce);
+    script.on(deferral());
+    let told = script.on(Event::DeadLetterFailed("the disk is full".into()));
+    assert!(told.last().unwrap().starts_with("stop"), "{told:?}");
+}

@@ -54,6 +54,16 @@ impl Writer {
         Outcome::Nothing
     }
 
+    pub(in crate::session) fn is_deferred(&self) -> bool {
+        matches!(
+            self.state,
+            State::Waiting {
+                then: Then::Deferred(_),
+                ..
+            }
+        )
+    }
+
     /// When the deferred batch may get the rows from `lower` on, and how many bytes of them.
     pub(in crate::session) fn next_extension(
         &self,
