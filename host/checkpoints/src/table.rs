@@ -107,7 +107,7 @@ impl Table {
     pub(crate) fn advice(&self) -> String {
         match self {
             Self::Postgres { .. } => {
-                "its role needs to create the table mz_wasm_sink, or to read and write it".into()
+                "grant its role CREATE on the schema, or SELECT, INSERT, UPDATE and DELETE on the table mz_wasm_sink".into()
             }
             Self::Materialize { name, .. } => format!(
                 "run `{}`, and grant SELECT, INSERT, UPDATE and DELETE on it to the role",

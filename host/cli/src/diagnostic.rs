@@ -15,7 +15,7 @@ use crate::output::one_line;
 const IMPERATIVES: &str = "add allow alter ask build cast change check choose connect convert correct \
     create declare delete drop encode export filter fix free generate give grant install keep list \
     lower make move name open pass percent-encode point put qualify raise rebuild recreate remove \
-    rename renew replace report restart restore resume retire retry run save see set shorten sign \
+    rename renew replace report restart restore resume retire retry run save see send set shorten sign \
     specify start stop take try update upgrade upload use wait write";
 
 /// Words with which a condition or a purpose before the advice begins.

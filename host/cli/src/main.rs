@@ -91,7 +91,7 @@ enum Command {
     /// does not have to be running.
     Status(commands::operate::StatusArguments),
     /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
-    /// rows until it completes.
+    /// rows until it completes, except with a leased sink, which clears them first.
     Resnapshot(commands::operate::ResnapshotArguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::CheckpointArguments),

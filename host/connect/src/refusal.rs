@@ -23,9 +23,9 @@ impl OptionsError {
 pub enum Problem {
     /// Not a valid PostgreSQL URL.
     #[error(
-        "is not a URL of the form postgres://user@host:port/database?sslmode=verify-full (encode \
+        "is not a valid PostgreSQL URL; write it as postgres://user@host:port/database, and encode \
          / ? # @ and other special characters in a password or a name as %XX, or set {password} \
-         instead)"
+         instead"
     )]
     Url {
         /// Where a password can be set.

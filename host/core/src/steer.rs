@@ -45,6 +45,13 @@ pub enum SteerError {
     /// A text cannot be used.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
+    /// The input of an import is not a checkpoint.
+    #[doc(hidden)]
+    #[error(
+        "the input is not an exported checkpoint; the stored one is unchanged. Pass the output of \
+         `mz-wasm-sink checkpoint export`"
+    )]
+    NotExported,
 }
 
 /// Who writes, and what is higher than everything that was counted so far.
@@ -166,7 +173,10 @@ pub fn import(
     counts_rows: bool,
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
-    let mut given = Checkpoint::parse(given.trim(), sink_id)?;
+    let mut given = Checkpoint::parse(given.trim(), sink_id).map_err(|error| match error {
+        CheckpointError::Unreadable(_) | CheckpointError::TooLong(_) => SteerError::NotExported,
+        error => error.into(),
+    })?;
     let mut has = (names(&given.views), names(views));
     if given.views.len() != views.len() || has.0 != has.1 {
         let (given, configured) = (std::mem::take(&mut has.0), has.1);
@@ -314,6 +324,8 @@ mod tests {
         let stored = checkpoint(9, Some(100)).encode().unwrap();
         let next = import(Some(&stored), &checkpoint(3, Some(50))).unwrap();
         assert_eq!((next.epoch, next.frontier), (10, Some(50)));
+        let garbage = super::import(Some(&stored), "garbage", "s", &[], true, OPERATOR);
+        assert_eq!(garbage, Err(SteerError::NotExported));
         assert!(!next.views[0].needs_snapshot);
         let mut counted = checkpoint(3, Some(50));
         counted.views[0].envelope = Envelope::Diff;

@@ -164,7 +164,13 @@ pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
         _ => None,
     };
     if let (Some(failure), Some(reason)) = (failure, &report.reason) {
-        failure.message += "; ";
+        // The code that the guest was given adds nothing to the reason.
+        let code = failure.message.strip_prefix("denied: ");
+        if code.is_some_and(|code| !code.contains(' ')) {
+            failure.message.clear();
+        } else {
+            failure.message += "; ";
+        }
         failure.message += &clean(reason, MESSAGE);
     }
     error

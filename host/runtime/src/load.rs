@@ -100,7 +100,11 @@ fn load(
     };
     loaded.map_err(|error| match &error {
         LoadError::Read { .. } if path.extension().is_none() && !path.exists() => {
-            let text = format!("{error}; the built-in sinks are {}", Builtin::names());
+            let text = format!(
+                "there is no file or built-in sink `{}`; use one of the built-in sinks {}",
+                path.display(),
+                Builtin::names()
+            );
             Failure::usage(error.code(), text)
         }
         LoadError::Digest { pinned, found, .. } => {

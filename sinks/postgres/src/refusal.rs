@@ -138,6 +138,11 @@ pub(crate) fn error(refusal: Refusal) -> Error {
                 refusal.message, refusal.code
             ),
         ),
+        "42883" if refusal.message.contains("pg_is_in_recovery") => permanent(
+            "sqlstate-42883",
+            "the target lacks the function pg_is_in_recovery; check that its URL points to PostgreSQL"
+                .into(),
+        ),
         "42501" => permanent(
             "missing-privilege",
             format!(

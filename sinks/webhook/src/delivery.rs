@@ -392,7 +392,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
 
     fn log_too_large(&mut self, events: usize) {
         if !std::mem::replace(&mut self.has_logged_split, true) {
-            let message = "the endpoint answered with 413; splitting the request. To avoid this, \
+            let message = "the endpoint responded with 413; splitting the request. To avoid this, \
                            lower sink.max_bytes or sink.max_events";
             self.host
                 .log(Level::Warn, message, &[("events", &events.to_string())]);

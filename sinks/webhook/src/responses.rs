@@ -168,7 +168,7 @@ pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) ->
         _ => Some(format!("correct the request; {}", reject())),
     };
     let source = if status == http_status {
-        format!("the endpoint answered with {status}")
+        format!("the endpoint responded with {status}")
     } else {
         format!("the body of the endpoint's {http_status} response counts as {status}")
     };

@@ -163,10 +163,10 @@ impl Action {
         let ((operations, _), sink) = (self.of(), self.sink.clone());
         let work = async move {
             let text = match (is_paused, operations.pause(&sink, is_paused)?) {
-                (true, true) => "it stops after the write in flight",
-                (true, false) => "it was already paused",
-                (false, true) => "it resumes from its last commit",
-                (false, false) => "it was not paused",
+                (true, true) => "pausing after the write in flight",
+                (true, false) => "already paused",
+                (false, true) => "resuming from the last commit",
+                (false, false) => "not paused",
             };
             Ok(text.to_owned())
         };

@@ -53,7 +53,10 @@ impl Session {
         // No ACL can deny HELLO. A proxy that does not know it stands for one primary.
         let hello = node.query(cmd("HELLO").arg(2)).await?;
         if reply::code(&hello) == Some("NOAUTH") {
-            return Err("the server requires a login; set password_secret".into());
+            return Err(
+                "the server requires a login; set password_secret, or REDISCLI_AUTH with --to"
+                    .into(),
+            );
         }
         if reply::code(&hello) == Some("DENIED") {
             return Err("the server is in protected mode; give its user a password, and set password_secret".into());

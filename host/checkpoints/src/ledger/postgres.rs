@@ -81,7 +81,7 @@ impl PostgresLedger {
         let name = self.connection.table.connection();
         let unusable = |why: &str| {
             StoreError::Unusable(format!(
-                "the ledger cannot be stored through {name}: {why}; its role needs to create the \
+                "the ledger cannot be stored through {name}: {why}; allow its role to create the \
                  tables mz_wasm_sink_ledgers and mz_wasm_sink_ledger_pages, or to read and write \
                  them"
             ))

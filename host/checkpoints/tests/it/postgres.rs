@@ -97,7 +97,7 @@ async fn a_role_that_may_not_write_and_a_wrong_password_are_told_at_once() {
     };
     let mut reader = store(&database.cluster().url(&name, database.name()));
     let told = refused(reader.read().await.map(drop));
-    assert!(told.contains("; its role needs to"), "{told}");
+    assert!(told.contains("; grant its role CREATE"), "{told}");
     admin
         .batch_execute(&format!("GRANT SELECT ON mz_wasm_sink TO {name}"))
         .await

@@ -135,9 +135,7 @@ fn kind(root: &Value, schema: &Value, depth: usize) -> String {
         _ => word.to_owned(),
     };
     either(types.map(|name| match name {
-        "string" => "text".into(),
         "integer" | "number" => format!("{name}{}", range(schema)),
-        "boolean" => "true or false".into(),
         "array" => of("list", "items"),
         "object" => of("table", "additionalProperties"),
         other => brief(other, NAME),
@@ -230,18 +228,18 @@ mod tests {
             "$defs": { "Mode": { "oneOf": [{ "const": "fast" }, { "enum": ["safe", "slow"] }] } },
         });
         let expected = "  \
-  where     text; required
+  where     string; required
               A place.
   count     integer from 1 to 64; default 4
               Most of them.
   least     number from 0.5; optional
-  maybe     text; optional
+  maybe     string; optional
   mode      \"fast\" or \"safe\" or \"slow\"; optional
               How.
-  names     list of text; default []
+  names     list of string; default []
   rename    table of \"fast\" or \"safe\" or \"slow\"; optional
   tls       table; optional
-  tls.on    true or false; required in its table
+  tls.on    boolean; required in its table
   whatever  any value; optional
 ";
         assert_eq!(list(&schema), expected);

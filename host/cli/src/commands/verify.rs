@@ -80,8 +80,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if !arguments.repair && !arguments.dry_run {
             return Err(Failure::failed(
                 "different",
-                "the target differs from its view; check for other writers, and use --repair to \
-                 correct it",
+                "the target differs from its view; check for other writers and duplicate keys, and use \
+                 --repair to correct it",
             ));
         }
         repair::repair(&deployment, &verified, arguments.dry_run, arguments.yes).await?;

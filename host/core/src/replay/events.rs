@@ -23,9 +23,9 @@ pub enum EventKind {
 impl EventKind {
     fn of(entry: &Entry) -> Self {
         match (entry.snapshot, entry.message.ends_with(IN_RESYNC)) {
-            (false, _) => Self::Change,
+            (false, false) => Self::Change,
             (true, false) => Self::Snapshot,
-            (true, true) => Self::Resync,
+            (_, true) => Self::Resync,
         }
     }
 }

@@ -65,11 +65,12 @@ impl Session {
         (is_ordinary && self.reader.has_closed_rows()).then_some(extension)
     }
 
-    /// Whether the end of the session waits for the sink. A shutdown completes a deferred write, so that the
-    /// next start repeats nothing. After a failure, such as a lost dead letter, it must not commit.
+    /// Whether the end of the session waits for the sink. A shutdown completes a deferred write if it has
+    /// the time, so that the next start repeats nothing. After a failure, such as a lost dead letter, it must not commit.
     pub(super) fn awaits_sink(&self) -> bool {
         let is_shutdown = matches!(self.ending, Some(Outcome::ShutDown));
-        self.writer.is_in_flight() || (is_shutdown && self.writer.is_deferred())
+        let continues_in_time = self.writer.is_deferred() && self.writer.timeout() < self.ends_by;
+        self.writer.is_in_flight() || (is_shutdown && continues_in_time)
     }
 
     /// Maintenance comes before the next write, because under a steady load the sink would never be

@@ -232,10 +232,10 @@ impl Ledger {
         let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
             // Under the diff envelope, each dead letter counts.
             let is_keyed = self.envelope == Envelope::Upsert;
-            let repeated = plan.resync_of.iter().filter(|_| is_keyed);
             Arc::new(Rejections::new(
                 plan.tag.clone(),
-                repeated.copied().collect(),
+                plan.resync_of.clone(),
+                is_keyed,
                 prepare.dead_letters.clone(),
             ))
         }));

@@ -14,18 +14,25 @@ use crate::dead_letter::DeadLetters;
 /// once.
 pub(super) struct Rejections {
     pub(super) tag: String,
-    /// Views whose rejected rows come again with each resync. Their dead letters replace each other,
+    resync_of: Vec<u32>,
+    /// Whether rejected rows come again with each resync. Then their dead letters replace each other,
     /// like those of snapshots.
-    repeated: Vec<u32>,
+    are_repeated: bool,
     log: Arc<dyn DeadLetters>,
     keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
 }
 
 impl Rejections {
-    pub(super) fn new(tag: String, repeated: Vec<u32>, log: Arc<dyn DeadLetters>) -> Self {
+    pub(super) fn new(
+        tag: String,
+        resync_of: Vec<u32>,
+        are_repeated: bool,
+        log: Arc<dyn DeadLetters>,
+    ) -> Self {
         Self {
             tag,
-            repeated,
+            resync_of,
+            are_repeated,
             log,
             keys: Mutex::default(),
         }
@@ -57,14 +64,14 @@ impl DeadLetters for Rejections {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.insert((view.name.clone(), key, chunk.timestamps[row]));
         drop(keys);
-        if !self.repeated.contains(&chunk.view) {
+        if !self.resync_of.contains(&chunk.view) {
             return self.log.keep_with_server_message(refused, server_message);
         }
-        let repeated = Refused {
-            is_snapshot: true,
+        let marked = Refused {
+            is_snapshot: self.are_repeated,
             message: &format!("{}{IN_RESYNC}", refused.message),
             ..*refused
         };
-        self.log.keep_with_server_message(&repeated, server_message)
+        self.log.keep_with_server_message(&marked, server_message)
     }
 }

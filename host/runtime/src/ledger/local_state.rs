@@ -168,13 +168,13 @@ impl LocalState {
                 ),
             }
         };
-        one_line(
-            &similar
-                .iter()
-                .take(MAX_NAMED)
-                .map(describe)
-                .collect::<String>(),
-        )
+        let mut sentences = Vec::new();
+        for sentence in similar.iter().take(MAX_NAMED).map(describe) {
+            if !sentences.contains(&sentence) {
+                sentences.push(sentence);
+            }
+        }
+        one_line(&sentences.concat())
     }
 }
 

@@ -344,8 +344,9 @@ pub(crate) fn displaced(successor: &str) -> Error {
     Error::permanent(
         "displaced",
         format!(
-            "the sink `{successor}` has taken over keys of this sink; retire this sink, or to return the keys to it, stop \
-             and retire `{successor}`, and then run `resnapshot` for this sink"
+            "the sink `{successor}` has taken over keys of this sink; retire this sink and run \
+             `verify --repair` for `{successor}`, or to return the keys, stop and retire `{successor}`, and then \
+             run `resnapshot` for this sink"
         ),
     )
 }

@@ -3,8 +3,12 @@
 use super::*;
 
 fn deferral() -> Event {
+    deferral_for(500)
+}
+
+fn deferral_for(ms: u32) -> Event {
     Event::Written(Err(SinkError::Retryable(Failure {
-        retry_after_ms: Some(500),
+        retry_after_ms: Some(ms),
         ..failure("mz-deferred")
     })))
 }
@@ -70,6 +74,14 @@ fn a_shutdown_waits_for_it() {
     script.on(Event::Shutdown);
     assert_eq!(script.later(), ["write 100..200 with 1 rows"]);
     assert_eq!(script.on(Event::Written(Ok(())))[0], "committed 200");
+}
+
+#[test]
+fn a_shutdown_does_not_wait_for_a_retry_after_its_deadline() {
+    let mut script = writing(Guarantee::AtLeastOnce);
+    script.on(deferral_for(60_000));
+    let told = script.on(Event::Shutdown);
+    assert!(told.last().unwrap().starts_with("stop"), "{told:?}");
 }
 
 #[test]

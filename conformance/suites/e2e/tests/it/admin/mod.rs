@@ -90,7 +90,7 @@ async fn a_paused_sink_writes_nothing_and_goes_on_from_its_last_commit() {
     assert!(
         paused
             .assert_clean()
-            .contains("it stops after the write in flight")
+            .contains("pausing after the write in flight")
     );
     is(folder, "e2e", "paused").await;
     let before = kv.stored().unwrap().unwrap();

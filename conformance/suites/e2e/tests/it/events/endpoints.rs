@@ -69,7 +69,7 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
         body: r#"{"ok": false, "error": "canary"}"#,
     };
     for (fault, sink, code, says) in [
-        (redirect, "", 1, "answered with 302"),
+        (redirect, "", 1, "responded with 302"),
         (Fault::Status(410), "", 1, "permanently gone"),
         (Fault::Status(404), "", 3, "404: check sink.url"),
         (
@@ -78,7 +78,7 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
             1,
             "200 response counts as 400",
         ),
-        (Fault::Status(500), "", 3, "answered with 500"),
+        (Fault::Status(500), "", 3, "responded with 500"),
         (Fault::large_answer(1 << 20), "", 3, "limits.http_response"),
         (
             Fault::many_headers(100_000),

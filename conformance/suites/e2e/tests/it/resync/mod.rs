@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod dead_letters;
+mod diff_events;
 mod events;
 mod future;
 mod identity;
