@@ -26,6 +26,7 @@
 mod blind_store;
 mod catalog;
 mod contender;
+mod crowd;
 mod drain;
 mod languages;
 mod latency;
@@ -81,6 +82,8 @@ enum Command {
     Tenants(tenants::Arguments),
     /// The statements that many idle sinks send to Materialize.
     Catalog(catalog::Arguments),
+    /// Measure the latency of one sink among many busy ones.
+    Crowd(crowd::Arguments),
     /// Measure what it costs to look for secrets in answers.
     Secrets(secrets::Arguments),
     /// Measure the comparison of a target with its view.
@@ -142,6 +145,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Secrets(arguments) => secrets::measure(&arguments).await,
         Command::Verify(arguments) => verify::measure(&arguments).await,
         Command::Catalog(arguments) => catalog::measure(&arguments).await,
+        Command::Crowd(arguments) => crowd::measure(&arguments).await,
         Command::Tenants(arguments) => tenants::measure(&arguments).await,
     }
 }

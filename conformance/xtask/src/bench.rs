@@ -72,7 +72,9 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == REDIS => of_sink(REDIS, REDIS, others)?,
         Some((first, others)) if first == OPENSEARCH => of_sink(OPENSEARCH, OPENSEARCH, others)?,
         Some((first, others)) if first == WEBHOOK => of_sink(WEBHOOK, WEBHOOK, others)?,
-        Some((first, _)) if first == TENANTS || first == "catalog" => tenants(arguments)?,
+        Some((first, _)) if [TENANTS, "catalog", "crowd"].contains(&&**first) => {
+            tenants(arguments)?
+        }
         Some((first, others)) if first == SECRETS => {
             let mut command = Command::new(build()?.join("bench"));
             command.arg(SECRETS).args(others);

@@ -37,6 +37,26 @@ pub trait Redis {
     /// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to print.
     fn declare_acl(&self, connection: &str, rules: &[String]);
 
+    /// Begins a [`Self::pipeline`] without waiting for it. Any other call for this connection first waits
+    /// until it has ended, and only the last one can be finished.
+    fn start_pipeline(
+        &self,
+        connection: &str,
+        commands: Vec<Command>,
+    ) -> Result<StartedPipeline, RedisError> {
+        Ok(StartedPipeline(self.pipeline(connection, commands)?))
+    }
+
+    /// Waits for the replies of [`Self::start_pipeline`].
+    fn finish_pipeline(
+        &self,
+        connection: &str,
+        started: StartedPipeline,
+    ) -> Result<Vec<Reply>, RedisError> {
+        let _ = connection;
+        Ok(started.0)
+    }
+
     /// Runs one command.
     fn command(&self, connection: &str, command: Command) -> Result<Reply, RedisError> {
         Ok(self
@@ -45,6 +65,10 @@ pub trait Redis {
             .unwrap_or(Reply::Nil))
     }
 }
+
+/// A pipeline whose replies have not been read.
+#[must_use]
+pub struct StartedPipeline(pub(crate) Vec<Reply>);
 
 /// The name of a command, then its arguments.
 #[derive(Clone, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use tokio_postgres::{CancelToken, Client, Error};
 use crate::error;
 use crate::messages::{Connector, TooLong};
 use crate::options::ConnectOptions;
+use crate::tap::RowTap;
 
 /// A connection that is ready.
 pub struct Connected {
@@ -24,6 +25,9 @@ pub struct Connected {
     /// The version of Materialize, such as `v26.23.1 (4d0f6b2)`, as reported when the session began;
     /// `None` if the server is not Materialize.
     pub mz_version: Option<String>,
+    /// Takes rows past `client`. Internal.
+    #[doc(hidden)]
+    pub tap: RowTap,
     cancel: CancelToken,
     connector: Connector,
 }
@@ -130,7 +134,10 @@ async fn negotiate(options: &ConnectOptions) -> Result<Connected, ServerError> {
 
 async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {
     let (target, names) = (options.target().to_owned(), options.names());
-    let connecting = options.config().connect(options.connector());
+    let tap = RowTap::default();
+    let connecting = options
+        .config()
+        .connect(options.connector().with_tap(tap.clone()));
     // The timeout of the library covers the TCP handshake only.
     let limit = options.connect_timeout();
     let (client, mut connection) = tokio::time::timeout(limit, connecting)
@@ -170,5 +177,6 @@ async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {
         task: ConnectionTask(task),
         lost,
         mz_version,
+        tap,
     })
 }

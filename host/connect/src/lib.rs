@@ -16,6 +16,7 @@ mod options;
 mod passfile;
 mod refusal;
 mod session;
+mod tap;
 pub mod tls;
 mod url;
 
@@ -28,3 +29,5 @@ pub use refusal::OptionsError;
 pub use refusal::Problem;
 #[doc(hidden)]
 pub use session::{READ_ONLY, SessionInfo};
+#[doc(hidden)]
+pub use tap::RowTap;

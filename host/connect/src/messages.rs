@@ -1,4 +1,4 @@
-//! Refuses a message of the server that is too long, before it is received.
+//! Refuses a message of the server that is too long, before it is received, and feeds the [`RowTap`].
 //!
 //! tokio-postgres receives every message whole, and a single row can have a gigabyte. It shows the
 //! bytes of a connection to nobody but its connector for TLS. So it is told that there always is TLS,
@@ -6,8 +6,9 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio_postgres::Socket;
@@ -15,11 +16,19 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use crate::tap::{self, RowTap};
+
 /// Asks the server for TLS: the length of this message, and the number of the request.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 /// The kind of a message, and its length without the kind.
 const HEAD: usize = 5;
+
+const DATA_ROW: u8 = b'D';
+const READY_FOR_QUERY: u8 = b'Z';
+
+/// The size of an idle connection's buffer.
+const MIN_INPUT: usize = 1 << 10;
 
 type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 type Handshake = <MakeRustlsConnect as MakeTlsConnect<Socket>>::TlsConnect;
@@ -41,6 +50,7 @@ pub(crate) struct Connector<T = MakeRustlsConnect> {
     mode: SslMode,
     negotiation: SslNegotiation,
     longest: usize,
+    tap: RowTap,
 }
 
 impl Connector {
@@ -61,7 +71,13 @@ impl Connector {
             mode,
             negotiation,
             longest,
+            tap: RowTap::default(),
         }
+    }
+
+    /// The connection gets this tap instead of one that nobody reads.
+    pub fn with_tap(self, tap: RowTap) -> Self {
+        Self { tap, ..self }
     }
 
     pub fn disable_tls(&mut self) {
@@ -84,6 +100,7 @@ impl MakeTlsConnect<Socket> for Connector {
             mode: self.mode,
             negotiation: self.negotiation,
             longest: self.longest,
+            tap: self.tap.clone(),
         })
     }
 }
@@ -115,6 +132,11 @@ impl TlsConnect<Socket> for Connector<Handshake> {
                 longest: self.longest,
                 head: Vec::with_capacity(HEAD),
                 body: 0,
+                kind: 0,
+                is_tapped: false,
+                tap: self.tap,
+                input: vec![0; MIN_INPUT],
+                unread: 0..0,
             })
         })
     }
@@ -133,31 +155,89 @@ pub(crate) struct Messages {
     head: Vec<u8>,
     /// What is still to come of the body of the last one.
     body: usize,
+    /// The kind of the last message, and whether it goes to the tap.
+    kind: u8,
+    is_tapped: bool,
+    tap: RowTap,
+    input: Vec<u8>,
+    /// The part of `input` that has not been passed on.
+    unread: Range<usize>,
 }
 
 impl Messages {
-    fn check(&mut self, mut received: &[u8]) -> Result<(), TooLong> {
-        while !received.is_empty() {
-            let skipped = self.body.min(received.len());
-            self.body -= skipped;
-            received = &received[skipped..];
-            let (head, rest) = received.split_at(received.len().min(HEAD - self.head.len()));
-            self.head.extend_from_slice(head);
-            received = rest;
+    /// Passes on the received bytes, to the tap or to the library, until `out` is full.
+    fn route(&mut self, out: &mut ReadBuf<'_>) -> Result<(), TooLong> {
+        let mut tap = self.tap.state();
+        while let Some(&first) = self.input[self.unread.clone()].first() {
+            if self.head.is_empty() && self.body == 0 {
+                self.kind = first;
+                self.is_tapped = first == DATA_ROW && tap.wanted == Some(tap.request);
+            }
+            let is_head = self.body == 0;
+            let missing = if is_head {
+                HEAD - self.head.len()
+            } else {
+                self.body
+            };
+            let room = if self.is_tapped {
+                usize::MAX
+            } else {
+                out.remaining()
+            };
+            let length = missing.min(room).min(self.unread.len());
+            if length == 0 {
+                break;
+            }
+            let part = &self.input[self.unread.start..][..length];
+            self.unread.start += length;
+            if !self.is_tapped {
+                out.put_slice(part);
+            } else if tap.wanted == Some(tap.request) {
+                tap.rows.extend_from_slice(part);
+            }
+            if !is_head {
+                self.body -= length;
+                continue;
+            }
+            self.head.extend_from_slice(part);
             if let [_, a, b, c, d] = self.head[..] {
-                let length = u32::from_be_bytes([a, b, c, d]) as usize;
-                if length > self.longest {
-                    return Err(TooLong {
-                        length,
-                        allowed: self.longest,
-                    });
+                let (length, allowed) = (u32::from_be_bytes([a, b, c, d]) as usize, self.longest);
+                if length > allowed {
+                    return Err(TooLong { length, allowed });
                 }
                 // The length includes itself.
                 self.body = length.saturating_sub(HEAD - 1);
                 self.head.clear();
+                tap.request += u64::from(self.kind == READY_FOR_QUERY);
             }
         }
+        if !tap.rows.is_empty() {
+            tap.consumer.take().into_iter().for_each(Waker::wake);
+        }
         Ok(())
+    }
+
+    /// Reads into `input`, which is large only while the server keeps filling it.
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut tap = self.tap.state();
+        if tap.rows.len() >= tap::CAPACITY {
+            tap.producer = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        drop(tap);
+        if self.kind == READY_FOR_QUERY && self.input.len() > MIN_INPUT {
+            self.input = vec![0; MIN_INPUT];
+        } else if self.unread.end == self.input.len() && self.input.len() < tap::CAPACITY {
+            self.input = vec![0; 4 * self.input.len()];
+        }
+        self.unread = 0..0;
+        let mut buffer = ReadBuf::new(&mut self.input);
+        ready!(match &mut self.bytes {
+            Bytes::Plain(socket) => Pin::new(socket).poll_read(context, &mut buffer),
+            Bytes::Encrypted(stream) => Pin::new(stream).poll_read(context, &mut buffer),
+        })?;
+        self.unread = 0..buffer.filled().len();
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -168,12 +248,16 @@ impl AsyncRead for Messages {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(match &mut self.bytes {
-            Bytes::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
-            Bytes::Encrypted(stream) => Pin::new(stream).poll_read(context, buffer),
-        })?;
-        let checked = self.check(&buffer.filled()[before..]);
-        Poll::Ready(checked.map_err(io::Error::other))
+        while buffer.filled().len() == before && buffer.remaining() > 0 {
+            if self.unread.is_empty() {
+                ready!(self.poll_fill(context))?;
+                if self.unread.is_empty() {
+                    break;
+                }
+            }
+            self.route(buffer).map_err(io::Error::other)?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -150,6 +150,17 @@ impl ConnectOptions {
         self.config.ssl_negotiation(SslNegotiation::Direct);
     }
 
+    /// The same options with a working [`RowTap`](crate::RowTap), where the library allows one. Internal.
+    #[doc(hidden)]
+    pub fn tapped(&self) -> Self {
+        let mut options = self.clone();
+        let negotiates = self.config.get_ssl_negotiation() != SslNegotiation::Direct;
+        if negotiates && !self.config.get_hosts().is_empty() {
+            options.limit_messages(usize::MAX);
+        }
+        options
+    }
+
     /// Prefers the host that accepts writes, if the URL has several and asks for no kind. Internal.
     #[doc(hidden)]
     pub fn prefer_primary(&mut self) {

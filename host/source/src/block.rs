@@ -5,15 +5,11 @@ use std::sync::Arc;
 use mz_sink_core::decode::Fields;
 use tokio_postgres::{Error, SimpleQueryRow};
 
-/// This bit is set in an end offset if the value is NULL. No `Vec` is long enough to need it for a
-/// real offset.
-const NULL: usize = 1 << (usize::BITS - 1);
+/// The span of a NULL, which is not a range of any data.
+const NULL: [usize; 2] = [1, 0];
 
-/// A block takes no more rows once it holds this many bytes of values.
+/// A block takes no more rows once it holds this many bytes.
 const FULL_BYTES: usize = 256 * 1024;
-
-/// After so many bytes at once, more are likely to follow.
-const BULK_BYTES: usize = 2048;
 
 /// A block takes no more rows than this.
 const FULL_ROWS: usize = 4096;
@@ -23,8 +19,8 @@ const FULL_ROWS: usize = 4096;
 pub struct RowBlock {
     names: Arc<Vec<String>>,
     data: Vec<u8>,
-    /// Where each value ends in `data`, row by row.
-    ends: Vec<usize>,
+    /// Where each value starts and ends in `data`, row by row.
+    spans: Vec<[usize; 2]>,
 }
 
 /// Shows sizes only, since rows are user data.
@@ -46,7 +42,7 @@ impl RowBlock {
 
     /// Number of rows.
     pub fn len(&self) -> usize {
-        self.ends
+        self.spans
             .len()
             .checked_div(self.names.len())
             .unwrap_or_default()
@@ -54,7 +50,7 @@ impl RowBlock {
 
     /// Whether there are no rows.
     pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
+        self.spans.is_empty()
     }
 
     /// The rows, in the order they came.
@@ -69,33 +65,48 @@ impl RowBlock {
     pub(crate) fn clear(&mut self, names: Arc<Vec<String>>) {
         self.names = names;
         self.data.clear();
-        self.ends.clear();
+        self.spans.clear();
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.data.len() >= FULL_BYTES || self.ends.len() >= FULL_ROWS * self.names.len().max(1)
+        self.data.len() >= FULL_BYTES || self.spans.len() >= FULL_ROWS * self.names.len().max(1)
     }
 
-    /// Whether this looks like the beginning of a large result. If so, reserves room for more.
-    pub(crate) fn expect_more(&mut self) -> bool {
-        let is_bulk = self.data.len() >= BULK_BYTES;
-        if is_bulk {
-            self.data
-                .reserve((FULL_BYTES + BULK_BYTES).saturating_sub(self.data.len()));
-        }
-        is_bulk
-    }
-
-    pub(crate) fn push(&mut self, row: &SimpleQueryRow) -> Result<(), Error> {
+    pub(crate) fn push_row(&mut self, row: &SimpleQueryRow) -> Result<(), Error> {
         for index in 0..row.len() {
-            let value = row.try_get(index)?;
+            let (value, start) = (row.try_get(index)?, self.data.len());
             self.data
                 .extend_from_slice(value.unwrap_or_default().as_bytes());
-            let end = self.data.len();
-            self.ends
-                .push(if value.is_some() { end } else { end | NULL });
+            self.spans
+                .push(value.map_or(NULL, |_| [start, self.data.len()]));
         }
         Ok(())
+    }
+
+    /// Adds the row in the body of a `DataRow` message. `None` if it is malformed.
+    pub(crate) fn push_message(&mut self, body: &[u8]) -> Option<()> {
+        let (count, mut rest) = body.split_first_chunk()?;
+        if usize::from(u16::from_be_bytes(*count)) != self.names.len() {
+            return None;
+        }
+        let (end, before) = (self.data.len() + body.len(), self.spans.len());
+        let mut next = || {
+            let (length, after) = rest.split_first_chunk()?;
+            rest = after;
+            let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
+                return Some(NULL);
+            };
+            rest = after.get(length..)?;
+            Some([end - after.len(), end - rest.len()])
+        };
+        self.spans
+            .extend((0..self.names.len()).map_while(|_| next()));
+        if self.spans.len() - before < self.names.len() {
+            self.spans.truncate(before);
+            return None;
+        }
+        self.data.extend_from_slice(body);
+        Some(())
     }
 }
 
@@ -113,11 +124,8 @@ impl<'a> Row<'a> {
         if index >= self.len() {
             return None;
         }
-        let ends = &self.block.ends;
-        let at = self.first + index;
-        let start = at.checked_sub(1).map_or(0, |before| ends[before] & !NULL);
-        let end = ends[at];
-        (end & NULL == 0).then(|| &self.block.data[start..end])
+        let [start, end] = self.block.spans[self.first + index];
+        self.block.data.get(start..end)
     }
 }
 

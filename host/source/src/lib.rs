@@ -26,6 +26,7 @@
 
 mod block;
 mod compat;
+mod fetch;
 mod session;
 
 pub use block::{Row, RowBlock};

@@ -1,17 +1,17 @@
 //! One connection to Materialize.
 
 use std::borrow::Borrow;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures::{FutureExt as _, StreamExt as _};
 use mz_sink_connect::{ConnectOptions, Connected, connect, not_connected};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
-use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryStream};
+use tokio_postgres::{Error, SimpleQueryMessage};
 
 use crate::block::RowBlock;
+use crate::fetch::Fetch;
 
 /// A statement other than a FETCH must be answered within this. A cluster without replicas never
 /// answers.
@@ -25,15 +25,8 @@ pub struct Session {
     target: String,
     connection: Connected,
     fetch: Option<Fetch>,
-}
-
-struct Fetch {
-    stream: Pin<Box<SimpleQueryStream>>,
-    names: Arc<Vec<String>>,
-    /// Rows that are not handed out yet.
-    block: RowBlock,
-    /// How it ended. It is kept here until the rows before the end have been handed out.
-    ended: Option<Result<(), ServerError>>,
+    /// The tap's number for the next request. Earlier ones may have been given up and still be running.
+    next_request: AtomicU64,
 }
 
 impl Session {
@@ -44,9 +37,11 @@ impl Session {
     /// What the server reported, or why it could not be reached or trusted.
     pub async fn connect(options: &impl Borrow<ConnectOptions>) -> Result<Self, ServerError> {
         let options = options.borrow();
+        let connection = connect(&options.tapped()).await?;
         Ok(Self {
             target: options.target().to_owned(),
-            connection: connect(options).await?,
+            next_request: connection.tap.next_request().into(),
+            connection,
             fetch: None,
         })
     }
@@ -71,6 +66,7 @@ impl Session {
         if self.fetch.is_some() {
             return Err(not_connected("a FETCH is running".into()));
         }
+        self.next_request.fetch_add(1, Relaxed);
         let messages = tokio::time::timeout(ANSWER_LIMIT, self.connection.client.simple_query(sql))
             .await
             .map_err(|_| {
@@ -81,6 +77,9 @@ impl Session {
                 ))
             })?
             .map_err(|error| self.reported(&error))?;
+        // The library's check of target_session_attrs can end after the session began.
+        let answered = self.connection.tap.next_request();
+        self.next_request.fetch_max(answered, Relaxed);
         let mut rows = Vec::new();
         for message in messages {
             if let SimpleQueryMessage::Row(row) = message {
@@ -99,14 +98,11 @@ impl Session {
     /// A lost connection. Errors of the server come from `next_block`.
     pub async fn fetch(&mut self, sql: &str) -> Result<(), ServerError> {
         self.fetch = None;
+        let tap = self.connection.tap.clone();
+        tap.select(Some(self.next_request.fetch_add(1, Relaxed)));
         let stream = self.connection.client.simple_query_raw(sql).await;
         let stream = stream.map_err(|error| self.reported(&error))?;
-        self.fetch = Some(Fetch {
-            stream: Box::pin(stream),
-            names: Arc::default(),
-            block: RowBlock::default(),
-            ended: None,
-        });
+        self.fetch = Some(Fetch::new(stream, tap));
         Ok(())
     }
 
@@ -128,49 +124,20 @@ impl Session {
         let Some(fetch) = &mut self.fetch else {
             return Err(not_connected("no FETCH is running".into()));
         };
-        block.clear(fetch.names.clone());
-        if fetch.ended.is_none() && fetch.block.is_empty() {
-            let Ok(first) = tokio::time::timeout(silence, fetch.stream.next()).await else {
-                self.fetch = None;
-                return Err(not_connected(format!(
+        let next = poll_fn(|context| fetch.poll_block(context, block, lost));
+        let result = tokio::time::timeout(silence, next)
+            .await
+            .unwrap_or_else(|_| {
+                Err(not_connected(format!(
                     "{} sent nothing for {silence:?}, not even progress; the cluster may be \
-                     overloaded or the connection dead",
+                 overloaded or the connection dead",
                     self.target
-                )));
-            };
-            let mut next = Some(first);
-            while let Some(message) = next {
-                fetch.ended = match message {
-                    None => Some(Ok(())),
-                    Some(message) => fetch
-                        .take(message)
-                        .err()
-                        .map(|error| Err(lost.explain(&error))),
-                };
-                if fetch.ended.is_some() || fetch.block.is_full() {
-                    break;
-                }
-                next = fetch.stream.next().now_or_never();
-                if next.is_none() && fetch.block.expect_more() {
-                    // The connection's task delivers a few kilobytes at a time, and each block has a cost.
-                    tokio::task::yield_now().await;
-                    next = fetch.stream.next().now_or_never();
-                }
-            }
+                )))
+            });
+        if result != Ok(false) {
+            self.fetch = None;
         }
-        std::mem::swap(block, &mut fetch.block);
-        fetch.block.clear(fetch.names.clone());
-        match fetch.ended.take() {
-            None => Ok(false),
-            Some(Err(error)) if !block.is_empty() => {
-                fetch.ended = Some(Err(error));
-                Ok(false)
-            }
-            Some(end) => {
-                self.fetch = None;
-                end.map(|()| true)
-            }
-        }
+        result
     }
 
     /// Closes the connection and tells the server so. While a FETCH is running, the server is not
@@ -195,20 +162,5 @@ impl Session {
             ));
         }
         error
-    }
-}
-
-impl Fetch {
-    fn take(&mut self, message: Result<SimpleQueryMessage, Error>) -> Result<(), Error> {
-        match message? {
-            SimpleQueryMessage::RowDescription(columns) => {
-                let names = columns.iter().map(|column| column.name().to_owned());
-                self.names = Arc::new(names.collect());
-                self.block.clear(self.names.clone());
-            }
-            SimpleQueryMessage::Row(row) => self.block.push(&row)?,
-            _ => {}
-        }
-        Ok(())
     }
 }

@@ -45,8 +45,8 @@ impl Vector {
 /// Numbers as they are written into a request: little-endian in base64, which is half as long as
 /// digits.
 pub(crate) fn encoded(numbers: &[f32]) -> String {
-    let bytes: Vec<u8> = numbers.iter().flat_map(|n| n.to_le_bytes()).collect();
-    STANDARD.encode(bytes)
+    let words: Vec<_> = numbers.iter().map(|n| n.to_le_bytes()).collect();
+    STANDARD.encode(words.as_flattened())
 }
 
 /// The numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
@@ -66,6 +66,23 @@ pub(crate) fn parsed(text: &str) -> Option<Vec<f32>> {
     Some(numbers)
 }
 
+/// The usual element of an embedding, such as `-0.0123`, and its length. The digits and the power of ten are
+/// exact in an `f64`, so the quotient is correctly rounded.
+#[inline]
+fn parse_fraction(text: &[u8]) -> Option<(f64, usize)> {
+    let sign = usize::from(text.first() == Some(&b'-'));
+    let digits = text[sign..].strip_prefix(b"0.")?;
+    let (mut number, mut scale) = (0_i64, 1_i64);
+    for (count, byte) in digits.iter().take(16).enumerate() {
+        if !byte.is_ascii_digit() {
+            let value = (number as f64 / scale as f64).copysign(0.5 - sign as f64);
+            return (*byte == b',' && count > 0).then_some((value, sign + 2 + count));
+        }
+        (number, scale) = (number * 10 + i64::from(byte - b'0'), scale * 10);
+    }
+    None
+}
+
 /// The finite number at the start of `text`, and its length.
 ///
 /// Parsing an `f32` usually takes a 128-bit multiplication, which is slow in WebAssembly, while an `f64`
@@ -73,7 +90,7 @@ pub(crate) fn parsed(text: &str) -> Option<Vec<f32>> {
 #[inline]
 fn parse_f32(text: &[u8]) -> Option<(f32, usize)> {
     const DROPPED_BITS: u32 = f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS;
-    let (wide, len) = fast_float2::parse_partial::<f64, _>(text).ok()?;
+    let (wide, len) = parse_fraction(text).or_else(|| fast_float2::parse_partial(text).ok())?;
     let is_tie = wide.to_bits().trailing_zeros() == DROPPED_BITS - 1;
     let number = if is_tie || wide.abs() < f64::from(f32::MIN_POSITIVE) {
         fast_float2::parse(&text[..len]).ok()?
@@ -117,11 +134,20 @@ mod tests {
             "16777217",
             "7.038531e-26",
             "-0",
+            "0.0",
             "1e-46",
         ];
         for text in spread.chain(edges.map(String::from)) {
-            let found = parse_f32(text.as_bytes()).map(|(number, _)| number.to_bits());
-            assert_eq!(found, text.parse().ok().map(f32::to_bits), "{text}");
+            for (sign, end) in [("", ""), ("", ",1"), ("-", ",1")] {
+                let text = format!("{sign}{text}");
+                let found = parse_f32(format!("{text}{end}").as_bytes());
+                let expected = text.parse().ok().map(|it: f32| (it.to_bits(), text.len()));
+                assert_eq!(
+                    found.map(|(it, len)| (it.to_bits(), len)),
+                    expected,
+                    "{text}"
+                );
+            }
         }
     }
 

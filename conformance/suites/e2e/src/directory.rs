@@ -108,10 +108,19 @@ impl Directory {
     /// # Errors
     /// When a file cannot be written.
     pub fn commit_rarely(&self) -> anyhow::Result<()> {
+        self.commit_every("10s")
+    }
+
+    /// Sets `commit.idle_interval` of all sinks.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn commit_every(&self, interval: &str) -> anyhow::Result<()> {
         for (sink, (name, ..)) in self.sinks.iter().enumerate() {
             self.describe(sink, "")?;
             let file = self.path(&format!("sinks/{name}.toml"));
-            let text = fs::read_to_string(&file)?.replace("'50ms'\nretry", "'10s'\nretry");
+            let text = fs::read_to_string(&file)?
+                .replace("'50ms'\nretry", &format!("'{interval}'\nretry"));
             fs::write(&file, text)?;
         }
         Ok(())

@@ -2,11 +2,28 @@
 
 use super::Imports;
 use super::bindings::materialize::sink::redis as wire;
-use crate::redis::{Command, Redis, RedisError, Reply};
+use crate::redis::{Command, Redis, RedisError, Reply, StartedPipeline};
 
 impl Redis for Imports {
     fn pipeline(&self, connection: &str, commands: Vec<Command>) -> Result<Vec<Reply>, RedisError> {
         Ok(replies(wire::pipeline(connection, &lower(commands))?))
+    }
+
+    fn start_pipeline(
+        &self,
+        connection: &str,
+        commands: Vec<Command>,
+    ) -> Result<StartedPipeline, RedisError> {
+        wire::start_pipeline(connection, &lower(commands))?;
+        Ok(StartedPipeline(Vec::new()))
+    }
+
+    fn finish_pipeline(
+        &self,
+        connection: &str,
+        _: StartedPipeline,
+    ) -> Result<Vec<Reply>, RedisError> {
+        Ok(replies(wire::finish_pipeline(connection)?))
     }
 
     fn transaction(

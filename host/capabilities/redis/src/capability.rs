@@ -54,8 +54,11 @@ impl Capability for RedisClient {
         Sessions::default()
     }
 
-    /// Connections have no state that a guest could leave behind, so they stay open.
-    fn end_call(&self, _: &mut Sessions) {}
+    /// Connections have no state that a guest could leave behind, so they stay open, unless a pipeline
+    /// was not finished.
+    fn end_call(&self, sessions: &mut Sessions) {
+        sessions.abort_started();
+    }
 
     fn max_request_bytes(&self) -> usize {
         let limits = self

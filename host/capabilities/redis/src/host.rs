@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_sandbox::HostState;
-use mz_sink_sandbox::budget::{Budget, Held};
+use mz_sink_sandbox::budget::{Budget, Held, Permit};
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer};
 use redis::Value;
+use tokio::task::JoinSet;
 use wasmtime::component::HasData;
 
 use crate::bindings::wire::{self, RedisError};
@@ -25,7 +26,39 @@ const MAX_ACL_RULE_BYTES: usize = 512;
 
 /// The open sessions of an instance, by connection name.
 #[derive(Default)]
-pub struct Sessions(HashMap<String, Option<Session>>);
+pub struct Sessions(HashMap<String, Slot>);
+
+impl Sessions {
+    pub(crate) fn abort_started(&mut self) {
+        for slot in self.0.values_mut() {
+            (slot.running, slot.finished) = Default::default();
+        }
+    }
+}
+
+#[derive(Default)]
+struct Slot {
+    session: Option<Session>,
+    /// The started pipeline, which has the session until it ends. Dropping this aborts it.
+    running: JoinSet<(Option<Session>, Replies)>,
+    /// Its replies.
+    finished: Option<Replies>,
+}
+
+impl Slot {
+    async fn wait(&mut self) {
+        if let Some(joined) = self.running.join_next().await {
+            let lost = || {
+                (
+                    None,
+                    Err(RedisError::OutcomeUnknown("the request was aborted".into())),
+                )
+            };
+            let (session, replies) = joined.unwrap_or_else(|_| lost());
+            (self.session, self.finished) = (session, Some(replies));
+        }
+    }
+}
 
 /// What the host functions borrow from an instance.
 pub(crate) struct RedisHost<'a> {
@@ -146,7 +179,7 @@ impl Link<'_> {
 }
 
 impl RedisHost<'_> {
-    fn link(&mut self, name: &str) -> Result<Link<'_>, RedisError> {
+    async fn link(&mut self, name: &str) -> Result<Link<'_>, RedisError> {
         let Some(endpoint) = self.client.endpoints.get(name) else {
             let name: String = name.escape_debug().take(64).collect();
             let message = format!(
@@ -154,11 +187,64 @@ impl RedisHost<'_> {
             );
             return Err(RedisError::Denied(message));
         };
+        let slot = self.sessions.0.entry(name.into()).or_default();
+        slot.wait().await;
         Ok(Link {
             endpoint: endpoint.clone(),
             budget: self.host.budget().clone(),
-            session: self.sessions.0.entry(name.into()).or_default(),
+            session: &mut slot.session,
         })
+    }
+
+    async fn start(&mut self, name: &str, commands: Vec<wire::Command>) -> Result<(), RedisError> {
+        let (interposer, is_empty) = (self.host.interposer(), commands.is_empty());
+        let mut link = self.link(name).await?;
+        let request = Request::new(commands, false, &link.endpoint, &link.budget)?;
+        let finished = match interposer {
+            _ if is_empty => Some(Ok(Held::new(link.budget.nothing(), Vec::new()))),
+            // The test kit needs calls in a repeatable order.
+            Some(interposer) => Some(link.run_with_faults(request, &*interposer).await),
+            None => {
+                let (endpoint, budget, mut session) =
+                    (link.endpoint, link.budget, link.session.take());
+                let slot = self.sessions.0.entry(name.into()).or_default();
+                slot.running.spawn(async move {
+                    let mut link = Link {
+                        endpoint,
+                        budget,
+                        session: &mut session,
+                    };
+                    let replies = link.run(&request).await;
+                    (session, replies)
+                });
+                // Otherwise the task would wait for this thread, which the guest is about to occupy.
+                tokio::task::yield_now().await;
+                None
+            }
+        };
+        self.sessions.0.entry(name.into()).or_default().finished = finished;
+        Ok(())
+    }
+
+    async fn finish(&mut self, name: &str) -> Result<Vec<wire::Value>, RedisError> {
+        self.link(name).await?;
+        let finished = self
+            .sessions
+            .0
+            .get_mut(name)
+            .and_then(|slot| slot.finished.take());
+        let replies =
+            finished.unwrap_or_else(|| Err(RedisError::Invalid("no pipeline was started".into())));
+        let (replies, permit) = replies.map_err(|error| named(name, error))?.into_parts();
+        Ok(self.hand_over(replies, permit))
+    }
+
+    fn hand_over(&mut self, replies: Vec<Value>, permit: Permit) -> Vec<wire::Value> {
+        let mut values = Vec::with_capacity(replies.len());
+        for reply in replies {
+            reply::flatten(reply, &mut values);
+        }
+        self.host.hand_over(Held::new(permit, values))
     }
 
     async fn run(
@@ -171,7 +257,7 @@ impl RedisHost<'_> {
         self.host
             .hand_over(Held::new(self.host.budget().nothing(), ()));
         let interposer = self.host.interposer();
-        let mut link = self.link(name)?;
+        let mut link = self.link(name).await?;
         if commands.is_empty() {
             return Ok(Vec::new());
         }
@@ -188,11 +274,7 @@ impl RedisHost<'_> {
             }
             replies = reply::of_transaction(replies);
         }
-        let mut values = Vec::with_capacity(replies.len());
-        for reply in replies {
-            reply::flatten(reply, &mut values);
-        }
-        Ok(self.host.hand_over(Held::new(permit, values)))
+        Ok(self.hand_over(replies, permit))
     }
 }
 
@@ -214,6 +296,18 @@ impl wire::Host for RedisHost<'_> {
         Ok(self.run(&connection, commands, false).await)
     }
 
+    async fn start_pipeline(
+        &mut self,
+        connection: String,
+        commands: Vec<wire::Command>,
+    ) -> HostResult<()> {
+        Ok(self.start(&connection, commands).await)
+    }
+
+    async fn finish_pipeline(&mut self, connection: String) -> HostResult<Vec<wire::Value>> {
+        Ok(self.finish(&connection).await)
+    }
+
     async fn transaction(
         &mut self,
         connection: String,
@@ -224,7 +318,7 @@ impl wire::Host for RedisHost<'_> {
 
     async fn is_cluster(&mut self, connection: String) -> HostResult<bool> {
         let is_cluster = async {
-            let mut link = self.link(&connection)?;
+            let mut link = self.link(&connection).await?;
             let session = link
                 .take_session()
                 .await

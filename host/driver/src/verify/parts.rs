@@ -148,28 +148,23 @@ impl Parts {
 /// Calls `each` with all rows of a part, in their order.
 fn read(
     part: SpooledTempFile,
-    mut each: impl FnMut(Row, Kind) -> io::Result<()>,
+    mut each: impl FnMut(&Row, Kind) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut part = BufReader::with_capacity(BUFFER, part);
     let mut number = [0; 8];
-    let mut kind = [0];
+    let (mut kind, mut row) = ([0], Row::default());
     while part.read(&mut kind)? > 0 {
         let mut next = || {
             part.read_exact(&mut number)?;
             Ok::<_, io::Error>(u64::from_le_bytes(number))
         };
         let (count, time) = (next()?, next()?);
-        let mut bytes = || {
-            let mut len = [0; 4];
-            part.read_exact(&mut len)?;
-            let mut bytes = vec![0; u32::from_le_bytes(len) as usize];
-            part.read_exact(&mut bytes)?;
-            Ok::<_, io::Error>(bytes)
-        };
-        let row = Row {
-            key: bytes()?,
-            rest: bytes()?,
-        };
+        for bytes in [&mut row.key, &mut row.rest] {
+            let mut length = [0; 4];
+            part.read_exact(&mut length)?;
+            bytes.resize(u32::from_le_bytes(length) as usize, 0);
+            part.read_exact(bytes)?;
+        }
         let kind = match kind[0] {
             0 => Kind::Found,
             1 => Kind::Change(Change::Before(count), time),
@@ -179,7 +174,7 @@ fn read(
             6 => Kind::Expires(count, time),
             _ => Kind::Change(Change::Violation, time),
         };
-        each(row, kind)?;
+        each(&row, kind)?;
     }
     Ok(())
 }
@@ -237,20 +232,20 @@ fn compare_serially(
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let (mut of_view, mut of_target) = (deeper(), deeper());
-            read(view, |row, kind| of_view.put(&row, kind))?;
-            read(target, |row, kind| of_target.put(&row, kind))?;
+            read(view, |row, kind| of_view.put(row, kind))?;
+            read(target, |row, kind| of_target.put(row, kind))?;
             compare_serially(of_view, of_target, end, rejected, expired, left)?
         } else {
             let mut comparison = Comparison::default();
-            let mut take = |row, kind| {
+            let mut take = |row: &Row, kind| {
                 match kind {
-                    Kind::Found => comparison.found(row),
+                    Kind::Found => comparison.found_ref(row),
                     Kind::Expires(time_ms, time) if time < end && time_ms <= expired.by_ms => {
-                        comparison.expire(row.key)
+                        comparison.expire(row.key.clone())
                     }
                     Kind::Expires(..) => {}
                     Kind::Change(_, time) if time >= end => {}
-                    Kind::Change(change, _) => comparison.change(row, change),
+                    Kind::Change(change, _) => comparison.change(row.clone(), change),
                 }
                 Ok(())
             };

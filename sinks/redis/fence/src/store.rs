@@ -1,6 +1,6 @@
 //! The sink's state in Redis: one hash with its checkpoint and what it owns.
 
-use mz_sink_guest::redis::{Command, Redis, Reply};
+use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
 use mz_sink_guest::{Error, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -288,10 +288,7 @@ impl<H: Redis> Store<H> {
 
     pub(crate) fn send_unchecked(&self, commands: Vec<Command>) -> Result<Vec<Reply>> {
         let replies = self.host.pipeline(&self.connection, commands);
-        replies.map_err(|error| match error.into() {
-            Error::Unknown(failure) => Error::Retryable(failure),
-            other => other,
-        })
+        replies.map_err(not_committed)
     }
 
     pub(crate) fn store_copies(&self, id: &str, owned: &str) -> Result {
@@ -358,6 +355,14 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
         ),
         _ => unexpected_reply(),
     })
+}
+
+/// The error of a command that does not commit.
+pub(crate) fn not_committed(error: RedisError) -> Error {
+    match error.into() {
+        Error::Unknown(failure) => Error::Retryable(failure),
+        other => other,
+    }
 }
 
 fn unexpected_reply() -> Error {

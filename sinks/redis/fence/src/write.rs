@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::redis::{Command, Redis, Reply};
+use mz_sink_guest::redis::{Command, Redis, Reply, StartedPipeline};
 use mz_sink_guest::{Error, Result};
 
 use crate::memory::{self, is_out_of_memory};
@@ -12,7 +12,7 @@ use crate::ownership::Record;
 use crate::pattern::Pattern;
 use crate::receipt::{Piece, Receipt, count_entries};
 use crate::slots::{self, SLOTS};
-use crate::store::{SLOTS_PER_CALL, Store, outcome, state_key, superseded};
+use crate::store::{SLOTS_PER_CALL, Store, not_committed, outcome, state_key, superseded};
 
 /// The limits of a piece, which keep its script at a few milliseconds. The first allows 1,000 strings.
 const PIECE_WORDS: usize = 2000;
@@ -59,6 +59,8 @@ pub struct Write<'a, H> {
     /// Why a full server has refused some operations. The others are still sent, since they can free memory.
     refusal: Option<Error>,
     receipt: Receipt,
+    /// The piece that the server is working on while the next one is collected.
+    started: Option<StartedPipeline>,
     pending: Vec<Operation>,
     words: usize,
     bytes: usize,
@@ -80,6 +82,7 @@ impl<'a, H: Redis> Write<'a, H> {
             has_claimed: false,
             refusal: None,
             receipt: Receipt::default(),
+            started: None,
             pending: Vec::new(),
             words: 0,
             bytes: 0,
@@ -103,7 +106,7 @@ impl<'a, H: Redis> Write<'a, H> {
     pub fn push(&mut self, operation: Operation) -> Result {
         let (words, bytes) = (operation.words(), operation.bytes());
         if self.words + words > PIECE_WORDS || self.bytes + bytes > PIECE_BYTES {
-            self.flush()?;
+            self.start_piece()?;
         }
         self.has_changes = true;
         self.words += words;
@@ -112,8 +115,40 @@ impl<'a, H: Redis> Write<'a, H> {
         Ok(())
     }
 
+    /// Sends the operations so far, and waits for the reply only if it affects what is sent next.
+    fn start_piece(&mut self) -> Result {
+        let has_entries = self.pending.iter().any(Operation::is_append);
+        if self.store.tags.is_some() || self.store.is_full || has_entries || self.pending.is_empty()
+        {
+            return self.flush();
+        }
+        let operations = self.take();
+        let piece = self.piece(["", "", ""], operations, false);
+        self.finish_piece()?;
+        let started = self
+            .store
+            .host
+            .start_pipeline(&self.store.connection, vec![piece]);
+        self.started = Some(started.map_err(not_committed)?);
+        Ok(())
+    }
+
+    /// Waits for the started piece. Otherwise its failure would show only as a gap in the next piece's chain.
+    fn finish_piece(&mut self) -> Result {
+        let Some(started) = self.started.take() else {
+            return Ok(());
+        };
+        let replies = self
+            .store
+            .host
+            .finish_pipeline(&self.store.connection, started);
+        let reply = replies.map_err(not_committed)?.pop().unwrap_or(Reply::Nil);
+        outcome(reply.checked()?).map(drop)
+    }
+
     /// Sends the operations so far.
     pub fn flush(&mut self) -> Result {
+        self.finish_piece()?;
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -233,6 +268,7 @@ impl<'a, H: Redis> Write<'a, H> {
 
     /// Stores the sink's ownership now, so that a successor knows about keys that were never committed.
     pub(crate) fn store_ownership(&mut self, owned: Option<&[Pattern]>, record: &Record) -> Result {
+        self.finish_piece()?;
         self.has_changes = true;
         let owned = owned.map(serde_json::to_string).transpose()?;
         let ownership = serde_json::to_string(record)?;
@@ -306,6 +342,7 @@ impl<'a, H: Redis> Write<'a, H> {
     /// Stores the checkpoint and, if given, the patterns that the sink owns. On one primary, this is atomic with the
     /// operations that were not sent yet.
     pub fn commit(&mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
+        self.finish_piece()?;
         if self.store.tags.is_some() {
             // After the probes, so that the next batch detects a later loss.
             self.confirm()?;

@@ -210,6 +210,36 @@ async fn a_fetch_that_is_complete_says_so_and_another_may_follow() {
 }
 
 #[tokio::test]
+async fn a_large_result_arrives_whole_and_without_rows_of_an_abandoned_one() {
+    let server = server().await;
+    let name = |id: usize| "x".repeat(if id == 7 { 600_000 } else { id % 300 });
+    let row = |id: usize| (vec![Some(id.to_string()), Some(name(id))], 1);
+    server
+        .control()
+        .apply("t", (0..9000).map(row).collect())
+        .unwrap();
+    let mut session = Session::connect(&options(&server.url())).await.unwrap();
+    let mut block = RowBlock::default();
+    session.fetch("SELECT name, id FROM t").await.unwrap();
+    assert!(!session.next_block(&mut block, PATIENCE).await.unwrap());
+
+    session.fetch("SELECT id, name FROM t").await.unwrap();
+    let (mut ids, mut is_complete) = (Vec::new(), false);
+    while !is_complete {
+        is_complete = session.next_block(&mut block, PATIENCE).await.unwrap();
+        for row in block.rows() {
+            let id = String::from_utf8_lossy(row.get(0).unwrap())
+                .parse()
+                .unwrap();
+            assert!(row.get(1) == Some(name(id).as_bytes()), "{id}");
+            ids.push(id);
+        }
+    }
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(0..9000));
+}
+
+#[tokio::test]
 async fn rows_that_came_before_an_error_are_handed_out_before_it() {
     let server = server().await;
     insert(&server, 1, Some("x"));

@@ -1,0 +1,104 @@
+//! The time from a closed timestamp to its commit, for one sink among many busy ones in a process.
+//!
+//! The measured sink has a simulated Materialize of its own, because every write to a simulator wakes all
+//! of its subscriptions.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use e2e::{Directory, Kv, World};
+
+use crate::process;
+
+/// What to measure.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Other sinks in the process. Each commits once a second.
+    #[arg(long, default_value_t = 1000)]
+    sinks: usize,
+    /// Changes whose latency is measured.
+    #[arg(long, default_value_t = 1000)]
+    samples: usize,
+}
+
+const TABLES: usize = 20;
+
+/// Not a divisor of a second, so that the samples meet every phase of the other sinks.
+const PAUSE: Duration = Duration::from_millis(23);
+
+/// How often the target is checked, which is the resolution of a sample.
+const POLL: Duration = Duration::from_micros(200);
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Measures, and prints the result.
+pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
+    let world = || {
+        World::ticking(materialize_sim::Options {
+            tick: Duration::from_secs(1),
+            ..materialize_sim::Options::default()
+        })
+    };
+    let kv = Kv::with(world().await?, "kv-rust").await?;
+    let directory = Directory::with(kv, arguments.sinks.div_ceil(2), TABLES).await?;
+    directory.commit_every("1s")?;
+
+    let probe = Kv::with(world().await?, "kv-rust").await?;
+    let table = probe.world.table(&[("k", "int"), ("v", "text")]).await?;
+    let (url, store) = (probe.world.url(), probe.server.url());
+    let tenant = format!(
+        "objects = ['materialize.public.*']\nmaterialize.url = '{url}'\ngrants.http = ['{store}']"
+    );
+    let sink = format!(
+        "source = {{ object = 'materialize.public.{}', key = ['k'] }}\n\
+         sink = {{ url = '{store}', store = 'probe' }}",
+        table.name
+    );
+    directory.write("tenants/probe.toml", &tenant)?;
+    directory.write("sinks/probe/s.toml", &sink)?;
+    std::fs::copy(probe.component(), directory.path("sinks/probe/s.wasm"))?;
+    let probe = probe.other("probe");
+
+    let mut host = directory.serve(&[])?;
+    for kv in directory.sinks.iter().map(|sink| &sink.2).chain([&probe]) {
+        kv.committed(0, &mut host).await?;
+    }
+    let control = probe.world.control().context("no simulator")?;
+    let commits = || -> u64 {
+        let stores = directory.kv.server.all();
+        stores.values().map(|store| store.version).sum()
+    };
+    let (before, started) = ((commits(), process::usage(host.id())?), Instant::now());
+    let mut latencies = Vec::new();
+    for sample in 0..arguments.samples {
+        tokio::time::sleep(PAUSE).await;
+        let row = |n: usize| vec![Some("1".to_owned()), Some(n.to_string())];
+        let old = sample.checked_sub(1).map(|n| (row(n), -1));
+        let closed = Instant::now();
+        let time = control.apply(
+            &table.name,
+            old.into_iter().chain([(row(sample), 1)]).collect(),
+        )?;
+        tokio::task::block_in_place(|| {
+            while probe.stored()?.is_none_or(|it| it.frontier <= time) {
+                ensure!(closed.elapsed() < PATIENCE, "{}", host.output());
+                std::thread::sleep(POLL);
+            }
+            Ok(())
+        })?;
+        latencies.push(closed.elapsed());
+    }
+    let seconds = started.elapsed().as_secs_f64();
+    let cpu_seconds = process::usage(host.id())?.cpu_seconds - before.1.cpu_seconds;
+    latencies.sort();
+    let at = |percent: usize| latencies[latencies.len() * percent / 100];
+    println!(
+        "beside {} sinks with {:.0} commits/s, at {:.0} % of one core: p50 {:.1?}, p99 {:.1?} (aim 10ms)",
+        directory.sinks.len(),
+        (commits() - before.0) as f64 / seconds,
+        100.0 * cpu_seconds / seconds,
+        at(50),
+        at(99),
+    );
+    Ok(())
+}
