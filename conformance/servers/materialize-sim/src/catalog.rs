@@ -22,12 +22,14 @@ CREATE TABLE mz_internal.mz_frontiers (object_id TEXT(25,-1), read_frontier INT(
 CREATE TABLE mz_internal.mz_subscriptions (id TEXT(25,-1), session_id TEXT(2950,-1), cluster_id TEXT(25,-1), created_at TEXT(1184,-1), referenced_object_ids TEXT(16384,-1));
 CREATE TABLE mz_internal.mz_history_retention_strategies (id TEXT(25,-1), strategy TEXT(25,-1), value TEXT(3802,-1));
 CREATE TABLE mz_catalog.mz_sources (id TEXT(25,-1), name TEXT(25,-1), envelope_type TEXT(25,-1));
+CREATE TABLE mz_internal.mz_object_dependencies (object_id TEXT(25,-1), referenced_object_id TEXT(25,-1));
 CREATE TABLE mz_internal.mz_object_transitive_dependencies (object_id TEXT(25,-1), referenced_object_id TEXT(25,-1));
 CREATE TABLE mz_internal.mz_materialized_view_refresh_strategies (materialized_view_id TEXT(25,-1), type TEXT(25,-1), interval TEXT(1186,-1));
 CREATE VIEW mz_catalog.mz_relations AS SELECT * FROM mz_objects WHERE type <> 'index';
 CREATE VIEW mz_catalog.mz_tables AS SELECT * FROM mz_objects WHERE type = 'table';
 CREATE VIEW mz_catalog.mz_materialized_views AS SELECT * FROM mz_objects WHERE type = 'materialized-view';
-CREATE VIEW mz_catalog.mz_views AS SELECT * FROM mz_objects WHERE type = 'view';
+CREATE TABLE mz_catalog.definitions (id TEXT(25,-1), definition TEXT(25,-1));
+CREATE VIEW mz_catalog.mz_views AS SELECT * FROM mz_objects LEFT JOIN definitions USING (id) WHERE type = 'view';
 ";
 
 const CATALOG_CLUSTER_ID: &str = "s2";
@@ -112,6 +114,13 @@ pub(crate) fn catalog(connection: &Connection, world: &World) -> rusqlite::Resul
                 "mz_catalog.mz_sources",
                 params![id, name.item, "materialize"],
             )?;
+        }
+        if let Some(definition) = object.definition.get() {
+            insert("mz_catalog.definitions", params![id, definition])?;
+        }
+        if let Some(derivation) = object.derivation() {
+            let input = derivation.input.catalog_id();
+            insert("mz_internal.mz_object_dependencies", params![id, input])?;
         }
         for input in inner.objects.iter().filter(|input| object.reads(input)) {
             let input = format!("u{}", input.id());

@@ -29,6 +29,11 @@ impl Session {
                 options,
                 replaces,
             } => self.create_view(kind, &name, query, options, replaces),
+            Statement::CreateTemporaryView {
+                name,
+                query,
+                tokens,
+            } => self.create_temporary_view(name, query, &tokens),
             Statement::ApplyReplacement { view, replacement } => {
                 self.apply_replacement(&view, &replacement)
             }

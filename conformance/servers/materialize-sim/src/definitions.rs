@@ -77,7 +77,7 @@ impl Session {
     }
 
     /// Makes a view from a query.
-    fn view(&self, query: ViewQuery) -> Result<Parts, SqlError> {
+    pub(crate) fn view(&self, query: ViewQuery) -> Result<Parts, SqlError> {
         let (columns, content, derivation) = match query {
             ViewQuery::Values(rows, names) => {
                 let (columns, content) = constant(&rows, &names)?;

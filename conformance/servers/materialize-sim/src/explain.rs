@@ -1,4 +1,4 @@
-//! The two forms of EXPLAIN that a consumer uses: for proved keys, and to detect feature flags.
+//! The forms of EXPLAIN that a consumer uses: for proved keys, for inputs, and to detect feature flags.
 
 use crate::error::SqlError;
 use crate::session::Session;
@@ -35,6 +35,14 @@ impl Session {
                         "Explained Query:\n  ReadStorage {name} {properties}\n\nSource {name}"
                     ),
                 }
+            }
+            Explain::RawPlan(query) => {
+                let plan = self.raw_plan(&query, &cluster)?;
+                self.wire
+                    .describe(&[Column::exact("Raw Plan", "text", TEXT, -1)]);
+                self.answer(&[vec![Some(plan)]]).await?;
+                self.wire.complete("SELECT 1");
+                return Ok(());
             }
             Explain::ConstantView { name, options } => {
                 self.wire

@@ -90,6 +90,7 @@ impl Session {
     pub(crate) fn relation(&self, relation: &Relation) -> Result<Arc<Object>, SqlError> {
         match relation {
             Relation::Name(parts) => self.resolve(parts),
+            Relation::Query(query) => self.object_of((**query).clone()),
             Relation::Id(id) => {
                 let found = self.world.inner().find_id(id).cloned();
                 found.ok_or_else(|| Failure::invalid_id(id).error())
@@ -267,6 +268,9 @@ impl Session {
     }
 
     pub(crate) fn check_privileges(&self, object: &Object, cluster: &str) -> Result<(), SqlError> {
+        if let Some(query) = object.derivation().filter(|_| object.id() == 0) {
+            return self.check_privileges(&query.input, cluster);
+        }
         let name = object.name();
         let schema = format!("{}.{}", name.database, name.schema);
         let privileges = &self.world.inner().privileges;

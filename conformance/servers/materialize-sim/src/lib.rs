@@ -60,6 +60,7 @@ mod session;
 mod slice;
 mod startup;
 mod statement;
+mod temporary_view;
 mod timestamp;
 mod transaction;
 mod types;

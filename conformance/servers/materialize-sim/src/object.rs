@@ -174,6 +174,8 @@ pub(crate) struct Object {
     pub(crate) refresh: Option<Refresh>,
     /// The key that a test has declared as proved.
     pub(crate) declared_key: Mutex<Option<Vec<usize>>>,
+    /// Of a temporary view, as `mz_views` has it.
+    pub(crate) definition: OnceLock<String>,
     pub(crate) holds: Arc<Holds>,
     pub(crate) faults: Mutex<Faults>,
     retention_ms: AtomicU64,
@@ -248,6 +250,7 @@ impl Object {
             replaces: parts.replaces,
             refresh: parts.refresh,
             declared_key: Mutex::default(),
+            definition: OnceLock::new(),
             holds: Arc::default(),
             faults: Mutex::default(),
             retention_ms: AtomicU64::new(parts.retention_ms.unwrap_or(DEFAULT_RETENTION_MS)),

@@ -30,6 +30,7 @@ pub(crate) struct View<'a> {
     pub(crate) world: &'a Arc<World>,
     pub(crate) version: &'a str,
     pub(crate) user: &'a str,
+    pub(crate) pid: i32,
     pub(crate) database: &'a str,
     /// The schemas of the search path that exist.
     pub(crate) schemas: Vec<&'a str>,
@@ -144,6 +145,8 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8;
     let now = view.now as i64;
     connection.create_scalar_function("mz_now", 0, flags, move |_| Ok(now))?;
+    let pid = view.pid;
+    connection.create_scalar_function("pg_backend_pid", 0, flags, move |_| Ok(pid))?;
     let environment_id = view.world.inner().environment_id.clone();
     for (name, value) in [
         ("mz_environment_id", environment_id.as_str()),

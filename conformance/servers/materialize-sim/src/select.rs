@@ -17,7 +17,7 @@ use crate::row::Row;
 use crate::session::Session;
 use crate::slice::row_size;
 use crate::statement::Relation;
-use crate::timestamp::no_valid_timestamp;
+use crate::timestamp::{computed_from, no_valid_timestamp};
 use crate::wire::Stop;
 
 /// Words that can follow a table and are not an alias.
@@ -157,7 +157,11 @@ impl Session {
         } else {
             linearize(objects).unwrap_or(latest)
         };
+        // A view without an index is computed from its input, whatever schema that is in.
+        let cluster = self.variables.get("cluster");
+        let input = |view: &Arc<Object>| computed_from(&inner, view, cluster);
         self.holds = domain
+            .flat_map(|object| std::iter::successors(Some(object.clone()), input))
             .map(|object| Hold::new(object.holds.clone(), time))
             .collect();
         drop(inner);
@@ -192,6 +196,7 @@ impl Session {
             world: &self.world,
             version: self.variables.get("mz_version"),
             user: &self.user,
+            pid: self.pid,
             database,
             schemas: self.variables.search_path().filter(exists).collect(),
             now,

@@ -13,6 +13,7 @@ use crate::cursor::Cursor;
 use crate::error::{SqlError, quoted};
 use crate::faults::Failure;
 use crate::hold::Hold;
+use crate::object::Object;
 use crate::parser::parse;
 use crate::startup::Client;
 use crate::statement::Statement;
@@ -44,7 +45,9 @@ pub(crate) struct Session {
     pub(crate) ended: watch::Receiver<Option<Failure>>,
     /// The value in `mz_sessions`.
     pub(crate) session_id: String,
-    pid: i32,
+    pub(crate) pid: i32,
+    /// They end with the session.
+    pub(crate) temporary_views: Vec<Arc<Object>>,
 }
 
 impl Session {
@@ -85,6 +88,7 @@ impl Session {
                 started & 0xffff
             ),
             pid,
+            temporary_views: Vec::new(),
         }
     }
 
@@ -372,6 +376,10 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.world.inner().backends.remove(&self.pid);
+        self.temporary_views.retain(|view| !view.is_dropped());
+        if !self.temporary_views.is_empty() {
+            self.world.drop_objects(&self.temporary_views);
+        }
     }
 }
 

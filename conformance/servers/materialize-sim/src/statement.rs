@@ -57,6 +57,11 @@ pub(crate) enum Statement {
         /// The view that this one will replace.
         replaces: Option<Vec<String>>,
     },
+    CreateTemporaryView {
+        name: String,
+        query: ViewQuery,
+        tokens: Vec<Token>,
+    },
     ApplyReplacement {
         view: Vec<String>,
         replacement: Vec<String>,
@@ -189,6 +194,8 @@ impl Statement {
 pub(crate) enum Explain {
     /// The optimized plan of `SELECT *`, with keys.
     Keys(Relation),
+    /// The raw plan of a query, as JSON.
+    RawPlan(ViewQuery),
     /// `CREATE MATERIALIZED VIEW .. AS SELECT 1`.
     ConstantView {
         name: Vec<String>,
@@ -230,6 +237,8 @@ pub(crate) enum Relation {
     Name(Vec<String>),
     /// `[u1 AS "db"."schema"."name"]`. Only the id is used.
     Id(String),
+    /// A subquery.
+    Query(Box<ViewQuery>),
 }
 
 #[derive(Debug, Clone)]

@@ -1,9 +1,19 @@
 //! Checks the timestamps at which an object can be read, and returns the server's errors for the
 //! others.
 
+use std::sync::Arc;
+
 use crate::error::SqlError;
-use crate::object::{DEFAULT_RETENTION_MS, Object};
-use crate::world::World;
+use crate::object::{DEFAULT_RETENTION_MS, Kind, Object};
+use crate::world::{Inner, World};
+
+/// The input that is read in the place of a query, or of a view without an index in `cluster`.
+pub(crate) fn computed_from(inner: &Inner, view: &Object, cluster: &str) -> Option<Arc<Object>> {
+    let mut indexes = inner.indexes.iter();
+    let is_indexed = indexes.any(|i| i.on == view.id() && i.cluster == cluster);
+    let derivation = view.derivation()?;
+    (view.kind == Kind::View && !is_indexed).then(|| derivation.input.clone())
+}
 
 /// Checks `as_of` against the read frontier, including that of an index in `cluster`.
 ///
@@ -15,6 +25,10 @@ pub(crate) fn no_valid_timestamp(
     cluster: &str,
     as_of: u64,
 ) -> Result<(), SqlError> {
+    let input = computed_from(&world.inner(), object, cluster);
+    if let Some(input) = input {
+        return no_valid_timestamp(world, &input, cluster, as_of);
+    }
     let frontiers = object.frontiers();
     let id = object.id();
     let indexes = &world.inner().indexes;

@@ -17,6 +17,9 @@ impl Parser<'_> {
         if self.word("view") {
             return self.create_view(Kind::View);
         }
+        if self.word("temporary view") {
+            return self.create_temporary_view();
+        }
         if self.word("replacement materialized view") {
             return self.create_replacement();
         }

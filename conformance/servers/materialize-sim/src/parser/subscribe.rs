@@ -120,6 +120,11 @@ impl Parser<'_> {
     }
 
     pub(super) fn relation(&mut self) -> Parsed<Relation> {
+        if self.symbol("(") {
+            let query = self.query()?;
+            self.need_symbol(")")?;
+            return Ok(Relation::Query(Box::new(query)));
+        }
         if !self.symbol("[") {
             return Ok(Relation::Name(self.name()?));
         }

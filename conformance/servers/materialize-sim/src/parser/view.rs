@@ -15,6 +15,17 @@ impl Parser<'_> {
         self.rest_of_view(kind, name, None)
     }
 
+    pub(super) fn create_temporary_view(&mut self) -> Parsed<Statement> {
+        let name = self.identifier()?;
+        self.need("as")?;
+        let tokens = self.tokens[self.at..].to_vec();
+        Ok(Statement::CreateTemporaryView {
+            name,
+            query: self.query()?,
+            tokens,
+        })
+    }
+
     pub(super) fn create_replacement(&mut self) -> Parsed<Statement> {
         let name = self.name()?;
         self.need("for")?;
@@ -88,6 +99,9 @@ impl Parser<'_> {
             self.need("as select")?;
             self.literal()?;
             return Ok(Statement::Explain(Explain::ConstantView { name, options }));
+        }
+        if self.word("raw plan as json for") {
+            return Ok(Statement::Explain(Explain::RawPlan(self.query()?)));
         }
         let form = "optimized plan with ( keys , no fast path ) as verbose text for select * from";
         if !form
