@@ -47,6 +47,7 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
         let message = "conflicts with password_env; keep one of them";
         return wrong("materialize.password_file", message);
     }
+    file.source.check_query()?;
     check_source(&file.source.clone().into())?;
     check_amounts(file)?;
     file.limits.check()?;
@@ -161,8 +162,8 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
         return wrong("source.views", message);
     }
     if source.object.is_none() && source.views.is_empty() {
-        let message = "is missing; name a table, source or materialized view, or several in \
-                       [[source.views]]";
+        let message = "is missing; name a table, source, view or materialized view, or several in \
+                       [[source.views]], or set source.query";
         return wrong("source.object", message);
     }
     if source.object.is_none() && !(source.key.is_empty() && source.name.is_none()) {
@@ -188,7 +189,7 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
 
 fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
     if view.object.is_empty() {
-        let message = "is empty; name a table, source or materialized view";
+        let message = "is empty; name a table, source, view or materialized view";
         return wrong(&format!("{place}.object"), message);
     }
     let mut seen = BTreeSet::new();

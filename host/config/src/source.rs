@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_core::catalog::Query;
 use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{KeyCheck, OnViewError, SourcePolicy};
@@ -20,7 +21,8 @@ const DEFAULT_HOLD_LIMIT: Duration = Duration::from_secs(15 * 60);
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "SourceSection")]
 pub struct Source {
-    /// A table, source or materialized view: `object`, `schema.object` or `database.schema.object`.
+    /// A table, source, view or materialized view: `object`, `schema.object` or
+    /// `database.schema.object`. For `source.query`, it is `query` followed by a space and the SQL.
     pub object: Option<String>,
     /// The name that the sink sees. Default: the object's own name.
     pub name: Option<String>,
@@ -62,7 +64,7 @@ impl Source {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SourceView {
-    /// A table, source or materialized view.
+    /// A table, source, view or materialized view.
     pub object: String,
     /// The name that the sink sees. Default: the object's own name.
     #[serde(default)]
@@ -130,8 +132,13 @@ pub enum NewColumns {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct SourceSection {
-    /// A table, source or materialized view.
+    /// A table, source, view or materialized view.
     object: Option<String>,
+    /// One SELECT to read, as an alternative to `object`. It requires `name`.
+    pub(crate) query: Option<String>,
+    /// The patterns of the objects that a tenant's query may read.
+    #[serde(skip)]
+    pub(crate) allowed_inputs: Option<Vec<String>>,
     /// The name that the sink sees. Default: the object's own name.
     name: Option<String>,
     #[serde(deserialize_with = "columns")]
@@ -176,10 +183,45 @@ fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Durat
     Ok(Some(limit))
 }
 
+impl SourceSection {
+    /// Returns the field and the problem if `query` cannot be used as it is written.
+    pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
+        let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
+        let misplaced = "is a query; use source.query, or create a view of it";
+        if self.object.as_deref().is_some_and(Query::is_encoded) {
+            return wrong("object", misplaced);
+        }
+        if self.views.iter().any(|it| Query::is_encoded(&it.object)) {
+            return wrong("views", misplaced);
+        }
+        let Some(sql) = &self.query else {
+            return Ok(());
+        };
+        if self.object.is_some() || !self.views.is_empty() {
+            let message = "conflicts with source.object and source.views; keep one of them";
+            return wrong("query", message);
+        }
+        if sql.contains('\0') {
+            return wrong("query", "contains NUL; remove it");
+        }
+        if let Err(message) = Query::decode(&Query::encode(sql)) {
+            return wrong("query", message);
+        }
+        if self.name.as_deref().is_none_or(str::is_empty) {
+            return wrong("query", "has no name for the sink to use; set source.name");
+        }
+        Ok(())
+    }
+}
+
 impl From<SourceSection> for Source {
     fn from(section: SourceSection) -> Self {
         Self {
-            object: section.object,
+            object: section
+                .query
+                .as_deref()
+                .map(Query::encode)
+                .or(section.object),
             name: section.name,
             key: section.key,
             views: section.views,
@@ -204,6 +246,15 @@ impl From<SourceSection> for Source {
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
+    /// A view's `object` for a session. A tenant's query is limited to the tenant's objects. Internal.
+    #[doc(hidden)]
+    pub fn restricted(&self, object: String) -> String {
+        match &self.source_section.allowed_inputs {
+            Some(patterns) if Query::is_encoded(&object) => Query::restrict(&object, patterns),
+            _ => object,
+        }
+    }
+
     /// Whether `source.on_history_loss = "resync"` is written, so that any sink gets a ledger. Internal.
     #[doc(hidden)]
     pub fn asks_for_resync(&self) -> bool {
@@ -245,6 +296,26 @@ mod tests {
         );
         let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
         config.source_policy(guarantee)
+    }
+
+    #[test]
+    fn a_query_needs_a_name_and_excludes_objects() {
+        for (settings, expected) in [
+            ("query = 'SELECT 1'", "set source.name"),
+            ("query = ' ;'\nname = 'q'", "is empty"),
+            ("query = \"SELECT 1\\u0000null\"\nname = 'q'", "NUL"),
+            ("query = 'SELECT 1'\nobject = 't'", "conflicts"),
+            ("object = 'query SELECT 1'", "use source.query"),
+            (
+                "views = [{ object = 'query SELECT 1' }]",
+                "use source.query",
+            ),
+        ] {
+            let text =
+                format!("sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\n{settings}");
+            let error = Config::parse(&text, "c.toml".as_ref(), |_| None).expect_err(settings);
+            assert!(error.to_string().contains(expected), "{settings}: {error}");
+        }
     }
 
     #[test]

@@ -3,8 +3,10 @@
 mod error;
 mod fitness;
 mod identity;
+mod inputs;
 mod look_up;
 mod name;
+mod query;
 mod resolved;
 #[cfg(test)]
 mod tests;
@@ -14,8 +16,13 @@ use std::time::Duration;
 
 pub use error::CatalogError;
 pub use identity::{Change, IdentityPolicy, Reconciled, check_identity};
+pub(crate) use inputs::{is_computed, is_query};
 pub use look_up::{BatchLookUp, LookUp, LookUpResult};
+#[doc(hidden)]
+pub use name::is_allowed;
 pub use name::{ObjectName, split_name};
+#[doc(hidden)]
+pub use query::Query;
 pub use resolved::{Refresh, ResolvedObject};
 
 use crate::checkpoint::ViewIdentity;
@@ -38,11 +45,11 @@ impl Table {
 /// What the catalog knows about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Catalog id, such as `u7`.
+    /// Catalog id, such as `u7`. A query has its definition in parentheses instead.
     pub id: String,
     /// Database, schema and name.
     pub full_name: [String; 3],
-    /// Its shard, where it has storage.
+    /// Identifies its history: its shard, or what stands for the definition of a plain view or a query.
     pub shard: Option<String>,
     /// How far back a resume can reach.
     pub retention: Duration,
@@ -70,11 +77,17 @@ pub struct Frontiers {
 impl Object {
     /// The full name, for messages and checkpoints.
     pub fn name(&self) -> String {
+        if self.is_query() {
+            return self.full_name[2].clone();
+        }
         self.full_name.join(".")
     }
 
     /// The full name, quoted where SQL needs it.
     pub fn sql_name(&self) -> String {
+        if self.is_query() {
+            return self.id.clone();
+        }
         self.full_name.each_ref().map(|p| identifier(p)).join(".")
     }
 
@@ -129,7 +142,7 @@ impl Object {
             needs_snapshot: false,
             name: view.name.clone(),
             object: self.name(),
-            id: self.id.clone(),
+            id: self.short_id().into(),
             shard: self.shard.clone(),
             envelope,
             key: view.key_names(),
@@ -203,7 +216,8 @@ pub type Names = BTreeMap<String, [String; 3]>;
 pub fn names(table: &Table) -> Result<Names, CatalogError> {
     let name_of = |row| {
         let text = |column| table.text(row, column).map(str::to_owned);
-        Some((text(0)?, [text(1)?, text(2)?, text(3)?]))
+        // A view can read system objects, which are in no database.
+        Some((text(0)?, [text(1).unwrap_or_default(), text(2)?, text(3)?]))
     };
     let names: Option<Names> = (0..table.rows.len()).map(name_of).collect();
     names.ok_or(CatalogError::Shape("mz_object_fully_qualified_names"))

@@ -102,6 +102,7 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
     let name = object.name();
     let mut findings = Vec::new();
     findings.push(match object.check_index() {
+        Ok(()) if object.index.is_some() => Finding::ok("index", &name, "its index is read"),
         Ok(()) => Finding::ok("index", &name, "none in this cluster"),
         Err(error) => Finding::bad("index", &name, Level::Error, error),
     });

@@ -7,6 +7,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::server_error::ServerError;
+
 /// What the connection was used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -59,6 +61,22 @@ pub fn is_login_rejected(code: Option<&str>) -> bool {
 /// Whether the server refused `RETAIN HISTORY` because the feature is disabled.
 pub fn is_retention_unavailable(message: &str) -> bool {
     message.starts_with("RETAIN HISTORY is not available")
+}
+
+/// The object or schema that a statement names and that does not exist.
+pub(crate) fn unknown_name(message: &str) -> Option<&str> {
+    let mut leads = ["unknown catalog item '", "unknown schema '"].into_iter();
+    leads.find_map(|lead| message.strip_prefix(lead)?.strip_suffix('\''))
+}
+
+/// Whether a statement names a catalog id that no longer exists.
+pub(crate) fn is_dropped_id(error: &ServerError) -> bool {
+    error.message.starts_with("invalid id ")
+}
+
+/// Whether the role lacks a privilege.
+pub(crate) fn is_denied(error: &ServerError) -> bool {
+    error.code.as_deref() == Some("42501")
 }
 
 /// Classifies an error: `code` is the SQLSTATE, `None` when the connection itself failed.

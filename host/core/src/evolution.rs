@@ -14,7 +14,7 @@ use serde::Deserialize;
 pub(crate) use annotations::Annotations;
 pub use settings::{StoredSettings, address};
 
-use crate::catalog::{CatalogError, Change, Object, Reconciled};
+use crate::catalog::{CatalogError, Change, Object, Reconciled, is_query};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::session::SessionConfig;
 use crate::types::{Guarantee, View};
@@ -164,6 +164,9 @@ impl SchemaPolicy {
         now: &ViewIdentity,
     ) -> Result<String, CatalogError> {
         match error {
+            CatalogError::Replaced { to, .. } if self.follows() && is_query(&to) => {
+                Ok("its text or an object that it reads is different".into())
+            }
             CatalogError::Replaced { .. } if self.follows() => {
                 Ok("a different object now has the name".into())
             }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::catalog::is_computed;
+use crate::hold::HoldTarget;
 use crate::release::Start;
 use crate::server_error::ServerError;
 use crate::slice::{BUCKET_COLUMN, BUCKETS, Slice};
@@ -150,8 +152,11 @@ pub struct LiveSubscribe<'a> {
     pub up_to: Option<Frontier>,
 }
 
-/// An object by its id and full name, as SUBSCRIBE takes it.
+/// An object by its id and full name, as SUBSCRIBE takes it. The id of a query is its definition.
 pub fn by_id(id: &str, full_name: &[String; 3]) -> String {
+    if id.starts_with('(') {
+        return id.into();
+    }
     let name = full_name.each_ref().map(|part| identifier(part)).join(".");
     format!("[{id} AS {name}]")
 }
@@ -244,6 +249,41 @@ pub fn hold<'a>(
         format!("BEGIN READ ONLY ISOLATION LEVEL {level}"),
         reads.join(" UNION ALL "),
     ]
+}
+
+/// [`hold`] without a dataflow, for holds that are renewed. It reads one row of one stored object. The
+/// optimizer removes the others, but their schemas are still held (recording `cheap_hold`). Internal.
+#[doc(hidden)]
+pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] {
+    let name = |target: &HoldTarget| identifiers(&target.full_name, ".");
+    let mut others = targets.to_vec();
+    // Even one row of a view without an index would take computing all of it.
+    let stored = others.iter().position(|it| !is_computed(&it.shard));
+    let read = stored.map(|at| others.remove(at));
+    let [begin, single] = hold(read.map(|it| &it.full_name), isolation);
+    if others.is_empty() {
+        return [begin, single];
+    }
+    let mut sql = String::from("SELECT mz_now()");
+    if let Some(read) = read {
+        sql += &format!(" FROM {}", name(read));
+    }
+    sql += " WHERE true";
+    for other in others {
+        sql += &format!(" OR EXISTS (SELECT FROM {})", name(other));
+    }
+    [begin, sql + " LIMIT 1"]
+}
+
+/// The hold for a snapshot: [`hold`], which waits for every object, unless it would compute a plain
+/// view. Internal.
+#[doc(hidden)]
+pub fn snapshot_hold(targets: &[HoldTarget], isolation: Isolation) -> [String; 2] {
+    if targets.iter().any(|target| is_computed(&target.shard)) {
+        cheap_hold(&targets.iter().collect::<Vec<_>>(), isolation)
+    } else {
+        hold(targets.iter().map(|target| &target.full_name), isolation)
+    }
 }
 
 /// [`hold`] at the default isolation level.

@@ -97,7 +97,7 @@ pub async fn look_up_all(
         let results = results.map_err(|error| server_error(Phase::SetUp, error))?;
         let is_too_new = results
             .iter()
-            .any(|result| matches!(result, Err(CatalogError::NoStorage(_))));
+            .any(|result| result.as_ref().is_err_and(CatalogError::is_temporary));
         if !is_too_new || failures == STORAGE_RETRIES {
             return Ok(results);
         }
@@ -116,7 +116,10 @@ pub(crate) async fn run_batch(
     }
     let mut look_up = BatchLookUp::new(names);
     loop {
-        let response = source.run(&look_up.query()).await?;
+        let response = match source.run(&look_up.query()).await {
+            Err(error) if look_up.handle_error(&error) => Table::default(),
+            response => response?,
+        };
         if let Some(results) = look_up.handle(&response, cluster) {
             return Ok(results);
         }

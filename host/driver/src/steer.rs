@@ -65,12 +65,12 @@ async fn of_seen(
     seen: &Seen,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
-    let ids = seen.objects.iter().map(|found| found.object.id.as_str());
+    let ids = seen.objects.iter().flat_map(|found| found.frontier_ids());
     let table = run(source, &statements::frontiers(ids)).await?;
     let found: BTreeMap<String, Frontiers> = catalog::frontiers(&table)?;
     let frontiers = seen.objects.iter().map(|resolved| {
         let shape = catalog::CatalogError::Shape("mz_frontiers");
-        found.get(&resolved.object.id).copied().ok_or(shape)
+        resolved.frontiers_in(&found).ok_or(shape)
     });
     Ok(Standing {
         stored: seen.stored.clone(),

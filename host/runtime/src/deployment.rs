@@ -181,7 +181,7 @@ fn session_config(
         || envelope == Envelope::Upsert
         || inspection.guarantee == Guarantee::AtLeastOnce;
     let views = config.source.views().into_iter().map(|view| ViewConfig {
-        object: view.object,
+        object: config.restricted(view.object),
         name: view.name,
         key: if has_key { view.key } else { Vec::new() },
     });

@@ -13,7 +13,8 @@ const TRANSIENT: [&str; 5] = [
 ];
 
 /// Codes that persist until the configuration or the target changes.
-const PERSISTENT: [&str; 5] = [
+const PERSISTENT: [&str; 6] = [
+    "bad-query",
     "checkpoint-lost",
     "checkpoint-unusable",
     "configuration-changed",

@@ -7,7 +7,7 @@ use std::path::Path;
 use mz_sink_builtins::{Builtin, Preset};
 use mz_sink_config::Config;
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{ObjectName, ResolvedObject, split_name};
+use mz_sink_core::catalog::{ObjectName, Query, ResolvedObject, split_name};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::{Source as _, look_up};
@@ -33,6 +33,8 @@ pub struct SourceObject {
     resolved: ResolvedObject,
     cluster: String,
     role: String,
+    /// The SQL and the name of a query.
+    query: Option<(String, String)>,
 }
 
 impl SourceObject {
@@ -42,8 +44,13 @@ impl SourceObject {
     /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
     pub async fn look_up(name: &str) -> Result<Self, Failure> {
         let url = variable(URL).ok_or_else(|| {
+            let flag = if Query::is_encoded(name) {
+                "--query"
+            } else {
+                "--from"
+            };
             let text =
-                format!("--from requires {URL}; set it to postgres://USER@HOST:6875/materialize");
+                format!("{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize");
             Failure::usage("arguments", text)
         })?;
         let names = Names {
@@ -56,6 +63,18 @@ impl SourceObject {
         let found = Self::query(&mut source, name).await;
         source.disconnect().await;
         found.map_err(|error| Failure::failed(error.code(), error))
+    }
+
+    /// [`Self::look_up`] for a query, which the sink sees under `name`. Internal.
+    ///
+    /// # Errors
+    /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
+    #[doc(hidden)]
+    pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
+        Ok(Self {
+            query: Some((sql.into(), name.into())),
+            ..Self::look_up(&Query::encode(sql)).await?
+        })
     }
 
     async fn query(source: &mut Materialize, name: &str) -> Result<Self, SessionError> {
@@ -74,6 +93,7 @@ impl SourceObject {
             resolved,
             cluster,
             role,
+            query: None,
         })
     }
 
@@ -119,21 +139,24 @@ impl SourceObject {
 
     /// The statements that let the connected role subscribe to it.
     pub fn privileges(&self) -> String {
-        let object = &self.resolved.object;
-        let [database, schema, name] = object.full_name.each_ref().map(|part| identifier(part));
         let (cluster, role) = (identifier(&self.cluster), identifier(&self.role));
-        format!(
-            "-- in Materialize\n\
-             GRANT USAGE ON CLUSTER {cluster} TO {role};\n\
-             GRANT USAGE ON SCHEMA {database}.{schema} TO {role};\n\
-             GRANT SELECT ON {database}.{schema}.{name} TO {role};\n"
-        )
+        let mut grants =
+            format!("-- in Materialize\nGRANT USAGE ON CLUSTER {cluster} TO {role};\n");
+        for object in self.resolved.named() {
+            let [database, schema, name] = object.full_name.each_ref().map(|part| identifier(part));
+            let usage = format!("GRANT USAGE ON SCHEMA {database}.{schema} TO {role};\n");
+            if !grants.contains(&usage) {
+                grants += &usage;
+            }
+            grants += &format!("GRANT SELECT ON {database}.{schema}.{name} TO {role};\n");
+        }
+        grants
     }
 }
 
 /// A derived configuration.
 pub struct Scaffold {
-    /// Depends only on the sink, the object's full name and, for events, the receiver.
+    /// Depends only on the sink, the object's full name or the query's name and, for events, the receiver.
     pub sink_id: String,
     /// The object's full name.
     pub object: String,
@@ -143,6 +166,7 @@ pub struct Scaffold {
     pub preset: Preset,
     sink: &'static Builtin,
     watches_key: bool,
+    query: Option<(String, String)>,
 }
 
 impl Scaffold {
@@ -156,12 +180,16 @@ impl Scaffold {
         key: &[String],
         target: &str,
     ) -> Result<Self, Failure> {
-        let mut scaffold = Self::derive(
-            sink,
-            &source.resolved.object.full_name,
-            source.key(key)?,
-            target,
-        )?;
+        let mut full_name = source.resolved.object.full_name.clone();
+        // An edited query is a schema change of the same sink, so its text is not part of the id.
+        if let Some((_, name)) = &source.query {
+            full_name[2].clone_from(name);
+        }
+        let mut scaffold = Self::derive(sink, &full_name, source.key(key)?, target)?;
+        if let Some((_, name)) = &source.query {
+            scaffold.object = format!("query {name}");
+            scaffold.query.clone_from(&source.query);
+        }
         // The end of a temporary duplicate looks like a delete, which foreign keys would cascade.
         scaffold.watches_key = sink.name == "postgres" && !source.resolved.proves(&scaffold.key);
         Ok(scaffold)
@@ -200,6 +228,7 @@ impl Scaffold {
             key,
             preset,
             watches_key: false,
+            query: None,
             sink,
         })
     }
@@ -211,12 +240,14 @@ impl Scaffold {
         if variable(PASSWORD).is_some() {
             top += &format!("materialize.password_env = \"{PASSWORD}\"\n");
         }
-        let (object, key) = (
-            Value::from(self.object.as_str()),
-            Value::from(self.key.clone()),
-        );
+        let quote = |text: &str| Value::from(text);
+        let origin = match &self.query {
+            Some((sql, name)) => format!("query = {}\nname = {}", quote(sql), quote(name)),
+            None => format!("object = {}", quote(&self.object)),
+        };
+        let key = Value::from(self.key.clone());
         let mut source = format!(
-            "[source]\nobject = {object}\nkey = {key}\non_schema_change = \"follow\"\non_view_error = \"wait\"\n"
+            "[source]\n{origin}\nkey = {key}\non_schema_change = \"follow\"\non_view_error = \"wait\"\n"
         );
         if self.watches_key {
             source += "key_check = \"watch\"\n";

@@ -25,7 +25,8 @@ pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
 fn notes_for(message: &str) -> Vec<String> {
     const SECTIONS: &str =
         "buffer checkpoint commit dead_letter grants ledger limits retry sink source";
-    const FLAGS: [(&str, &str); 5] = [
+    const FLAGS: [(&str, &str); 6] = [
+        ("source.query", "--query"),
         ("source.object", "--from"),
         ("source.key", "--key"),
         ("materialize.url", "MATERIALIZE_URL"),
@@ -57,7 +58,10 @@ fn notes_for(message: &str) -> Vec<String> {
     let words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
     let words: Vec<_> = words.map(|word| word.trim_end_matches('.')).collect();
     let flags = FLAGS.iter().filter(|(setting, _)| words.contains(setting));
-    notes.extend(flags.map(|(setting, flag)| format!("with --from, {flag} stands for {setting}")));
+    notes.extend(flags.map(|(setting, flag)| match *flag {
+        "--query" => format!("{flag} stands for {setting}"),
+        _ => format!("with --from, {flag} stands for {setting}"),
+    }));
     let needs_file = |word: &&str| {
         let section = word.split_once('.').unwrap_or_default().0;
         SECTIONS.split(' ').any(|it| it == section)
@@ -78,12 +82,30 @@ pub struct Endpoints {
     #[arg(
         long,
         value_name = "OBJECT",
+        group = "origin",
         requires = "to",
         conflicts_with = "config"
     )]
     from: Option<String>,
+    /// Read this SELECT instead of `--from`.
+    #[arg(
+        long,
+        value_name = "SQL",
+        group = "origin",
+        requires_all = ["to", "name"],
+        conflicts_with = "config"
+    )]
+    query: Option<String>,
+    /// The name of `--query` in the target. It also identifies the sink.
+    #[arg(long, requires = "query", conflicts_with_all = ["from", "config"])]
+    name: Option<String>,
     /// The target of `--from`: a URL, or a turbopuffer region.
-    #[arg(long, value_name = "URL", requires = "from", conflicts_with = "config")]
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "origin",
+        conflicts_with = "config"
+    )]
     to: Option<String>,
     /// The key columns of `--from`, separated by commas. Default: the key that Materialize has
     /// proved unique.
@@ -91,7 +113,7 @@ pub struct Endpoints {
         long,
         value_name = "COLUMNS",
         value_delimiter = ',',
-        requires = "from",
+        requires = "origin",
         conflicts_with = "config"
     )]
     key: Vec<String>,
@@ -100,7 +122,7 @@ pub struct Endpoints {
 impl Endpoints {
     /// Whether they are given.
     pub fn is_given(&self) -> bool {
-        self.from.is_some()
+        self.to.is_some()
     }
 
     /// Derives the sink if they are given.
@@ -111,7 +133,7 @@ impl Endpoints {
         &self,
         component: Option<&ComponentPlace>,
     ) -> Result<Option<(LocatedSink, Scaffold)>, Failure> {
-        let (Some(from), Some(to)) = (&self.from, &self.to) else {
+        let Some(to) = &self.to else {
             return Ok(None);
         };
         let builtin = component.and_then(|it| Builtin::named(&it.to_string()));
@@ -122,7 +144,12 @@ impl Endpoints {
             );
             Failure::usage("arguments", text)
         })?;
-        let source = block_on_thread(SourceObject::look_up(from))?;
+        let source = match self.query.as_ref().zip(self.name.as_ref()) {
+            Some((sql, name)) => block_on_thread(SourceObject::look_up_query(sql, name))?,
+            None => block_on_thread(SourceObject::look_up(
+                self.from.as_deref().unwrap_or_default(),
+            ))?,
+        };
         let scaffold = Scaffold::new(builtin, &source, &self.key, to)?;
         let text = scaffold.toml();
         let config = scaffold.parse(&text, Path::new(ORIGIN))?;

@@ -22,9 +22,15 @@ pub struct Arguments {
     /// The built-in sink.
     #[arg(value_parser = builtin())]
     sink: &'static Builtin,
-    /// The table, source or materialized view to read from MATERIALIZE_URL.
+    /// The table, source, view or materialized view to read from MATERIALIZE_URL.
     #[arg(long, value_name = "OBJECT")]
     from: Option<String>,
+    /// Read this SELECT instead of `--from`.
+    #[arg(long, value_name = "SQL", requires = "name", conflicts_with = "from")]
+    query: Option<String>,
+    /// The name of `--query` in the target. It also identifies the sink.
+    #[arg(long, requires = "query", conflicts_with = "from")]
+    name: Option<String>,
     /// The target: a URL, or a turbopuffer region. A password in it is not written to the file.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
@@ -64,7 +70,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             format!("{flag} is missing; for example, {flag} {example}"),
         )
     };
-    let from = or_prompt(arguments.from.as_deref(), "Object to read:")?;
+    let from = arguments.query.as_ref().or(arguments.from.as_ref());
+    let from = or_prompt(from.map(String::as_str), "Object to read:")?;
     let from = from.ok_or_else(|| missing("--from", "orders"))?;
     let to = or_prompt(
         arguments.to.as_deref(),
@@ -72,7 +79,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     )?;
     let target = to.as_deref().or(sink.default_target);
     let target = target.ok_or_else(|| missing("--to", sink.example_target))?;
-    let source = block_on(SourceObject::look_up(&from))?;
+    let source = match &arguments.name {
+        Some(name) => block_on(SourceObject::look_up_query(&from, name))?,
+        None => block_on(SourceObject::look_up(&from))?,
+    };
     let scaffold = Scaffold::new(sink, &source, &key(arguments, &source)?, target)?;
 
     let text = scaffold.file();

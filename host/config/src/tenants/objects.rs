@@ -1,6 +1,6 @@
 //! Which objects of Materialize the sinks of a tenant may read.
 
-use mz_sink_core::catalog::split_name;
+use mz_sink_core::catalog::{is_allowed, split_name};
 
 /// Whether one of the patterns allows the object. A pattern is a full name, `database.schema.object`,
 /// in which `*` stands for any part, or `*` alone for everything.
@@ -8,15 +8,8 @@ use mz_sink_core::catalog::split_name;
 /// An object must have its full name, because the server would look for a short one in several
 /// schemas.
 pub(super) fn allow(patterns: &[String], object: &str) -> bool {
-    let name = split_name(object).filter(|name| name.len() == 3);
-    patterns.iter().any(|pattern| {
-        let parts = split_name(pattern);
-        pattern == "*"
-            || name.as_ref().zip(parts).is_some_and(|(name, parts)| {
-                let fits = |(name, part): (&String, &String)| part == "*" || part == name;
-                parts.len() == 3 && name.iter().zip(&parts).all(fits)
-            })
-    })
+    let full_name = split_name(object).and_then(|parts| parts.try_into().ok());
+    is_allowed(patterns, full_name.as_ref())
 }
 
 #[cfg(test)]

@@ -129,6 +129,9 @@ pub struct Tenant {
     /// The objects that the tenant may read, as fully qualified names in which `*` matches any
     /// part.
     pub objects: Vec<String>,
+    /// Whether sinks may set `source.query`, and so run their own SQL over `objects` on the cluster.
+    #[serde(default)]
+    pub(super) allow_queries: bool,
     /// The connection to Materialize.
     pub materialize: Materialize,
     /// What the sinks may access over HTTP.

@@ -23,11 +23,12 @@ const SOURCE: [&str; 6] = [
 const BUFFER: &str = "buffer = { memory = '16MiB', spill = '1GiB' }";
 
 /// These are about the tenant, and not about each of its sinks.
-const OF_TENANT: [&str; 11] = [
+const OF_TENANT: [&str; 12] = [
     "expand_env",
     "version",
     "sinks",
     "objects",
+    "allow_queries",
     "share",
     "sessions",
     "http_rate",

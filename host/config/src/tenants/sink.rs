@@ -221,6 +221,8 @@ impl SinkFile {
         let folder = serve.state_dir.join(&name.tenant).join(&name.sink);
         let tenant = tenant.clone();
         let (checkpoint, letters) = (tenant.checkpoint.store, tenant.dead_letter.store);
+        let mut source = self.source;
+        source.allowed_inputs = Some(tenant.objects);
         let mut ledger = tenant.ledger;
         ledger
             .store
@@ -229,7 +231,7 @@ impl SinkFile {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
             materialize: tenant.materialize,
-            source: self.source,
+            source,
             commit: self.commit,
             buffer: Buffer {
                 memory: tenant.buffer.memory,
@@ -270,6 +272,21 @@ impl SinkFile {
     }
 
     fn check_objects(&self, tenant: &Tenant, own: &File) -> Result<(), ConfigError> {
+        // Only the server knows what a query reads, so each lookup checks that.
+        if self.source.query.is_some() {
+            if tenant.allow_queries {
+                return Ok(());
+            }
+            return Err(ConfigError::Field {
+                file: own.path.clone(),
+                line: parse::line_of(&own.text, "source.query"),
+                field: "source.query".into(),
+                message:
+                    "is not allowed for this tenant; name a view in source.object, or ask the \
+                          operator to set allow_queries = true"
+                        .into(),
+            });
+        }
         let source = Source::from(self.source.clone());
         let views = source.views();
         let Some(view) = views

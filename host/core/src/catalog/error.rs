@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use super::{is_computed, is_query};
+use crate::server_error::ServerError;
+
 /// Why an object cannot be subscribed to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -42,10 +45,37 @@ pub enum CatalogError {
         /// The full names.
         found: String,
     },
-    /// Not something with a history that a resume can use.
+    /// A query that cannot be a source.
+    #[doc(hidden)]
+    #[error("source.query {0}")]
+    BadQuery(String),
+    /// A query that the server does not accept.
+    #[doc(hidden)]
+    #[error("source.query: {0}")]
+    QueryRefused(ServerError),
+    /// A query names something that does not exist.
+    #[doc(hidden)]
     #[error(
-        "source.object: {name} is a {kind}, and only a table, a source or a materialized view \
-         retains the history needed to resume after a restart; {remedy}"
+        "source.query: there is no {0:?} in Materialize; check the name and the database in \
+         materialize.url"
+    )]
+    UnknownInput(String),
+    /// An input was dropped during the lookup, or the catalog is behind.
+    #[doc(hidden)]
+    #[error("the catalog does not describe source.query yet; try again in a few seconds")]
+    QueryUnsettled,
+    /// A plain view or a query that no hold covers.
+    #[doc(hidden)]
+    #[error(
+        "{0} is not stored, so it has no history of its own to resume from; set source.hold_limit = \
+         \"15m\" to hold its inputs' history while the sink runs, set source.allow_short_retention = \
+         true to run without that, or create a materialized view of it"
+    )]
+    NotHeld(String),
+    /// Not something that can be subscribed to.
+    #[error(
+        "source.object: {name} has the type {kind}, but a sink reads a table, a source, a view or a \
+         materialized view; {remedy}"
     )]
     NotDurable {
         /// The object.
@@ -155,10 +185,9 @@ pub enum CatalogError {
     },
     /// Another object has the name now.
     #[error(
-        "{object} is not the object that the checkpoint was written for (its storage changed from \
-         {from} to {to}): it was swapped or recreated; set source.refollow = true to read it \
-         again into the same target, run `mz-wasm-sink resnapshot` to do so once, or use a new \
-         sink_id with an empty target"
+        "{}; set source.refollow = true to read it again into the same target, run `mz-wasm-sink \
+         resnapshot` to do so once, or use a new sink_id with an empty target",
+        replacement(.object, .from, .to)
     )]
     Replaced {
         /// The object.
@@ -276,6 +305,31 @@ pub enum CatalogError {
         /// Of the connection.
         now: String,
     },
+}
+
+fn replacement(object: &str, from: &str, to: &str) -> String {
+    if is_query(to) {
+        return "source.query is not the query that the checkpoint was written for: its text has \
+                changed, or an object that it reads was swapped or recreated"
+            .into();
+    }
+    let storage = if is_computed(from) || is_computed(to) {
+        String::new()
+    } else {
+        format!(" (its storage changed from {from} to {to})")
+    };
+    format!(
+        "{object} is not the object that the checkpoint was written for{storage}: it was swapped or \
+         recreated"
+    )
+}
+
+impl CatalogError {
+    /// Whether the same lookup may succeed in a moment. Internal.
+    #[doc(hidden)]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::NoStorage(_) | Self::QueryUnsettled)
+    }
 }
 
 /// Quotes an argument of an advised command where a shell needs it.

@@ -16,7 +16,8 @@ impl Object {
     /// # Errors
     /// [`CatalogError::Indexed`].
     pub fn check_index(&self) -> Result<(), CatalogError> {
-        match self.index.clone() {
+        // A plain view has no longer history that the index could hide.
+        match self.index.clone().filter(|_| !self.is_computed()) {
             None => Ok(()),
             Some(index) => Err(CatalogError::Indexed {
                 object: self.name(),
@@ -43,6 +44,7 @@ impl Object {
     /// [`CatalogError::ShortRetention`].
     pub fn check_retention(&self, kind: &str, needed: Duration) -> Result<(), CatalogError> {
         match self.retention < needed {
+            true if self.is_computed() => Err(CatalogError::NotHeld(self.name())),
             true => Err(CatalogError::ShortRetention {
                 object: self.sql_name(),
                 kind: kind.into(),

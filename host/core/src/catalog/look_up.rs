@@ -1,15 +1,16 @@
-//! Looks objects up by name, with a number of queries that does not depend on how many they are.
+//! Looks objects up by name, with a number of statements that does not depend on how many they are.
+//! Only a configured query needs statements of its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::name::{Candidate, ObjectName, SearchPath};
+use super::inputs::Inputs;
+use super::name::{ObjectName, SearchPath};
+use super::query::{Description, QueryLookUp};
 use super::{CatalogError, Object, Refresh, ResolvedObject, Table, column_type, frontiers};
+use crate::server_error::ServerError;
 use crate::statements::{self, literals};
 use crate::types::Column;
-
-/// The history window of an object without `RETAIN HISTORY`.
-const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
 
 /// A name that moves to another object more often than this during a lookup is an error.
 const MAX_RESTARTS: u32 = 5;
@@ -22,26 +23,31 @@ pub type LookUpResult = Result<ResolvedObject, CatalogError>;
 #[derive(Clone, Debug)]
 pub struct BatchLookUp {
     names: Vec<ObjectName>,
-    /// Whether plain views, which have no storage, are allowed.
-    allows_views: bool,
+    /// Whether the objects are never resumed, so that their history does not matter.
+    allows_missing_storage: bool,
     /// Read only when a name is ambiguous without it.
     search_path: Option<SearchPath>,
+    /// Of the names that are queries, by position.
+    descriptions: BTreeMap<usize, Result<Description, CatalogError>>,
     results: Vec<LookUpResult>,
+    inputs: Inputs,
     step: Step,
     restarts: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 enum Step {
-    /// Runs first and last, because the other responses are from different moments.
+    /// This and `Names` run first and last, because the other responses are from different moments.
+    Query(usize, Box<QueryLookUp>),
     Names,
     SearchPath,
+    Inputs,
     Details(usize),
 }
 
 /// A query about all objects of a batch.
 #[derive(Clone, Copy, Debug)]
-enum Detail {
+pub(super) enum Detail {
     Columns,
     Shard,
     Retention,
@@ -64,22 +70,43 @@ const DETAILS: [Detail; 7] = [
 impl BatchLookUp {
     /// Starts a lookup of at least one name.
     pub fn new(names: Vec<ObjectName>) -> Self {
-        Self {
+        let mut look_up = Self {
             names,
-            allows_views: false,
+            allows_missing_storage: false,
             search_path: None,
+            descriptions: BTreeMap::new(),
             results: Vec::new(),
+            inputs: Inputs::default(),
             step: Step::Names,
             restarts: 0,
-        }
+        };
+        look_up.step = look_up.describe_from(0);
+        look_up
     }
 
     /// The query to run next.
     pub fn query(&self) -> String {
-        match self.step {
+        match &self.step {
+            Step::Query(_, query) => query.statement(),
             Step::Names => ObjectName::query(&self.names),
             Step::SearchPath => SearchPath::QUERY.into(),
-            Step::Details(at) => DETAILS[at].query(&self.results.iter().filter_map(id).collect()),
+            Step::Inputs => self.inputs.query(),
+            Step::Details(at) => {
+                let all = self.results.iter().chain(self.inputs.objects.values());
+                let objects = all.flatten().map(|found| &found.object);
+                let listed = objects.filter(|object| !object.is_query());
+                DETAILS[*at].query(&listed.map(|object| object.id.as_str()).collect())
+            }
+        }
+    }
+
+    /// Returns whether an error of [`Self::query`] concerns only one configured query. If so, continue
+    /// with an empty response. Internal.
+    #[doc(hidden)]
+    pub fn handle_error(&mut self, error: &ServerError) -> bool {
+        match &mut self.step {
+            Step::Query(_, query) => query.handle_error(error),
+            _ => false,
         }
     }
 
@@ -87,13 +114,26 @@ impl BatchLookUp {
     /// `cluster` is the cluster of the session.
     pub fn handle(&mut self, table: &Table, cluster: &str) -> Option<Vec<LookUpResult>> {
         self.step = match self.step {
+            Step::Query(at, ref mut query) => {
+                self.descriptions.insert(at, query.handle(table)?);
+                let next = self.describe_from(at + 1);
+                if matches!(next, Step::Names) && self.descriptions.len() == self.names.len() {
+                    return self.handle_names(&Table::default());
+                }
+                next
+            }
             Step::Names => return self.handle_names(table),
             Step::SearchPath => {
                 self.search_path = Some(SearchPath::parse(table));
                 Step::Names
             }
+            Step::Inputs => {
+                self.inputs.handle(table);
+                self.inputs_or_details()
+            }
             Step::Details(at) => {
-                for result in &mut self.results {
+                let inputs = self.inputs.objects.values_mut();
+                for result in self.results.iter_mut().chain(inputs) {
                     if let Ok(found) = result
                         && let Err(error) = DETAILS[at].apply(found, table, cluster)
                     {
@@ -103,11 +143,30 @@ impl BatchLookUp {
                 if at + 1 < DETAILS.len() {
                     Step::Details(at + 1)
                 } else {
-                    Step::Names
+                    self.describe_from(0)
                 }
             }
         };
         self.results_if_all_failed()
+    }
+
+    /// The step for the first query at or after this position, or else for the names.
+    fn describe_from(&self, from: usize) -> Step {
+        let mut names = self.names.iter().enumerate().skip(from);
+        let Some((at, query)) = names.find_map(|(at, name)| Some((at, name.query.clone()?))) else {
+            return Step::Names;
+        };
+        let earlier = self.descriptions.get(&at).and_then(|it| it.clone().ok());
+        let number = self.restarts as usize * self.names.len() + at;
+        Step::Query(at, Box::new(QueryLookUp::new(query, number, earlier)))
+    }
+
+    fn inputs_or_details(&self) -> Step {
+        if self.inputs.is_complete() {
+            Step::Details(0)
+        } else {
+            Step::Inputs
+        }
     }
 
     fn results_if_all_failed(&mut self) -> Option<Vec<LookUpResult>> {
@@ -117,23 +176,34 @@ impl BatchLookUp {
 
     fn handle_names(&mut self, table: &Table) -> Option<Vec<LookUpResult>> {
         let path = self.search_path.clone().unwrap_or_default();
-        let resolve = |name: &ObjectName| self.accept(name.resolve(table, &path)?);
-        let current: Vec<_> = self.names.iter().map(resolve).collect();
+        let resolve = |(at, name): (usize, &ObjectName)| match self.descriptions.get(&at) {
+            Some(described) => described.clone().map(query_object),
+            None => name.resolve(table, &path)?.accept(),
+        };
+        let current: Vec<_> = self.names.iter().enumerate().map(resolve).collect();
         let is_ambiguous = |result| matches!(result, &Err(CatalogError::Ambiguous { .. }));
         if self.search_path.is_none() && current.iter().any(is_ambiguous) {
             self.step = Step::SearchPath;
             return None;
         }
         let mut is_stable = !self.results.is_empty();
-        for (result, current) in self.results.iter_mut().zip(&current) {
-            let Ok(ResolvedObject { object, .. }) = result else {
+        for ((result, current), name) in self.results.iter_mut().zip(&current).zip(&self.names) {
+            let Ok(found) = result else {
                 continue;
             };
+            let object = &found.object;
             // An object that was dropped meanwhile has no columns.
             if id(current) != Some(&object.id) || object.columns.is_empty() {
                 is_stable = false;
                 *result = Err(CatalogError::Shape("mz_object_fully_qualified_names"));
-            } else if object.shard.is_none() && !self.allows_views {
+            } else if self.allows_missing_storage {
+                continue;
+            } else if object.is_computed() || object.is_query() {
+                let sql = name.query.as_ref().map(|query| query.sql.as_str());
+                if let Err(error) = self.inputs.complete(found, sql) {
+                    *result = Err(error);
+                }
+            } else if object.shard.is_none() {
                 *result = Err(CatalogError::NoStorage(object.name()));
             }
         }
@@ -142,39 +212,34 @@ impl BatchLookUp {
         }
         self.restarts += 1;
         self.results = current;
-        self.step = Step::Details(0);
+        self.start_inputs();
+        self.step = self.inputs_or_details();
         self.results_if_all_failed()
     }
 
-    /// Refuses items that cannot be subscribed to.
-    fn accept(&self, item: Candidate) -> LookUpResult {
-        let refusal = match item.kind.as_str() {
-            "table" | "source" | "materialized-view" => None,
-            "view" if self.allows_views => None,
-            "view" => Some(("plain view", "create a materialized view of it")),
-            "index" => Some(("index", "name the object that the index is on")),
-            other => Some((other, "use one of those")),
-        };
-        if let Some((kind, remedy)) = refusal {
-            return Err(CatalogError::NotDurable {
-                name: item.full_name.join("."),
-                kind: kind.into(),
-                remedy: remedy.into(),
-            });
+    fn start_inputs(&mut self) {
+        self.inputs = Inputs::default();
+        for (at, result) in self.results.iter().enumerate() {
+            let Ok(ResolvedObject { object, .. }) = result else {
+                continue;
+            };
+            if let Some(Ok(description)) = self.descriptions.get(&at) {
+                for input in &description.inputs {
+                    self.inputs.add(&object.id, input.clone());
+                }
+            } else if object.is_computed() && !self.allows_missing_storage {
+                self.inputs.add_view(&object.id);
+            }
         }
-        let object = Object {
-            id: item.id,
-            full_name: item.full_name,
-            shard: None,
-            retention: DEFAULT_RETENTION,
-            index: None,
-            frontiers: None,
-            has_own_timeline: false,
-            columns: Vec::new(),
-        };
-        let kind = item.kind.replace('-', " ").to_uppercase();
-        Ok(ResolvedObject::new(object, kind))
     }
+}
+
+fn query_object(description: Description) -> ResolvedObject {
+    let id = format!("({})", description.definition);
+    let full_name = ["", "", "query"].map(String::from);
+    let mut found = ResolvedObject::named_only(id, full_name, "QUERY".into());
+    found.object.columns = description.columns;
+    found
 }
 
 fn id(result: &LookUpResult) -> Option<&str> {
@@ -182,7 +247,7 @@ fn id(result: &LookUpResult) -> Option<&str> {
 }
 
 impl Detail {
-    fn query(self, ids: &BTreeSet<&str>) -> String {
+    pub(super) fn query(self, ids: &BTreeSet<&str>) -> String {
         let list = literals(ids.iter().copied());
         match self {
             Self::Columns => format!(
@@ -230,6 +295,8 @@ impl Detail {
             all.filter(move |row| table.text(*row, id_column).is_none_or(|of| of == id))
         };
         match self {
+            Self::Columns if object.is_query() => {}
+            Self::Shard if object.is_computed() => {}
             Self::Columns => {
                 let columns: Option<_> = rows(4).map(|row| column(table, row)).collect();
                 object.columns = columns.ok_or(CatalogError::Shape("mz_columns"))?;
@@ -285,7 +352,7 @@ fn check_cluster(table: &Table, cluster: &str) -> Result<(), CatalogError> {
     })
 }
 
-fn column(table: &Table, row: usize) -> Option<(Column, String)> {
+pub(super) fn column(table: &Table, row: usize) -> Option<(Column, String)> {
     let ty = table.text(row, 2)?;
     let column = Column {
         name: table.text(row, 0)?.into(),
@@ -320,13 +387,13 @@ impl LookUp {
         })
     }
 
-    /// The same for a subscription that is never resumed, which may also read a plain view.
+    /// The same for a subscription that is never resumed, which needs no storage.
     ///
     /// # Errors
     /// [`CatalogError::BadName`].
     pub fn live(name: &str) -> Result<Self, CatalogError> {
         let mut look_up = Self::new(name)?;
-        look_up.batch.allows_views = true;
+        look_up.batch.allows_missing_storage = true;
         Ok(look_up)
     }
 

@@ -2,15 +2,47 @@
 
 use std::collections::BTreeSet;
 
-use super::{CatalogError, Table};
+use super::inputs::view_shard;
+use super::{CatalogError, LookUpResult, Query, ResolvedObject, Table};
 use crate::statements::literals;
 
 /// A catalog item that a name may refer to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) id: String,
     pub(super) kind: String,
     pub(super) full_name: [String; 3],
+}
+
+impl Candidate {
+    /// Reads a row that starts with id, type, database, schema and name.
+    pub(super) fn parse(items: &Table, row: usize) -> Self {
+        let text = |column| items.text(row, column).unwrap_or_default().to_owned();
+        Self {
+            id: text(0),
+            kind: text(1),
+            full_name: [text(2), text(3), text(4)],
+        }
+    }
+
+    /// Refuses items that cannot be subscribed to.
+    pub(super) fn accept(self) -> LookUpResult {
+        let refuse = |remedy: &str| CatalogError::NotDurable {
+            name: self.full_name.join("."),
+            kind: self.kind.clone(),
+            remedy: remedy.into(),
+        };
+        let shard = match self.kind.as_str() {
+            "table" | "source" | "materialized-view" => None,
+            "view" => Some(view_shard(&self.id)),
+            "index" => return Err(refuse("name the object that the index is on")),
+            _ => return Err(refuse("name one of those")),
+        };
+        let kind = self.kind.replace('-', " ").to_uppercase();
+        let mut found = ResolvedObject::named_only(self.id, self.full_name, kind);
+        found.object.shard = shard;
+        Ok(found)
+    }
 }
 
 /// The database and the schemas in which a connection resolves unqualified names.
@@ -35,7 +67,9 @@ impl SearchPath {
 #[derive(Clone, Debug)]
 pub struct ObjectName {
     configured: String,
+    /// Empty for a query.
     parts: Vec<String>,
+    pub(super) query: Option<Query>,
 }
 
 impl ObjectName {
@@ -44,18 +78,28 @@ impl ObjectName {
     /// # Errors
     /// [`CatalogError::BadName`].
     pub fn parse(name: &str) -> Result<Self, CatalogError> {
+        let query = Query::decode(name).map_err(|why| CatalogError::BadQuery(why.into()))?;
+        if query.is_some() {
+            return Ok(Self {
+                configured: String::new(),
+                parts: Vec::new(),
+                query,
+            });
+        }
         // The wire protocol cannot carry NUL, and one such name would fail a whole batch.
         let parts = split_name(name).filter(|_| !name.contains('\0'));
         Ok(Self {
             configured: name.into(),
             parts: parts.ok_or_else(|| CatalogError::BadName(name.into()))?,
+            query,
         })
     }
 
     /// A query for a superset of the items that match one of `names`.
     pub(super) fn query(names: &[Self]) -> String {
         let condition = |(depth, column): (usize, &str)| {
-            let parts = names.iter().map(|name| name.parts.iter().nth_back(depth));
+            let names = names.iter().filter(|name| name.query.is_none());
+            let parts = names.map(|name| name.parts.iter().nth_back(depth));
             let parts: BTreeSet<_> = parts.collect::<Option<_>>()?;
             let list = literals(parts.iter().map(|part| part.as_str()));
             Some(match parts.len() {
@@ -83,17 +127,9 @@ impl ObjectName {
             let mut parts = self.parts.iter().rev().zip([4, 3, 2]);
             parts.all(|(part, column)| items.text(*row, column) == Some(part))
         };
-        let candidate = |row| {
-            let text = |column| items.text(row, column).unwrap_or_default().to_owned();
-            Candidate {
-                id: text(0),
-                kind: text(1),
-                full_name: [text(2), text(3), text(4)],
-            }
-        };
         let found: Vec<_> = (0..items.rows.len())
             .filter(matches)
-            .map(candidate)
+            .map(|row| Candidate::parse(items, row))
             .collect();
         let schemas = match self.parts.len() {
             1 => &path.schemas[..],
@@ -135,6 +171,21 @@ fn array_elements(array: &str) -> Vec<String> {
         }
     }
     elements
+}
+
+/// Whether one of the patterns allows the object. A pattern is a full name in which `*` stands for any
+/// part, or `*` alone for everything. Internal.
+#[doc(hidden)]
+pub fn is_allowed(patterns: &[String], full_name: Option<&[String; 3]>) -> bool {
+    patterns.iter().any(|pattern| {
+        pattern == "*"
+            || full_name
+                .zip(split_name(pattern))
+                .is_some_and(|(name, parts)| {
+                    let fits = |(name, part): (&String, &String)| part == "*" || part == name;
+                    parts.len() == 3 && name.iter().zip(&parts).all(fits)
+                })
+    })
 }
 
 /// Splits a name at dots outside quotes, folding what is unquoted to lower case as SQL does. `None`

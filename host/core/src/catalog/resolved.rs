@@ -5,6 +5,10 @@ use std::time::Duration;
 use super::{CatalogError, Object, Table};
 use crate::types::{Envelope, Frontier, View};
 
+/// The history window of an object without `RETAIN HISTORY`. Views and queries get it too, because an
+/// index on any input can shorten theirs at any time.
+const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
+
 /// When an object's contents change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -32,6 +36,10 @@ pub struct ResolvedObject {
     pub environment: Option<String>,
     /// Sets of column positions that are proved unique.
     keys: Vec<Vec<usize>>,
+    /// The objects that a query names.
+    pub(super) named_inputs: Vec<Object>,
+    /// The catalog ids of the stored objects that a plain view or a query reads.
+    pub(super) stored_inputs: Vec<String>,
 }
 
 impl ResolvedObject {
@@ -43,7 +51,24 @@ impl ResolvedObject {
             refresh: Refresh::OnCommit,
             environment: None,
             keys: Vec::new(),
+            named_inputs: Vec::new(),
+            stored_inputs: Vec::new(),
         }
+    }
+
+    /// An object whose details have yet to be looked up.
+    pub(super) fn named_only(id: String, full_name: [String; 3], kind: String) -> Self {
+        let object = Object {
+            id,
+            full_name,
+            shard: None,
+            retention: DEFAULT_RETENTION,
+            index: None,
+            frontiers: None,
+            has_own_timeline: false,
+            columns: Vec::new(),
+        };
+        Self::new(object, kind)
     }
 
     /// Whether its frontier jumps ahead of the clock, to the next refresh.
@@ -126,7 +151,13 @@ impl ResolvedObject {
 
 /// Reads `// { arity: 3, keys: "([0], [1, 2])" }` from the root of a plan.
 fn parse_keys(plan: &str, arity: usize) -> Option<Vec<Vec<usize>>> {
-    let root = plan.strip_prefix("Explained Query:\n")?.lines().next()?;
+    let mut lines = plan.strip_prefix("Explained Query:\n")?.lines();
+    let mut root = lines.next()?;
+    // The plan of a view without an index can start with common subexpressions.
+    if root == "  With" {
+        root = lines.find(|line| !line.starts_with("   "))?;
+        root = root.strip_prefix("  Return")?;
+    }
     let (_, keys) = root.rsplit_once(&format!(" // {{ arity: {arity}, keys: \"(["))?;
     let parse_key = |key: &str| {
         let positions = key.split_terminator(", ");

@@ -43,6 +43,10 @@ pub fn resumability(
                     format!("{index} is read, and its history is held in the cluster's memory");
                 *finding = Finding::ok("index", &finding.subject, text);
             }
+            ("index", None) if found.object.is_computed() => {
+                finding.message +=
+                    ", so the cluster computes it again for each resume and each slice";
+            }
             ("retention", _) if found.resumable_for() < config.commit_lag() => {
                 *finding = short_retention(found, support, config, policy);
             }
@@ -61,7 +65,11 @@ fn short_retention(
     let (kept, mut needed) = (found.object.retention, config.commit_lag());
     let mut message =
         format!("keeps {kept:?} of history, but retries can delay a commit by up to {needed:?}");
+    if found.object.is_computed() {
+        message = "is not stored, so its history is only that of its inputs".into();
+    }
     match found.refresh {
+        _ if found.object.is_computed() => {}
         Refresh::Every(period) => {
             message +=
                 &format!(" and the refresh period of {period:?} counts against the retention");
@@ -79,6 +87,7 @@ fn short_retention(
         needed.as_secs().div_ceil(3600).max(1)
     );
     let mut retain = match support {
+        _ if found.object.is_computed() => "read a materialized view with RETAIN HISTORY".into(),
         RetentionSupport::Available => alter,
         RetentionSupport::Unknown => format!("if the server offers it, {alter}"),
         RetentionSupport::Disabled => "have RETAIN HISTORY enabled on this server, where it is off: set the flag \
@@ -87,7 +96,7 @@ fn short_retention(
             .into(),
     };
     let is_held = policy.holds(found, config);
-    if is_held && found.object.index.is_some() {
+    if is_held && found.object.check_index().is_err() {
         retain = format!("set materialize.cluster to a cluster without the index, and {retain}");
     }
     let remedy = if is_held {

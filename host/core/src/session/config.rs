@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::catalog::{CatalogError, IdentityPolicy, ObjectName};
+use crate::catalog::{CatalogError, IdentityPolicy, ObjectName, Query};
 use crate::retry::RetryPolicy;
 use crate::types::{CLOSED, Envelope, Frontier, Guarantee};
 
@@ -71,6 +71,18 @@ pub struct ViewConfig {
     pub name: Option<String>,
     /// Key columns, in order.
     pub key: Vec<String>,
+}
+
+impl ViewConfig {
+    /// The configured object for messages, without the text of a query. Internal.
+    #[doc(hidden)]
+    pub fn label(&self) -> &str {
+        if Query::is_encoded(&self.object) {
+            "query"
+        } else {
+            &self.object
+        }
+    }
 }
 
 /// What to do when the history since the last commit is gone.

@@ -234,9 +234,10 @@ impl SessionError {
             },
             Self::Unreachable(_) => "connection",
             Self::Catalog(error) => match error {
-                CatalogError::Unknown(_) => "unknown-object",
+                CatalogError::Unknown(_) | CatalogError::UnknownInput(_) => "unknown-object",
+                CatalogError::BadQuery(_) | CatalogError::QueryRefused(_) => "bad-query",
                 CatalogError::Dropped(_) | CatalogError::Awaited(_) => "object-dropped",
-                CatalogError::NotDurable { .. } => "not-durable",
+                CatalogError::NotDurable { .. } | CatalogError::NotHeld(_) => "not-durable",
                 CatalogError::NoKey { .. } | CatalogError::NoKeyColumn { .. } => "no-key",
                 CatalogError::Indexed { .. } => "indexed-target",
                 CatalogError::ShortRetention { .. } => "short-retention",
@@ -257,6 +258,7 @@ impl SessionError {
                 CatalogError::BadName(_)
                 | CatalogError::Ambiguous { .. }
                 | CatalogError::NoStorage(_)
+                | CatalogError::QueryUnsettled
                 | CatalogError::Shape(_) => "catalog",
             },
             Self::Stream { .. } => "stream-broken",

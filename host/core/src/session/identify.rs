@@ -134,7 +134,7 @@ impl Session {
             self.reader
                 .objects()
                 .iter()
-                .any(|found| found.object.id == *id)
+                .any(|found| found.object.short_id() == id)
         };
         if !self.schema.follows() || ids.iter().all(is_known) {
             return false;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::command::{Command, SourceEvent};
 use super::connection::{Connection, SourceError, Step};
 use super::{Now, SessionConfig};
-use crate::catalog::{self, Frontiers, Names};
+use crate::catalog::{self, Frontiers, Names, ResolvedObject};
 use crate::classify::Phase;
 use crate::statements::{self, Isolation};
 use crate::types::Timestamp;
@@ -60,14 +60,11 @@ impl Side {
     }
 
     /// Starts to hold these objects readable at one time.
-    pub(super) fn hold<'a>(
-        &mut self,
-        names: impl IntoIterator<Item = &'a [String; 3]>,
-        out: &mut VecDeque<Command>,
-    ) {
+    pub(super) fn hold(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
         self.disconnect(out);
+        let targets: Vec<_> = objects.iter().flat_map(|it| it.hold_targets()).collect();
         // The statements name the objects, so they fail in the same way as a DECLARE.
-        for sql in statements::hold(names, self.isolation) {
+        for sql in statements::snapshot_hold(&targets, self.isolation) {
             self.connection.execute(sql, Phase::Declare, out);
         }
         self.connection

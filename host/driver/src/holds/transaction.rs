@@ -45,21 +45,20 @@ impl<S: Source> Opener<S> {
         });
     }
 
-    /// One readable object for each schema. A transaction holds whole schemas, and each object that
-    /// it reads costs the cluster work.
+    /// One readable object for each schema, because a transaction holds whole schemas.
     pub(super) fn representatives<'a>(
         &self,
         targets: impl IntoIterator<Item = &'a HoldTarget>,
-    ) -> BTreeMap<&'a [String], &'a FullName> {
-        let is_readable = |name: &&FullName| {
+    ) -> BTreeMap<&'a [String], &'a HoldTarget> {
+        let is_readable = |target: &&HoldTarget| {
             self.quarantined
-                .get(*name)
+                .get(&target.full_name)
                 .is_none_or(|since| since.elapsed() >= QUARANTINE)
         };
-        let names = targets.into_iter().map(|target| &target.full_name);
-        names
+        targets
+            .into_iter()
             .filter(is_readable)
-            .map(|name| (&name[..2], name))
+            .map(|target| (&target.full_name[..2], target))
             .collect()
     }
 
@@ -92,11 +91,12 @@ impl<S: Source> Opener<S> {
             Err(error) => return Err(error),
         };
         let mut outcome = Err(error);
-        for name in names.into_values() {
+        for target in names.into_values() {
             crate::look_up::run(&mut source, "ROLLBACK").await?;
-            if let Err(error) = self.begin(&mut source, vec![name]).await
+            if let Err(error) = self.begin(&mut source, vec![target]).await
                 && blames_object(&error)
             {
+                let name = &target.full_name;
                 tracing::warn!(object = name.join("."), code = %error.code(), "cannot read the object for a history hold");
                 self.quarantined.insert(name.clone(), Instant::now());
                 outcome = Ok(None);
@@ -109,10 +109,10 @@ impl<S: Source> Opener<S> {
     async fn begin(
         &mut self,
         source: &mut S,
-        names: Vec<&FullName>,
+        targets: Vec<&HoldTarget>,
     ) -> Result<Timestamp, SessionError> {
         let isolation = std::mem::take(&mut self.isolation);
-        let [begin, read] = statements::hold(names, isolation);
+        let [begin, read] = statements::cheap_hold(&targets, isolation);
         let response = async {
             source.run(&begin).await?;
             let rows = source.run(&read).await?;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::catalog;
+use mz_sink_core::catalog::{self, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::decode::{Decoder, Fields};
@@ -13,7 +13,7 @@ use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, eve
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::Relation;
-use mz_sink_core::statements;
+use mz_sink_core::statements::{self, Isolation};
 use mz_sink_core::types::{CLOSED, Envelope, Guarantee, Timestamp, View};
 use mz_sink_core::verify::PageError;
 
@@ -64,7 +64,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         }
         let found = &opened.objects[index];
         let latest = if frontier == CLOSED || found.awaits_refresh_at(frontier) {
-            present(source, &found.object.full_name).await?
+            present(source, found).await?
         } else {
             CLOSED
         };
@@ -161,8 +161,11 @@ async fn read_view(
 }
 
 /// A time at which an object is still readable for the next statement, and soon complete.
-async fn present(source: &mut impl Source, name: &[String; 3]) -> Result<Timestamp, SessionError> {
-    for statement in statements::hold_readable([name]) {
+async fn present(
+    source: &mut impl Source,
+    found: &ResolvedObject,
+) -> Result<Timestamp, SessionError> {
+    for statement in statements::snapshot_hold(&found.hold_targets(), Isolation::default()) {
         run(source, &statement).await?;
     }
     let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;

@@ -317,7 +317,7 @@ async fn one<S: Source>(
                     let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
                     crate::look_up::run(side, "ROLLBACK").await?;
                 }
-                view::written(side, &found.object.id).await?
+                view::written(side, found).await?
             }
         };
         until.send_replace(Some(end.max(starts_at.saturating_add(1))));

@@ -75,7 +75,7 @@ impl<'a, S: Source> Reading<'a, S> {
             is_sliced && !is_worker_still && found.resumable_for() < config.commit_lag();
         let reads_present = is_ahead || is_fleeting;
         let start = if reads_present {
-            present(side, &found.object, is_sliced).await?
+            present(side, found, is_sliced).await?
         } else {
             Start::SnapshotAt(before(committed))
         };
@@ -92,7 +92,7 @@ impl<'a, S: Source> Reading<'a, S> {
             })) if !reading.is_held => {
                 reading
                     .cursor
-                    .reopen(scan(present(side, &found.object, is_sliced).await?))
+                    .reopen(scan(present(side, found, is_sliced).await?))
                     .await?;
                 reading.is_held = is_sliced;
                 reading.first_row().await?;
@@ -222,13 +222,13 @@ impl Consumer for ViewRows<'_> {
 /// A snapshot at the present, which `side` keeps readable if it is read in slices.
 async fn present(
     side: &mut impl Source,
-    object: &Object,
+    found: &ResolvedObject,
     is_sliced: bool,
 ) -> Result<Start, SessionError> {
     if !is_sliced {
         return Ok(Start::Snapshot);
     }
-    for statement in statements::hold_readable([&object.full_name]) {
+    for statement in statements::snapshot_hold(&found.hold_targets(), Default::default()) {
         run(side, &statement).await?;
     }
     let held = run(side, &statements::held_timestamp()).await?;
@@ -257,8 +257,11 @@ async fn estimate<S: Source>(source: &mut S, object: &Object) -> Result<(u64, u6
 }
 
 /// The frontier up to which an object has been written.
-pub(super) async fn written(source: &mut impl Source, id: &str) -> Result<Frontier, VerifyFailure> {
-    let table = run(source, &statements::frontiers([id])).await?;
-    let mut frontiers = catalog::frontiers(&table).map_err(SessionError::from)?;
-    Ok(frontiers.remove(id).map_or(CLOSED, |found| found.write))
+pub(super) async fn written(
+    source: &mut impl Source,
+    found: &ResolvedObject,
+) -> Result<Frontier, VerifyFailure> {
+    let table = run(source, &statements::frontiers(found.frontier_ids())).await?;
+    let frontiers = catalog::frontiers(&table).map_err(SessionError::from)?;
+    Ok(found.frontiers_in(&frontiers).map_or(CLOSED, |it| it.write))
 }

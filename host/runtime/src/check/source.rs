@@ -65,7 +65,7 @@ pub(super) async fn check(
         let mut found = match result {
             Ok(found) => found,
             Err(error) => {
-                report.add(check::failed("object", &configured.object, &error.into()))?;
+                report.add(check::failed("object", configured.label(), &error.into()))?;
                 continue;
             }
         };
@@ -77,7 +77,7 @@ pub(super) async fn check(
         );
         report.add(Finding::ok("object", &object.name(), text))?;
         if support == RetentionSupport::Unknown {
-            let probe = statements::probe_retention(&object.full_name);
+            let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
         for finding in check::resumability(&found, support, session, policy) {
@@ -193,7 +193,7 @@ pub(super) async fn probe_subscriptions(
         let found = ResolvedObject::new(object.clone(), seen.kind.clone());
         report.add(match tried {
 // Without retention, the history can expire between two checks.
-Err(SessionError::Server { class: ErrorClass::HistoryLost, .. }) if policy.on_history_loss(&found, session) != OnHistoryLoss::Stall => {
+Err(SessionError::Server { class: ErrorClass::HistoryLost, .. }) if policy.resyncs || policy.on_history_loss(&found, session) != OnHistoryLoss::Stall => {
 let text = "the history since the last commit has just expired, so a run cannot resume from it";
 Finding::bad("subscribe", &name, Level::Warning, text)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_core::catalog::split_name;
+use mz_sink_core::catalog::{Query, split_name};
 use mz_sink_runtime::deployment::schema_policy;
 use mz_sink_sandbox::Inspection;
 
@@ -41,7 +41,12 @@ pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Ve
         };
         let mut changed = before.settings.difference(&after.settings, name);
         changed.extend((former.key != view.key).then(|| "source.key".into()));
-        changed.extend((former.object != view.object).then(|| "source.object".into()));
+        let is_edited = Query::is_encoded(&former.object) && Query::is_encoded(&view.object);
+        if former.object != view.object && is_edited {
+            lines.push(format!("view {name}: its query changes, so the sink stops until `resnapshot`, unless source.on_schema_change is \"follow\""));
+        }
+        changed
+            .extend((former.object != view.object && !is_edited).then(|| "source.object".into()));
         if !changed.is_empty() {
             lines.push(format!("view {name}: if {} affects its rows, the sink stops until `resnapshot` rewrites them", changed.join(", ")));
         }

@@ -200,7 +200,9 @@ async fn an_object_that_cannot_be_read_is_named_with_the_remedy() {
         .await
         .unwrap();
     let says = ["error[not-durable]", &view, "materialized view"];
-    refused(&world, &named(&view), 1, &says).await;
+    let without_holds = "[source]\non_history_loss = 'stop'";
+    let unheld = edited(&named(&view), "[source]", without_holds);
+    refused(&world, &unheld, 1, &says).await;
 
     let elsewhere = edited(&config, "[source]", "cluster = \"nope\"\n\n[source]");
     let says = ["error[unknown-cluster]", "\"nope\"", "quickstart"];

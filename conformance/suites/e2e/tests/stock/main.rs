@@ -6,10 +6,11 @@
 //! | `MATERIALIZE_TEST_URL` | a role that may create schemas; without it, the simulator is used |
 //! | `MATERIALIZE_TEST_SYSTEM_URL` | `mz_system` on that server; `flags` sets and resets flags with it |
 //!
-//! Except in `simulated` and `large`, scenarios use only plain SQL, in schemas that they create and
+//! Except those that call `Scenario::simulated`, scenarios use only plain SQL, in schemas that they create and
 //! drop. The server must accept unencrypted connections, for a relay to pick out subscriptions.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod computed;
 mod flags;
 mod history;
 mod keys;

@@ -15,8 +15,6 @@ use crate::session::{Now, OnHistoryLoss, OnViewError, SessionConfig, SessionErro
 /// The longest wait between two lookups of a dropped view. A name watch ends it earlier.
 const MAX_AWAIT: Duration = Duration::from_secs(10);
 
-const INSUFFICIENT_PRIVILEGE: &str = "42501";
-
 impl Reader {
     /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
     pub(super) fn recovered(&mut self) {
@@ -161,11 +159,7 @@ impl Reader {
             ErrorClass::Transient => self.was_connected,
             ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
             // A deployment may grant privileges a moment after it has created the object.
-            ErrorClass::Fatal
-                if self.has_new_object && error.code.as_deref() == Some(INSUFFICIENT_PRIVILEGE) =>
-            {
-                true
-            }
+            ErrorClass::Fatal if self.has_new_object && classify::is_denied(error) => true,
             ErrorClass::ObjectDropped if self.policy.schema.follows() => true,
             ErrorClass::FellBehind => true,
             ErrorClass::CredentialsExpired => {

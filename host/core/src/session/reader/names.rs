@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{Phase, Reader};
-use crate::catalog::Names;
+use crate::catalog::{Names, ResolvedObject};
 use crate::session::command::{Command, Notice};
 
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ pub(super) struct NameWatch {
 
 impl Reader {
     pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
-        let objects = self.objects.iter();
-        let names: Vec<_> = objects.map(|it| it.object.full_name.clone()).collect();
+        let objects = self.objects.iter().flat_map(ResolvedObject::named);
+        let names: Vec<_> = objects.map(|it| it.full_name.clone()).collect();
         if self.policy.watches_names && names != self.names.watched {
             self.names = NameWatch {
                 watched: names.clone(),
@@ -60,7 +60,7 @@ impl Reader {
     }
 
     pub(super) fn is_renamed(&self, names: &Names) -> bool {
-        let mut objects = self.objects.iter().map(|found| &found.object);
+        let mut objects = self.objects.iter().flat_map(ResolvedObject::named);
         objects.any(|object| names.get(&object.id) != Some(&object.full_name))
     }
 }

@@ -73,8 +73,7 @@ impl Reader {
             }
             None if self.side.is_idle() && self.rebuild.not_before <= now => {
                 self.rebuild.not_before = now.saturating_add(BACKOFF);
-                let names = self.objects.iter().map(|found| &found.object.full_name);
-                self.side.hold(names, out);
+                self.side.hold(&self.objects, out);
             }
             _ => {}
         }

@@ -12,7 +12,6 @@ use crate::catalog::{
     BatchLookUp, CatalogError, Frontiers, LookUpResult, Names, ResolvedObject, Table,
 };
 use crate::classify::{self, ErrorClass, classify};
-use crate::hold::HoldTarget;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{SourceError, Step};
 use crate::session::{KeyCheck, Now, SessionConfig};
@@ -60,6 +59,16 @@ impl Reader {
                     && classify(phase, error.code.as_deref(), &error.message)
                         == ErrorClass::Fatal =>
             {
+                Step::Response(Table::default())
+            }
+            Err(SourceError::Server(phase, error)) => {
+                let is_handled = match state {
+                    Resolving::Objects { look_up, .. } => look_up.handle_error(&error),
+                    _ => false,
+                };
+                if !is_handled {
+                    return Err(SourceError::Server(phase, error));
+                }
                 Step::Response(Table::default())
             }
             step => step?,
@@ -112,15 +121,20 @@ impl Reader {
             // A short name may now match the object of the same name in a deployment's other schema.
             let is_missing = match (&result, known) {
                 (Ok(found), Some(known)) => found.object.full_name != known.full_name,
-                (Err(CatalogError::Unknown(_) | CatalogError::Ambiguous { .. }), _) => true,
+                (Err(CatalogError::Unknown(_) | CatalogError::UnknownInput(_)), _)
+                | (Err(CatalogError::Ambiguous { .. }), _) => true,
                 _ => false,
             };
-            let name = known.map(|known| known.name()).or_else(|| {
-                let configured = config.views.get(view).map(|view| view.object.clone());
-                configured.filter(|_| {
-                    self.policy.has_read_objects && matches!(result, Err(CatalogError::Unknown(_)))
-                })
-            });
+            let name = match (&result, known) {
+                (Err(CatalogError::UnknownInput(input)), _) => {
+                    (known.is_some() || self.policy.has_read_objects).then(|| input.clone())
+                }
+                (_, Some(known)) => Some(known.name()),
+                (Err(CatalogError::Unknown(_)), None) if self.policy.has_read_objects => {
+                    config.views.get(view).map(|view| view.object.clone())
+                }
+                _ => None,
+            };
             if let Some(name) = name
                 && is_missing
                 && (self.policy.schema.follows() || config.identity.refollow)
@@ -132,14 +146,19 @@ impl Reader {
                 (CatalogError::Unknown(_), Some(known)) => {
                     CatalogError::Dropped(known.object.name()).into()
                 }
-                (error @ CatalogError::NoStorage(_), _) => SourceError::Temporary(error.into()),
+                (CatalogError::UnknownInput(input), Some(_)) => CatalogError::Dropped(input).into(),
+                // A deployment may grant privileges a moment after it has created an input.
+                (CatalogError::QueryRefused(error), Some(_)) if classify::is_denied(&error) => {
+                    SourceError::Temporary(CatalogError::QueryRefused(error).into())
+                }
+                (error, _) if error.is_temporary() => SourceError::Temporary(error.into()),
                 (error, _) => error.into(),
             })?;
             self.policy.admit(&found, config)?;
             self.has_new_object |= known.is_some_and(|known| known.id != found.object.id);
             out.push_back(Command::Tell(Notice::Resolved {
                 object: found.object.name(),
-                id: found.object.id.clone(),
+                id: found.object.short_id().into(),
             }));
             objects.push(found);
         }
@@ -177,7 +196,7 @@ impl Reader {
             .objects
             .iter()
             .filter(|found| self.policy.holds(found, config));
-        let targets: Vec<_> = held.map(|found| HoldTarget::from(&found.object)).collect();
+        let targets: Vec<_> = held.flat_map(ResolvedObject::hold_targets).collect();
         let was_holding = std::mem::replace(&mut self.is_holding, !targets.is_empty());
         if was_holding || self.is_holding {
             out.push_back(Command::HoldHistory(targets));
@@ -270,10 +289,8 @@ impl Reader {
     }
 
     pub(super) fn object_ids(&self) -> Vec<String> {
-        self.objects
-            .iter()
-            .map(|found| found.object.id.clone())
-            .collect()
+        let ids = self.objects.iter().flat_map(ResolvedObject::frontier_ids);
+        ids.map(Into::into).collect()
     }
 
     pub(super) fn schedule_poll(&mut self, now: Now, out: &mut VecDeque<Command>) {
@@ -297,7 +314,7 @@ impl Reader {
             return;
         }
         for found in &self.objects {
-            let frontiers = frontiers.get(&found.object.id).copied();
+            let frontiers = found.frontiers_in(frontiers);
             self.report_margin(found, frontiers, committed, config, out);
         }
     }

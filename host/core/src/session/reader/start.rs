@@ -95,8 +95,7 @@ impl Reader {
             // Changes from the earlier streams must not be committed any more, because the new
             // streams begin at `from` and send them again.
             self.drop_held(out);
-            let names = self.objects.iter().map(|found| &found.object.full_name);
-            self.side.hold(names, out);
+            self.side.hold(&self.objects, out);
             self.phase = Phase::Holding(plan);
         }
     }
@@ -163,7 +162,7 @@ impl Reader {
             // A new object may need a moment to reach the time of the others, or the next refresh of
             // its predecessor. A frontier that is far ahead was refused or moved back.
             let error = CatalogError::CheckpointAhead {
-                object: config.views[0].object.clone(),
+                object: config.views[0].label().into(),
                 frontier: from,
                 write: as_of.saturating_add(1),
             };
@@ -180,7 +179,7 @@ impl Reader {
             };
             if as_of < earliest {
                 let error = CatalogError::StandsStill {
-                    object: config.views[0].object.clone(),
+                    object: config.views[0].label().into(),
                     frontier: earliest,
                 };
                 // This is no failure, and ends when the source goes on.

@@ -299,7 +299,7 @@ pub(in crate::session) fn key_violation(
 ) -> Result<Command, SessionError> {
     if config.on_key_violation == OnKeyViolation::Stall {
         return Err(SessionError::KeyViolation {
-            object: config.views[chunk.view as usize].object.clone(),
+            object: config.views[chunk.view as usize].label().into(),
             time: chunk.timestamps[0],
         });
     }
@@ -318,7 +318,7 @@ pub(in crate::session) fn stream_error(
     error: StreamError,
     config: &SessionConfig,
 ) -> SourceError {
-    let object = config.views[view].object.clone();
+    let object = config.views[view].label().into();
     match error {
         StreamError::Refreshed => SourceError::Temporary(SessionError::Refreshed(object)),
         error => SourceError::Final(SessionError::Stream { object, error }),

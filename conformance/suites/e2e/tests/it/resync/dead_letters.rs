@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// Waits for a commit after the present.
-    async fn committed(&self, host: &mut Host) {
+    pub(super) async fn committed(&self, host: &mut Host) {
         let present = self.control.frontier(super::ORDERS).unwrap().unwrap();
         until(host, async |_| {
             let status = self.status().await;

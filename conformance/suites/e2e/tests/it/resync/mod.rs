@@ -7,6 +7,7 @@ mod future;
 mod identity;
 mod keyed;
 mod ledger;
+mod queries;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

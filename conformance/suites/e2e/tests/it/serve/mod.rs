@@ -4,6 +4,7 @@
 mod deploy;
 mod hostile_files;
 mod plan;
+mod queries;
 mod standby;
 
 use std::fs;

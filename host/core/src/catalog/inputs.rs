@@ -1,0 +1,209 @@
+//! Plain views and queries have no storage. Their history is that of the stored objects that they read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::name::Candidate;
+use super::{CatalogError, Frontiers, LookUpResult, Object, Refresh, ResolvedObject, Table};
+use crate::hold::HoldTarget;
+use crate::statements::literals;
+use crate::types::CLOSED;
+
+/// In the place of a shard, a view has its catalog id: it cannot be altered, and refers to its inputs
+/// by id, so no swap changes it.
+const VIEW: &str = "view:";
+
+/// A query has a digest of its text and of the name and history of each input.
+const QUERY: &str = "query:";
+
+/// Whether `shard` stands for a plain view or a query.
+pub(crate) fn is_computed(shard: &str) -> bool {
+    shard.starts_with(VIEW) || is_query(shard)
+}
+
+pub(crate) fn is_query(shard: &str) -> bool {
+    shard.starts_with(QUERY)
+}
+
+pub(super) fn view_shard(id: &str) -> String {
+    format!("{VIEW}{id}")
+}
+
+/// The objects that the views and queries of a lookup read, down to the stored ones.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inputs {
+    /// By catalog id.
+    pub(super) objects: BTreeMap<String, LookUpResult>,
+    /// The direct inputs of each view and query.
+    edges: BTreeMap<String, BTreeSet<String>>,
+    /// The views whose inputs are not known yet.
+    pending: BTreeSet<String>,
+}
+
+impl Inputs {
+    /// Adds a view whose inputs are to be found.
+    pub(super) fn add_view(&mut self, id: &str) {
+        if !self.edges.contains_key(id) {
+            self.edges.insert(id.into(), BTreeSet::new());
+            self.pending.insert(id.into());
+        }
+    }
+
+    /// Notes that `reader` reads `input`.
+    pub(super) fn add(&mut self, reader: &str, input: Candidate) {
+        let id = input.id.clone();
+        // Types and functions are dependencies too.
+        let Ok(found) = input.accept() else { return };
+        if found.object.is_computed() {
+            self.add_view(&id);
+        }
+        let edges = self.edges.entry(reader.into()).or_default();
+        edges.insert(id.clone());
+        self.objects.insert(id, Ok(found));
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Asks for one level, because the transitive dependencies continue through materialized views.
+    pub(super) fn query(&self) -> String {
+        format!(
+            "SELECT n.id, n.object_type, n.database_name, n.schema_name, n.name, d.object_id \
+             FROM mz_internal.mz_object_dependencies d \
+             JOIN mz_internal.mz_object_fully_qualified_names n ON n.id = d.referenced_object_id \
+             WHERE d.object_id IN ({})",
+            literals(self.pending.iter().map(String::as_str))
+        )
+    }
+
+    pub(super) fn handle(&mut self, table: &Table) {
+        self.pending.clear();
+        for row in 0..table.rows.len() {
+            let reader = table.text(row, 5).unwrap_or_default();
+            self.add(reader, Candidate::parse(table, row));
+        }
+    }
+
+    fn of(&self, reader: &str) -> impl Iterator<Item = Result<&ResolvedObject, CatalogError>> {
+        let ids = self.edges.get(reader).into_iter().flatten();
+        ids.map(|id| self.objects[id].as_ref().map_err(Clone::clone))
+    }
+
+    fn stored(&self, reader: &str) -> Result<Vec<&ResolvedObject>, CatalogError> {
+        let (mut stored, mut seen, mut readers) = (Vec::new(), BTreeSet::new(), vec![reader]);
+        while let Some(reader) = readers.pop() {
+            for input in self.of(reader) {
+                let input = input?;
+                let object = &input.object;
+                match &object.shard {
+                    _ if !seen.insert(&object.id) => {}
+                    _ if object.is_computed() => readers.push(&object.id),
+                    Some(_) => stored.push(input),
+                    // Introspection sources have no storage.
+                    None if !object.id.starts_with('u') => {}
+                    None => return Err(CatalogError::NoStorage(object.name())),
+                }
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Gives a view or a query the properties that follow from its inputs. `sql` is the configured
+    /// text of a query.
+    pub(super) fn complete(
+        &self,
+        found: &mut ResolvedObject,
+        sql: Option<&str>,
+    ) -> Result<(), CatalogError> {
+        let stored = self.stored(&found.object.id)?;
+        found.stored_inputs = stored.iter().map(|it| it.object.id.clone()).collect();
+        found.object.frontiers = meet(stored.iter().map(|it| it.object.frontiers));
+        found.object.has_own_timeline = stored.iter().any(|it| it.object.has_own_timeline);
+        let is_open = |it: &&&ResolvedObject| it.object.frontiers.is_none_or(|f| f.write != CLOSED);
+        // The frontier is that of the input that is refreshed most often.
+        let refreshes = stored.iter().filter(is_open).map(|it| it.refresh);
+        let refresh = refreshes.min_by_key(|refresh| match refresh {
+            Refresh::OnCommit => (0, None),
+            Refresh::Every(period) => (1, Some(*period)),
+            Refresh::AtTimes => (2, None),
+        });
+        found.refresh = refresh.unwrap_or(Refresh::OnCommit);
+        if let Some(sql) = sql {
+            let named = self.of(&found.object.id).map(|it| Ok(it?.object.clone()));
+            found.named_inputs = named.collect::<Result<_, CatalogError>>()?;
+            // Checkpoints store this, so it must never change. The definition would not do: an upgrade of
+            // the server can print it differently, and a replacement changes ids but not the history.
+            let inputs = found.named_inputs.iter();
+            let inputs: BTreeSet<_> = inputs.map(|it| (&it.full_name, &it.shard)).collect();
+            let digest = Sha256::digest(json!([sql, inputs]).to_string());
+            found.object.shard = Some(format!("{QUERY}{}", hex::encode(&digest[..16])));
+        }
+        Ok(())
+    }
+}
+
+/// The times at which all can be read. `None` if that is unknown for one of them.
+fn meet(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontiers> {
+    let (read, write) = (0, CLOSED);
+    all.try_fold(Frontiers { read, write }, |met, next| {
+        Some(Frontiers {
+            read: met.read.max(next?.read),
+            write: met.write.min(next?.write),
+        })
+    })
+}
+
+impl Object {
+    /// Whether it is a plain view or a query, which each reader computes unless it has an index.
+    pub(crate) fn is_computed(&self) -> bool {
+        self.shard.as_deref().is_some_and(is_computed)
+    }
+
+    pub(crate) fn is_query(&self) -> bool {
+        self.id.starts_with('(')
+    }
+
+    /// The id for checkpoints and logs, which should not have the text of a query.
+    pub(crate) fn short_id(&self) -> &str {
+        let digest = self.shard.as_deref().filter(|_| self.is_query());
+        digest.unwrap_or(&self.id)
+    }
+}
+
+impl ResolvedObject {
+    /// The objects that a reader names, and needs privileges on: itself, or a query's inputs. Internal.
+    #[doc(hidden)]
+    pub fn named(&self) -> &[Object] {
+        if self.object.is_query() {
+            &self.named_inputs
+        } else {
+            std::slice::from_ref(&self.object)
+        }
+    }
+
+    /// What a transaction must name to keep it readable. Internal.
+    #[doc(hidden)]
+    pub fn hold_targets(&self) -> Vec<HoldTarget> {
+        self.named().iter().map(HoldTarget::from).collect()
+    }
+
+    /// The catalog ids whose frontiers decide its own. Never empty. Internal.
+    #[doc(hidden)]
+    pub fn frontier_ids(&self) -> impl Iterator<Item = &str> {
+        let named = self.named().iter().map(|object| &object.id);
+        named.chain(&self.stored_inputs).map(String::as_str)
+    }
+
+    /// Its frontiers, given those of [`Self::frontier_ids`]. Internal.
+    #[doc(hidden)]
+    pub fn frontiers_in(&self, all: &BTreeMap<String, Frontiers>) -> Option<Frontiers> {
+        if self.object.is_computed() {
+            meet(self.stored_inputs.iter().map(|id| all.get(id).copied()))
+        } else {
+            all.get(&self.object.id).copied()
+        }
+    }
+}

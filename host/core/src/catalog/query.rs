@@ -1,0 +1,265 @@
+//! A query as a source. The server, not this program, decides what the query means.
+//!
+//! ```text
+//!   temporary view ──> its definition and columns ──> drop it ──> the objects in its plan
+//! ```
+//!
+//! A view's definition is one query without comments that names each object by its catalog id. Only
+//! that text is subscribed to, so it is safe in parentheses, and a swap cannot change what it reads.
+
+use std::collections::BTreeSet;
+
+use super::look_up::{Detail, column};
+use super::name::{Candidate, is_allowed};
+use super::{CatalogError, Table};
+use crate::classify::{self, ErrorClass, Phase, classify};
+use crate::server_error::ServerError;
+use crate::statements::{literal, literals};
+use crate::types::Column;
+
+#[cfg(test)]
+mod tests;
+
+/// Starts the `object` of a view that is a query. No name has a space outside quotes.
+const PREFIX: &str = "query ";
+
+/// A configured query. Internal.
+///
+/// The released configuration types cannot gain fields, so it travels in their `object`.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Query {
+    pub(super) sql: String,
+    /// The patterns of the objects that it may read; `None` for all.
+    allowed: Option<Vec<String>>,
+}
+
+impl Query {
+    /// The `object` that stands for this SQL.
+    pub fn encode(sql: &str) -> String {
+        let sql = sql.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
+        format!("{PREFIX}{}", sql.trim_start())
+    }
+
+    /// Whether `object` stands for a query.
+    pub fn is_encoded(object: &str) -> bool {
+        object.starts_with(PREFIX)
+    }
+
+    /// Limits an encoded query to the objects that match one of `patterns`.
+    pub fn restrict(object: &str, patterns: &[String]) -> String {
+        format!("{object}\0{}", serde_json::json!(patterns))
+    }
+
+    /// Returns `None` if `object` is a name.
+    ///
+    /// # Errors
+    /// Returns the problem if the SQL is empty or could hold a second statement.
+    pub fn decode(object: &str) -> Result<Option<Self>, &'static str> {
+        let Some(text) = object.strip_prefix(PREFIX) else {
+            return Ok(None);
+        };
+        let (sql, allowed) = text.split_once('\0').unwrap_or((text, "null"));
+        let allowed = serde_json::from_str(allowed).map_err(|_| "contains NUL; remove it")?;
+        if sql.is_empty() {
+            return Err("is empty; write one SELECT");
+        }
+        // Also in strings and comments, so that this does not depend on how the server reads them.
+        if sql.contains(';') {
+            return Err(
+                "has a semicolon before its end, but must be exactly one SELECT; in a string, \
+                 use chr(59)",
+            );
+        }
+        let sql = sql.into();
+        Ok(Some(Self { sql, allowed }))
+    }
+}
+
+/// What the server makes of a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Description {
+    pub(super) definition: String,
+    pub(super) columns: Vec<(Column, String)>,
+    /// The objects that it names.
+    pub(super) inputs: Vec<Candidate>,
+}
+
+type Described = Result<Description, CatalogError>;
+
+#[derive(Clone, Debug)]
+enum Step {
+    Isolation,
+    Session,
+    Create,
+    Definition,
+    Columns { id: String },
+    Drop { outcome: Option<Described> },
+    Plan,
+    Inputs { global_ids: BTreeSet<String> },
+    Refused(CatalogError),
+}
+
+/// Describes one query.
+#[derive(Clone, Debug)]
+pub(super) struct QueryLookUp {
+    query: Query,
+    /// The catalog lists the temporary views of all sessions, so the name must be unique.
+    view: String,
+    /// An earlier description, which saves steps if the definition is the same.
+    earlier: Option<Description>,
+    found: Description,
+    step: Step,
+}
+
+impl QueryLookUp {
+    /// `number` must differ between the lookups of a connection.
+    pub(super) fn new(query: Query, number: usize, earlier: Option<Description>) -> Self {
+        Self {
+            query,
+            view: format!("mz_wasm_sink_query_{number}_"),
+            earlier,
+            found: Description::default(),
+            step: Step::Isolation,
+        }
+    }
+
+    pub(super) fn statement(&self) -> String {
+        let view = &self.view;
+        match &self.step {
+            // At a weaker level, the catalog may not list the view yet.
+            Step::Isolation => "SET transaction_isolation = 'strict serializable'".into(),
+            Step::Session => "SELECT pg_backend_pid()".into(),
+            // Nothing follows the query, so there is nothing for it to hide or break out of.
+            Step::Create => format!("CREATE TEMPORARY VIEW {view} AS {}", self.query.sql),
+            Step::Definition => format!(
+                "SELECT id, definition FROM mz_catalog.mz_views WHERE name = {}",
+                literal(view)
+            ),
+            Step::Columns { id } => Detail::Columns.query(&[id.as_str()].into()),
+            // While the view exists, its inputs cannot be dropped without CASCADE.
+            Step::Drop { .. } | Step::Refused(_) => format!("DROP VIEW IF EXISTS mz_temp.{view}"),
+            // Unlike the definition, the plan also has what functions read.
+            Step::Plan => format!("EXPLAIN RAW PLAN AS JSON FOR {}", self.found.definition),
+            Step::Inputs { global_ids } => format!(
+                "SELECT n.id, n.object_type, n.database_name, n.schema_name, n.name, g.global_id \
+                 FROM mz_internal.mz_object_global_ids g \
+                 JOIN mz_internal.mz_object_fully_qualified_names n ON n.id = g.id \
+                 WHERE g.global_id IN ({}) ORDER BY n.id",
+                literals(global_ids.iter().map(String::as_str))
+            ),
+        }
+    }
+
+    /// Returns whether the error is the query's fault. If so, it is the result of the next response.
+    pub(super) fn handle_error(&mut self, error: &ServerError) -> bool {
+        let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
+        let is_own = matches!(self.step, Step::Create | Step::Plan)
+            && matches!(class, ErrorClass::Fatal | ErrorClass::StreamPoisoned);
+        if is_own {
+            self.step = Step::Refused(match classify::unknown_name(&error.message) {
+                Some(name) => CatalogError::UnknownInput(name.into()),
+                None if matches!(self.step, Step::Plan) && classify::is_dropped_id(error) => {
+                    CatalogError::QueryUnsettled
+                }
+                None => CatalogError::QueryRefused(error.clone()),
+            });
+        }
+        is_own
+    }
+
+    /// Takes the response to [`Self::statement`], and returns the result after the last one.
+    pub(super) fn handle(&mut self, table: &Table) -> Option<Described> {
+        let drop_view = |outcome| Step::Drop { outcome };
+        self.step = match std::mem::replace(&mut self.step, Step::Session) {
+            Step::Isolation => Step::Session,
+            Step::Session => {
+                let Some(pid) = table.text(0, 0).and_then(|pid| pid.parse::<i64>().ok()) else {
+                    return Some(Err(CatalogError::Shape("pg_backend_pid()")));
+                };
+                self.view += &pid.unsigned_abs().to_string();
+                Step::Create
+            }
+            Step::Create => Step::Definition,
+            Step::Definition => match (table.text(0, 0), table.text(0, 1), table.rows.len()) {
+                (Some(id), Some(definition), 1) => {
+                    self.found.definition = definition.trim_end_matches(';').into();
+                    match self.earlier.take() {
+                        Some(same) if same.definition == self.found.definition => {
+                            drop_view(Some(Ok(same)))
+                        }
+                        _ => Step::Columns { id: id.into() },
+                    }
+                }
+                _ => drop_view(Some(Err(CatalogError::QueryUnsettled))),
+            },
+            Step::Columns { .. } => {
+                let columns = (0..table.rows.len()).map(|row| column(table, row));
+                match columns.collect::<Option<Vec<_>>>() {
+                    None => drop_view(Some(Err(CatalogError::Shape("mz_columns")))),
+                    Some(none) if none.is_empty() => {
+                        drop_view(Some(Err(CatalogError::QueryUnsettled)))
+                    }
+                    Some(columns) => {
+                        self.found.columns = columns;
+                        drop_view(None)
+                    }
+                }
+            }
+            Step::Drop { outcome: None } => Step::Plan,
+            Step::Drop { outcome } => return outcome,
+            Step::Plan => match global_ids(table.text(0, 0).unwrap_or_default()) {
+                Ok(global_ids) => Step::Inputs { global_ids },
+                Err(error) => return Some(Err(error)),
+            },
+            Step::Inputs { global_ids } => return Some(self.finish(&global_ids, table)),
+            Step::Refused(error) => return Some(Err(error)),
+        };
+        None
+    }
+
+    fn finish(&mut self, global_ids: &BTreeSet<String>, table: &Table) -> Described {
+        let rows = 0..table.rows.len();
+        let is_listed = |id: &String| rows.clone().any(|row| table.text(row, 5) == Some(id));
+        if !global_ids.iter().all(is_listed) {
+            return Err(CatalogError::QueryUnsettled);
+        }
+        self.found.inputs = rows.map(|row| Candidate::parse(table, row)).collect();
+        self.found.inputs.dedup();
+        for input @ Candidate { id, full_name, .. } in &self.found.inputs {
+            input.clone().accept()?;
+            if !self.found.definition.contains(&format!("[{id} AS ")) {
+                return Err(CatalogError::Shape("the definition of a view"));
+            }
+            if let Some(allowed) = &self.query.allowed
+                && !is_allowed(allowed, Some(full_name))
+            {
+                return Err(CatalogError::BadQuery(format!(
+                    "reads {}, which is not among the tenant's objects ({}); ask the operator",
+                    full_name.join("."),
+                    allowed.join(", ")
+                )));
+            }
+        }
+        Ok(std::mem::take(&mut self.found))
+    }
+}
+
+/// Finds each `"Global": {"User": 7}` in a plan. The format is not a stable API, so a plan without
+/// one, or with any other global id, is refused.
+fn global_ids(plan: &str) -> Result<BTreeSet<String>, CatalogError> {
+    let plan: String = plan.split_whitespace().collect();
+    let user_id = |rest: &str| {
+        let (number, _) = rest.strip_prefix("{\"User\":")?.split_once('}')?;
+        Some(format!("u{}", number.parse::<u64>().ok()?))
+    };
+    let ids: Option<BTreeSet<_>> = plan.split("\"Global\":").skip(1).map(user_id).collect();
+    let problem = match ids {
+        Some(ids) if !ids.is_empty() => return Ok(ids),
+        Some(_) => "reads no object, according to its plan",
+        None => "reads the system catalog, directly or through a function",
+    };
+    Err(CatalogError::BadQuery(format!(
+        "{problem}; create a view of it, and set source.object"
+    )))
+}

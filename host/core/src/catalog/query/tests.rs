@@ -1,0 +1,230 @@
+use std::time::Duration;
+
+use crate::catalog::{BatchLookUp, LookUpResult, ObjectName, Query, Refresh, Table};
+use crate::server_error::{ErrorKind, ServerError};
+use crate::statements::{self, Isolation};
+
+/// Id, kind, schema, name, shard, the ids that it reads, and its write frontier.
+type Item = [&'static str; 7];
+
+const ITEMS: [Item; 5] = [
+    ["u1", "table", "blue", "t", "s1", "", "100"],
+    ["u2", "table", "green", "t", "s2", "", "200"],
+    ["u3", "materialized-view", "x", "daily", "s3", "u1", "900"],
+    ["u4", "view", "x", "inner", "", "u3", ""],
+    ["u5", "view", "x", "outer", "", "u4", ""],
+];
+
+/// A server on which every query reads the same objects.
+struct Catalog {
+    items: Vec<Item>,
+    reads: Vec<&'static str>,
+    more_in_plan: &'static str,
+    /// What the query reads once its definition was asked for.
+    reads_later: Option<Vec<&'static str>>,
+    temporary_views: i32,
+}
+
+impl Catalog {
+    fn new(reads: &[&'static str]) -> Self {
+        Self {
+            items: ITEMS.into(),
+            reads: reads.into(),
+            more_in_plan: "",
+            reads_later: None,
+            temporary_views: 0,
+        }
+    }
+
+    /// Rows with `|` between their values.
+    fn respond(&mut self, sql: &str) -> Vec<String> {
+        let is_named = |text: &str| sql.contains(&format!("'{text}'"));
+        let named = self.items.iter().filter(|item| is_named(item[0]));
+        let stored = named.clone().filter(|item| item[1] != "view");
+        let entry = |[id, kind, schema, name, ..]: &Item| format!("{id}|{kind}|db|{schema}|{name}");
+        let has = |part| sql.contains(part);
+        if has("pg_backend_pid") {
+            vec!["7".into()]
+        } else if has("TEMPORARY") || has("DROP") {
+            self.temporary_views += if has("DROP") { -1 } else { 1 };
+            Vec::new()
+        } else if has("mz_views") {
+            let from = self.reads.iter().map(|id| format!("[{id} AS a.b]"));
+            let from = from.collect::<Vec<_>>().join(", ");
+            self.reads = self.reads_later.take().unwrap_or(self.reads.clone());
+            vec![format!("u9|SELECT k FROM {from};")]
+        } else if has("RAW PLAN") {
+            let numbers = sql.split("[u").skip(1).map(|rest| &rest[..1]);
+            let gets = numbers.map(|n| format!("\"Global\": {{\n \"User\": {n}\n }}"));
+            vec![gets.collect::<String>() + self.more_in_plan]
+        } else if has("mz_columns") {
+            vec!["k|f|text|-1".into()]
+        } else if has("g.global_id IN") {
+            named.map(|it| format!("{}|{}", entry(it), it[0])).collect()
+        } else if has("mz_object_dependencies") {
+            let input = |id| self.items.iter().find(|it| it[0] == id).map(entry);
+            named
+                .filter_map(|it| Some(format!("{}|{}", input(it[5])?, it[0])))
+                .collect()
+        } else if has("qualified_names") {
+            self.items.iter().map(entry).collect()
+        } else if has("mz_storage_shards") {
+            stored.map(|it| format!("{}|{}", it[4], it[0])).collect()
+        } else if has("mz_frontiers") {
+            stored
+                .map(|it| format!("{0}|{0}|5|{1}", it[0], it[6]))
+                .collect()
+        } else if has("refresh_strategies") {
+            vec!["every|24:00:00|u3".into()]
+        } else if has("mz_indexes") {
+            vec!["index|cluster|u0".into()]
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn look_up(&mut self, objects: &[&str]) -> Vec<LookUpResult> {
+        let names = objects.iter().map(|it| ObjectName::parse(it).unwrap());
+        let mut batch = BatchLookUp::new(names.collect());
+        for _ in 0..200 {
+            let sql = batch.query();
+            let mut table = Table::default();
+            if sql.contains("nowhere") {
+                assert!(batch.handle_error(&ServerError {
+                    kind: ErrorKind::Server,
+                    code: Some("XX000".into()),
+                    message: "unknown catalog item 'nowhere'".into(),
+                    detail: None,
+                    hint: None,
+                }));
+                self.temporary_views += 1;
+            } else {
+                let row = |row: &String| row.split('|').map(|it| Some(it.into())).collect();
+                table.rows = self.respond(&sql).iter().map(row).collect();
+            }
+            if let Some(results) = batch.handle(&table, "cluster") {
+                assert_eq!(self.temporary_views, 0, "every temporary view is dropped");
+                return results;
+            }
+        }
+        panic!("the lookup does not end");
+    }
+
+    fn shard(&mut self, object: &str) -> String {
+        let found = self.look_up(&[object]).remove(0).unwrap();
+        found.object.shard.unwrap()
+    }
+
+    fn error(&mut self, object: &str) -> String {
+        self.look_up(&[object]).remove(0).unwrap_err().to_string()
+    }
+}
+
+const QUERY: &str = "query SELECT 1";
+
+#[test]
+fn a_view_has_the_frontier_and_the_schedule_of_the_stored_objects_that_it_reads() {
+    let found = Catalog::new(&[]).look_up(&["outer"]).remove(0).unwrap();
+    assert_eq!(found.object.shard.as_deref(), Some("view:u5"));
+    assert_eq!(found.object.frontiers.unwrap().write, 900);
+    assert_eq!(found.refresh, Refresh::Every(Duration::from_secs(86_400)));
+
+    let found = Catalog::new(&["u2", "u5"]).look_up(&[QUERY]).remove(0);
+    let found = found.unwrap();
+    assert_eq!(found.object.frontiers.unwrap().write, 200);
+    assert_eq!(found.refresh, Refresh::OnCommit);
+}
+
+#[test]
+fn the_identity_of_a_query_changes_with_its_text_and_with_the_history_behind_each_name() {
+    let both = || Catalog::new(&["u1", "u2"]);
+    let stored = both().shard(QUERY);
+    // Checkpoints have it.
+    assert_eq!(stored, "query:f35c54ea3962dc49ff33978bf937d5a9");
+    assert_eq!(both().shard(&Query::encode(" SELECT 1;\n")), stored);
+    assert_ne!(both().shard("query SELECT 2"), stored);
+
+    let mut swapped = both();
+    (swapped.items[0][2], swapped.items[1][2]) = ("green", "blue");
+    assert_ne!(swapped.shard(QUERY), stored);
+
+    let mut replaced = Catalog::new(&["u1", "u8"]);
+    replaced.items[1][0] = "u8";
+    assert_eq!(replaced.shard(QUERY), stored, "the shard is the same");
+}
+
+#[test]
+fn a_swap_during_the_lookup_starts_it_again() {
+    let mut catalog = Catalog::new(&["u1"]);
+    catalog.reads_later = Some(vec!["u2"]);
+    let found = catalog.look_up(&[QUERY]).remove(0).unwrap();
+    assert_eq!(found.object.sql_name(), "(SELECT k FROM [u2 AS a.b])");
+    assert_eq!(found.named()[0].name(), "db.green.t");
+}
+
+#[test]
+fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
+    let restricted = Query::restrict(QUERY, &["db.blue.*".into()]);
+    Catalog::new(&["u1"]).shard(&restricted);
+    let error = Catalog::new(&["u1", "u2"]).error(&restricted);
+    assert!(error.contains("reads db.green.t, which is not"), "{error}");
+    let error = Catalog::new(&["u1"]).error(&Query::restrict(QUERY, &[]));
+    assert!(error.contains("not among"), "{error}");
+    assert!(Catalog::new(&[]).error(QUERY).contains("reads no object"));
+    assert!(Catalog::new(&["u1", "u7"]).error(QUERY).contains("yet"));
+
+    for (more, expected) in [
+        (r#""Global": { "System": 4 }"#, "system catalog"),
+        (r#""Global": "u2""#, "system catalog"),
+        (r#""Global": { "User": 2 }"#, "unexpected format"),
+    ] {
+        let mut catalog = Catalog::new(&["u1"]);
+        catalog.more_in_plan = more;
+        assert!(catalog.error(QUERY).contains(expected), "{more}");
+    }
+    let forged = Query::restrict(&Query::restrict(QUERY, &["*".into()]), &[]);
+    for object in [&forged, "query SELECT 1; DROP TABLE t", "query "] {
+        assert!(ObjectName::parse(object).is_err(), "{object}");
+    }
+}
+
+#[test]
+fn an_invalid_query_does_not_fail_its_batch() {
+    let results = Catalog::new(&["u1"]).look_up(&["query TABLE nowhere", "blue.t", QUERY]);
+    let error = results[0].as_ref().unwrap_err().to_string();
+    assert!(error.contains("there is no \"nowhere\""), "{error}");
+    assert!(results[1].is_ok() && results[2].is_ok());
+}
+
+#[test]
+fn a_hold_reads_at_most_one_object_and_never_a_plain_view() {
+    let hold = |objects: &[&str]| {
+        let found = Catalog::new(&[]).look_up(objects).into_iter().flatten();
+        let targets: Vec<_> = found.flat_map(|it| it.hold_targets()).collect();
+        let [_, sql] =
+            statements::cheap_hold(&targets.iter().collect::<Vec<_>>(), Isolation::default());
+        sql.replace('"', "")
+    };
+    assert_eq!(
+        hold(&["outer", "blue.t"]),
+        "SELECT mz_now() FROM db.blue.t WHERE true OR EXISTS (SELECT FROM db.x.outer) LIMIT 1"
+    );
+    assert_eq!(
+        hold(&["outer"]),
+        "SELECT mz_now() WHERE true OR EXISTS (SELECT FROM db.x.outer) LIMIT 1"
+    );
+}
+
+#[test]
+fn the_keys_of_a_plan_with_common_subexpressions_are_those_of_its_result() {
+    let mut found = Catalog::new(&[]).look_up(&["outer"]).remove(0).unwrap();
+    for (keys, is_proved) in [("([0])", true), ("()", false)] {
+        let plan = format!(
+            "Explained Query:\n  With\n    cte l0 =\n      Distinct // {{ arity: 1, keys: \"([0])\" }}\n  \
+             Return // {{ arity: 1, keys: \"{keys}\" }}\n    Get l0\n"
+        );
+        let rows = vec![vec![Some(plan)]];
+        found.set_keys(&Table { rows });
+        assert_eq!(found.proved_key().is_some(), is_proved, "{keys}");
+    }
+}
