@@ -145,7 +145,7 @@ spec:
                     description: "The name that the sink sees. Default: the object's own name."
                     type: string
                   object:
-                    description: A table, source or materialized view.
+                    description: A table, source, view or materialized view.
                     type: string
                   on_history_loss:
                     description: What to do when the history since the last commit is lost.
@@ -181,6 +181,9 @@ spec:
                     - stop
                     - wait
                     type: string
+                  query:
+                    description: One SELECT to read, as an alternative to `object`. It requires `name`.
+                    type: string
                   refollow:
                     type: boolean
                   up_to:
@@ -199,7 +202,7 @@ spec:
                           description: "The name that the sink sees. Default: the object's own name."
                           type: string
                         object:
-                          description: A table, source or materialized view.
+                          description: A table, source, view or materialized view.
                           type: string
                       required:
                       - object

@@ -42,6 +42,11 @@ spec:
           spec:
             description: The grants and limits of the tenant's sinks. The limits apply to each sink.
             properties:
+              allow_queries:
+                description: >-
+                  Whether sinks may set `source.query`, and so run their own SQL over `objects`
+                  on the cluster.
+                type: boolean
               buffer:
                 description: The buffer for changes whose timestamp is not yet complete.
                 properties:

@@ -97,7 +97,6 @@ impl Catalog {
                     detail: None,
                     hint: None,
                 }));
-                self.temporary_views += 1;
             } else {
                 let row = |row: &String| row.split('|').map(|it| Some(it.into())).collect();
                 table.rows = self.respond(&sql).iter().map(row).collect();
