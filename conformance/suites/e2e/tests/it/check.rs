@@ -140,7 +140,16 @@ async fn what_is_wrong_with_an_object_is_found() {
         (named("no_such"), "object", "error", "no_such"),
         (
             named(&format!("{t}_view")),
-            "object",
+            "retention",
+            "ok",
+            "is not stored",
+        ),
+        (
+            of(
+                &object,
+                &format!("object = '{t}_view'\non_history_loss = 'stop'"),
+            ),
+            "retention",
             "error",
             "materialized view",
         ),
