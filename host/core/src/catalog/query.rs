@@ -34,6 +34,7 @@ pub struct Query {
     allowed: Option<Vec<String>>,
 }
 
+#[doc(hidden)]
 impl Query {
     /// The `object` that stands for this SQL.
     pub fn encode(sql: &str) -> String {
