@@ -41,8 +41,8 @@ pub struct Status {
     pub sink: String,
     /// Its id in the target and in the log.
     pub sink_id: String,
-    /// `waiting`, `starting`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed` or
-    /// `finished`.
+    /// `waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`,
+    /// `failed` or `finished`.
     pub state: String,
     /// Milliseconds since it entered this state.
     pub state_for_ms: u64,

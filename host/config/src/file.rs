@@ -16,6 +16,7 @@ use super::dead_letter::DeadLetterSection;
 use super::grants::Grants;
 use super::ledger::LedgerSettings;
 use super::limits::Limits;
+use super::memory_budget::MaterializeSection;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::secrets::SecretSource;
@@ -35,7 +36,7 @@ pub(super) struct File {
     pub(super) _version: Option<i64>,
     pub(super) sink_id: String,
     #[serde(default)]
-    pub(super) materialize: Materialize,
+    pub(super) materialize: MaterializeSection,
     pub(super) source: SourceSection,
     #[serde(default)]
     pub(super) commit: Commit,

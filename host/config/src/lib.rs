@@ -21,6 +21,7 @@ mod host_secrets;
 mod json_schema;
 mod ledger;
 mod limits;
+mod memory_budget;
 mod parse;
 mod postgres;
 mod rate;
@@ -135,6 +136,7 @@ pub struct Config {
     pub test: Test,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
+    memory_budget: mz_sink_core::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
     /// The file with what is granted, if it is another one.
@@ -242,7 +244,8 @@ impl Config {
             .collect();
         Ok(Self {
             sink_id: file.sink_id,
-            materialize: file.materialize,
+            memory_budget: file.materialize.memory_budget,
+            materialize: file.materialize.into(),
             source: file.source.clone().into(),
             source_section: file.source,
             commit: file.commit,

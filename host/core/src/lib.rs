@@ -12,6 +12,8 @@
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
 
 pub mod batch;
+#[doc(hidden)]
+pub mod budget;
 pub mod catalog;
 pub mod check;
 pub mod checkpoint;

@@ -8,11 +8,14 @@
 //!
 //! To the consumer, the pieces look like one stream.
 
+mod pacing;
+
 use crate::decode::Fields;
 use crate::release::Start;
 use crate::slice::{Relation, Slice};
 use crate::text::parse_unsigned;
 use crate::types::{CLOSED, Frontier};
+use pacing::Pacing;
 
 /// The first window, in milliseconds: about one tick of the server's clock.
 const FIRST_WIDTH: u64 = 1024;
@@ -39,6 +42,7 @@ pub struct Scan {
     has_started: bool,
     has_piece_started: bool,
     has_unclosed_rows: bool,
+    pacing: Option<Pacing>,
 }
 
 /// Why a refused piece cannot be narrowed.
@@ -82,6 +86,7 @@ impl Scan {
             has_started: false,
             has_piece_started: false,
             has_unclosed_rows: false,
+            pacing: None,
         }
     }
 
@@ -114,6 +119,9 @@ impl Scan {
     pub fn accepts(&mut self, row: &(impl Fields + ?Sized)) -> bool {
         if row.len() < 2 || row.get(1) != Some(b"t") {
             self.has_unclosed_rows = true;
+            if let (Some(pacing), Some(_)) = (&mut self.pacing, self.window) {
+                pacing.count(row);
+            }
             return true;
         }
         let Some(time) = row.get(0).and_then(parse_unsigned) else {
@@ -154,6 +162,9 @@ impl Scan {
         self.slices.pop();
         let upper = self.window.take_if(|_| self.slices.is_empty())?;
         let was_snapshot = std::mem::replace(&mut self.start, Start::Resume(upper)).is_snapshot();
+        if let Some(pacing) = self.pacing.as_mut().filter(|_| !was_snapshot) {
+            pacing.close_window(upper);
+        }
         if upper < self.refused_below {
             self.open_window(upper, self.width);
         } else if !was_snapshot && self.doublings < DOUBLINGS {

@@ -9,7 +9,7 @@ use crate::text::parse_unsigned;
 use crate::types::{Envelope, Frontier, Guarantee, View};
 
 /// A slice this narrow that is still too large consists of one row or key.
-const MAX_SLICES: u32 = 1 << 20;
+pub(crate) const MAX_SLICES: u32 = 1 << 20;
 
 /// The narrowest slices of an event sink. Rows are numbered within them, see [`BucketOrdinals`].
 pub(crate) const BUCKETS: u32 = 1 << 12;

@@ -20,6 +20,8 @@ serve:
   sessions: 4000
   compiling: 2
   cacheSize: 4GiB
+  # How much of Materialize's memory the reads of one pod may occupy. Default: 512MiB.
+  # memoryBudget: 512MiB
 
 logLevel: info
 

@@ -34,6 +34,8 @@ pub(crate) struct Cursor<'a, S: Source> {
     source: &'a mut S,
     scan: Scan,
     names: Vec<String>,
+    /// The start of the scan's clock.
+    opened: Instant,
     /// When the running FETCH began.
     since: Instant,
     has_rows: bool,
@@ -46,6 +48,7 @@ impl<'a, S: Source> Cursor<'a, S> {
             source,
             scan,
             names: Vec::new(),
+            opened: Instant::now(),
             since: Instant::now(),
             has_rows: false,
             proves_end: false,
@@ -70,6 +73,7 @@ impl<'a, S: Source> Cursor<'a, S> {
     }
 
     async fn declare(&mut self) -> Result<(), SessionError> {
+        self.scan.fit(self.opened.elapsed(), true);
         for statement in self.scan.statements() {
             self.source
                 .run(&statement)

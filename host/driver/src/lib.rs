@@ -12,6 +12,7 @@
 //! decided by `mz-sink-core`.
 
 mod batch;
+mod budget;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
@@ -39,6 +40,8 @@ mod steer;
 mod verify;
 
 pub use batch::BatchReader;
+#[doc(hidden)]
+pub use budget::{BudgetPools, BudgetShare};
 pub use checkpoint::{Checkpointed, Keeper};
 pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::batch::{Acknowledged, Prepare};
+use crate::budget::{BudgetShare, Reservations};
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
 use crate::holds::HoldLease;
@@ -66,6 +67,10 @@ pub struct SourceOptions {
     /// Without it, [`SourcePolicy::keeps_ledger`] is ignored. Internal.
     #[doc(hidden)]
     pub ledger: Option<LedgerOptions>,
+    /// The tenant's share of the memory budget. By default, the run has the budget to itself.
+    /// Internal.
+    #[doc(hidden)]
+    pub budget: BudgetShare,
 }
 
 impl SourceOptions {
@@ -102,6 +107,7 @@ pub async fn run_with<S: Source>(
         catalog,
         names,
         ledger,
+        budget,
     } = source_options;
     policy.watches_names = names.is_some();
     let restart = &options.progress.restart;
@@ -123,6 +129,12 @@ pub async fn run_with<S: Source>(
     if sources.len() < policy.peak_connections(&options.session) {
         policy.stream_above = None;
     }
+    let mut reservations = Reservations::new(
+        budget,
+        policy.memory_budget.unwrap_or_default(),
+        options.progress.clone(),
+        sink_id.clone(),
+    );
     let mut session = Session::with_policy(options.session, policy, options.seed);
     let mut resume = session.resume_point();
     // After a request to stop: when to end without the sink's answer.
@@ -206,6 +218,10 @@ pub async fn run_with<S: Source>(
                         );
                     }
                 }
+                Command::Reserve(connection, demand) => {
+                    reservations.request(connection, session.environment(), demand);
+                }
+                Command::Release(connection) => reservations.release(connection),
                 Command::Catalog { id, request } => {
                     if !catalog
                         .as_ref()
@@ -289,6 +305,7 @@ pub async fn run_with<S: Source>(
                 ends_by = Some(after(stop_within));
                 session.handle(start.elapsed(), Event::Shutdown);
             }
+            connection = reservations.granted() => session.handle_reserved(start.elapsed(), connection),
             Some((event, reply_to)) = row_requests.recv() => {
                 rows_to = Some(reply_to);
                 session.handle(start.elapsed(), event);

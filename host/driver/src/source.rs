@@ -4,6 +4,7 @@ use std::future::Future;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::Table;
 use mz_sink_core::decode::Fields;
 use mz_sink_core::server_error::ServerError;
@@ -62,6 +63,12 @@ pub trait Source: Send + 'static {
     /// Whether the connection is known to have ended, without asking the server.
     fn is_closed(&self) -> bool {
         false
+    }
+
+    /// The budget for the reads of commands from this server. Internal.
+    #[doc(hidden)]
+    fn memory_budget(&self) -> Option<MemoryBudget> {
+        None
     }
 
     /// Closes the connection, if there is one.

@@ -41,10 +41,13 @@ pub enum Activity {
     Failed,
     /// Its stream has ended, and everything is committed.
     Finished,
+    /// It waits until other sinks have finished their reads from Materialize.
+    #[doc(hidden)]
+    Queued,
 }
 
 impl Activity {
-    /// All of them.
+    /// All of them but `queued`. The length of this array is released API.
     pub const ALL: [Self; 9] = [
         Self::Waiting,
         Self::Starting,
@@ -69,6 +72,7 @@ impl Activity {
             Self::Restarting => "restarting",
             Self::Failed => "failed",
             Self::Finished => "finished",
+            Self::Queued => "queued",
         }
     }
 
@@ -174,10 +178,10 @@ pub fn stuck(seen: &Observation) -> Option<StuckReason> {
         return Some(StuckReason::Failed);
     }
     // A worker that runs does not need the history that is behind its last commit, and one that stands
-    // by leaves the commits to another.
+    // by leaves the commits to another. A queued one starts to read before its history expires.
     let needs_history = !matches!(
         activity,
-        Activity::Running | Activity::Finished | Activity::StandingBy
+        Activity::Running | Activity::Finished | Activity::StandingBy | Activity::Queued
     );
     if needs_history && seen.margin_ms.is_some_and(|margin| margin < 0) {
         return Some(StuckReason::HistoryLost);

@@ -52,7 +52,7 @@ impl SinkResource {
             // spec, or the progress of a snapshot.
             is_pinned: self.is_paused
                 || self.status.rejects(self.metadata.generation)
-                || self.status.state.as_deref() == Some("snapshot"),
+                || matches!(self.status.state.as_deref(), Some("snapshot" | "queued")),
         }
     }
 }

@@ -80,7 +80,7 @@ pub struct SinkStatus {
     /// `Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with
     /// that spec.
     conditions: Vec<Condition>,
-    /// `waiting`, `starting`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`,
+    /// `waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`,
     /// `finished`, `rejected` or `stopped`.
     pub state: Option<String>,
     /// The pod that is responsible for the sink.

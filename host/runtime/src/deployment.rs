@@ -89,12 +89,15 @@ impl Deployment {
     /// Creates an unconnected source.
     pub fn source(&self) -> Materialize {
         let password_file = self.config.materialize.password_file.clone();
-        Materialize::new(self.connect.clone(), password_file)
+        let mut source = Materialize::new(self.connect.clone(), password_file);
+        source.memory_budget = Some(self.config.memory_budget());
+        source
     }
 
     /// How the worker deals with short history, keys and view errors.
     pub fn source_policy(&self) -> SourcePolicy {
         let mut policy = self.config.source_policy(self.inspection.guarantee);
+        policy.memory_budget = Some(self.config.memory_budget());
         policy.marks_violations = self.declares("mz:key-violations");
         // Events that were lost with a checkpoint may have been consumed already.
         policy.is_target_volatile =

@@ -28,6 +28,7 @@ pub mod fetch;
 pub mod ledger;
 pub mod live;
 pub mod load;
+mod logins;
 pub mod machine;
 pub mod materialize;
 mod notices;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_config as config;
 use mz_sink_connect::ConnectOptions;
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_driver::BlockEnd;
@@ -16,6 +17,7 @@ pub struct Materialize {
     /// Read again for every connection, because the password may have been replaced.
     password_file: Option<PathBuf>,
     session: Option<Session>,
+    pub(crate) memory_budget: Option<MemoryBudget>,
 }
 
 impl Materialize {
@@ -25,12 +27,16 @@ impl Materialize {
             options,
             password_file,
             session: None,
+            memory_budget: None,
         }
     }
 
     /// Another source for the same server and role.
     pub fn unconnected(&self) -> Self {
-        Self::new(self.options.clone(), self.password_file.clone())
+        Self {
+            memory_budget: self.memory_budget,
+            ..Self::new(self.options.clone(), self.password_file.clone())
+        }
     }
 
     /// The version of Materialize, while there is a connection to one.
@@ -90,6 +96,7 @@ impl mz_sink_driver::Source for Materialize {
 
     async fn connect(&mut self) -> Result<(), ServerError> {
         self.session = None;
+        crate::logins::wait_for_turn(self.options.target()).await;
         self.renew_password().await?;
         self.session = Some(Session::connect(&self.options).await?);
         Ok(())
@@ -118,6 +125,10 @@ impl mz_sink_driver::Source for Materialize {
 
     fn is_closed(&self) -> bool {
         self.session.as_ref().is_none_or(Session::is_closed)
+    }
+
+    fn memory_budget(&self) -> Option<MemoryBudget> {
+        self.memory_budget
     }
 
     async fn disconnect(&mut self) {

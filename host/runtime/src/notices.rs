@@ -236,6 +236,16 @@ pub fn logger(
             epoch,
             "a command has claimed this sink; resuming after it"
         ),
+        Notice::QueueSkipped => tracing::warn!(
+            %sink_id,
+            "reading beyond materialize.memory_budget, because the history since the last commit \
+             would expire in the queue; raise the budget or RETAIN HISTORY"
+        ),
+        Notice::ReservationExpired => tracing::warn!(
+            %sink_id,
+            "a read is so slow that it no longer counts against materialize.memory_budget; check \
+             the cluster and the target"
+        ),
         Notice::TargetLostData => tracing::warn!(
             %sink_id,
             "the target has lost data, for example in a flush, restart or failover; refilling it"

@@ -1,15 +1,20 @@
-//! The connections to Materialize that workers share: history holds, the catalog and its names.
+//! What workers share of Materialize: history holds, the catalog, its names and the memory budget.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions};
+use mz_sink_driver::{
+    BudgetPools, BudgetShare, HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions,
+};
 
 use crate::deployment::Deployment;
 use crate::random::random_seed;
 
 /// How long a worker's lease outlasts the start of its successor.
 const OVERLAP: Duration = Duration::from_secs(60);
+
+/// All workers of the process share these, also those of a program that embeds the host.
+static BUDGETS: LazyLock<BudgetPools> = LazyLock::new(BudgetPools::default);
 
 struct Upstream {
     /// Workers share connections only if they would log in identically.
@@ -20,8 +25,20 @@ struct Upstream {
 }
 
 /// The shared connections of one tenant.
-#[derive(Clone, Default)]
-pub struct UpstreamPool(Arc<Mutex<Vec<Weak<Upstream>>>>);
+#[derive(Clone)]
+pub struct UpstreamPool {
+    upstreams: Arc<Mutex<Vec<Weak<Upstream>>>>,
+    budget: BudgetShare,
+}
+
+impl Default for UpstreamPool {
+    fn default() -> Self {
+        Self {
+            upstreams: Arc::default(),
+            budget: BUDGETS.share(),
+        }
+    }
+}
 
 /// One sink's use of shared connections. It outlives the sink's workers, so that history stays held
 /// across a restart or a pause.
@@ -49,6 +66,7 @@ impl UpstreamSlot {
         let mut options = SourceOptions::new(deployment.source_policy());
         options.lease = Some(lease.clone());
         options.names = Some(upstream.names.clone());
+        options.budget = self.pool.budget.clone();
         options.catalog = upstream.catalog.clone();
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, previous)) = current.replace((upstream, lease)) {
@@ -62,7 +80,11 @@ impl UpstreamSlot {
 
     fn upstream(&self, deployment: &Deployment) -> Arc<Upstream> {
         let login = &deployment.config.materialize;
-        let mut pool = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pool = self
+            .pool
+            .upstreams
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         pool.retain(|upstream| upstream.strong_count() > 0);
         if let Some(upstream) = pool
             .iter()

@@ -57,6 +57,8 @@ struct TenantState {
     held: usize,
     clock: u64,
     requests: VecDeque<(Ticket, usize)>,
+    /// The pending requests that come before the others.
+    urgent: BTreeSet<Ticket>,
 }
 
 impl FairQueue {
@@ -109,10 +111,23 @@ impl FairQueue {
         ticket
     }
 
+    /// Enqueues a request ahead of the tenant's ordinary ones.
+    pub(crate) fn ask_urgently(&mut self, tenant: TenantId, permits: usize) -> Ticket {
+        let ticket = self.ask(tenant, permits);
+        let member = &mut self.tenants[tenant.0];
+        member.requests.pop_back();
+        member
+            .requests
+            .insert(member.urgent.len(), (ticket, permits));
+        member.urgent.insert(ticket);
+        ticket
+    }
+
     /// Cancels a pending request.
     pub fn withdraw(&mut self, tenant: TenantId, ticket: Ticket) {
         let member = &mut self.tenants[tenant.0];
         member.requests.retain(|(requests, _)| *requests != ticket);
+        member.urgent.remove(&ticket);
         if member.requests.is_empty() {
             self.waiting.remove(&(member.clock, tenant));
         }
@@ -136,6 +151,7 @@ impl FairQueue {
         }
         let member = &mut self.tenants[tenant.0];
         let (ticket, _) = member.requests.pop_front()?;
+        member.urgent.remove(&ticket);
         self.free -= wanted;
         member.held += wanted;
         self.clock = self.clock.max(member.clock);

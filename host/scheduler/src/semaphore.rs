@@ -90,8 +90,24 @@ impl Share {
 
     /// Acquires permits, clamped to the tenant's limit. Tenants that have used less go first.
     pub fn wait(&self, permits: usize) -> Acquire {
+        self.enqueue(|queue| queue.ask(self.tenant, permits))
+    }
+
+    /// The same, ahead of the tenant's ordinary requests. Internal.
+    #[doc(hidden)]
+    pub fn wait_urgently(&self, permits: usize) -> Acquire {
+        self.enqueue(|queue| queue.ask_urgently(self.tenant, permits))
+    }
+
+    /// Charges usage to the tenant, which lowers its priority. Internal.
+    #[doc(hidden)]
+    pub fn charge(&self, used: u64) {
+        self.semaphore.state().queue.charge(self.tenant, used);
+    }
+
+    fn enqueue(&self, ask: impl FnOnce(&mut FairQueue) -> Ticket) -> Acquire {
         let mut state = self.semaphore.state();
-        let ticket = state.queue.ask(self.tenant, permits);
+        let ticket = ask(&mut state.queue);
         state.requests.insert(ticket, Request::Pending(None));
         state.grant();
         Acquire {
@@ -162,8 +178,7 @@ pub struct Permit {
 impl Permit {
     /// Charges usage to the tenant, which lowers its priority.
     pub fn charge(&self, used: u64) {
-        let mut state = self.share.semaphore.state();
-        state.queue.charge(self.share.tenant, used);
+        self.share.charge(used);
     }
 }
 

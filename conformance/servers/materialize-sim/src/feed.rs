@@ -3,13 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use crate::buffered::{Buffered, Buffers};
 use crate::datarow::RowBuffer;
 use crate::envelope::Shape;
 use crate::error::SqlError;
 use crate::ledger::Ledger;
 use crate::lock;
 use crate::row::{Row, SharedChange};
-use crate::slice::Slice;
+use crate::slice::{Slice, row_size};
 
 /// The options of a subscription. AS OF is already decided.
 #[derive(Debug, Clone)]
@@ -23,6 +24,7 @@ pub(crate) struct Request {
     pub(crate) final_progress: bool,
     /// The maximum size of all updates between two progress rows, in bytes.
     pub(crate) max_batch_bytes: u64,
+    pub(crate) buffers: Arc<Buffers>,
 }
 
 /// Why [`Feed::fill`] returned.
@@ -91,6 +93,8 @@ pub(crate) struct LedgerFeed {
     request: Request,
     phase: Phase,
     pending: Pending,
+    /// The share of `pending` in the server's memory.
+    buffered: Option<Buffered>,
 }
 
 impl LedgerFeed {
@@ -100,6 +104,7 @@ impl LedgerFeed {
             request,
             phase: Phase::Start,
             pending: Pending::default(),
+            buffered: None,
         }
     }
 
@@ -136,16 +141,18 @@ impl LedgerFeed {
         if let Some(error) = ledger.error_between(lower, below) {
             return Err(error);
         }
+        let mut bytes = 0;
         if matches!(self.phase, Phase::Snapshot) && *snapshot {
-            encode(&self.request, out, *as_of, ledger.contents(*as_of));
+            bytes += encode(&self.request, out, *as_of, ledger.contents(*as_of));
         }
         for (time, changes) in ledger.between(lower, below) {
-            encode(&self.request, out, time, changes.clone());
+            bytes += encode(&self.request, out, time, changes.clone());
         }
         if out.len() as u64 > *max_batch_bytes {
             out.clear();
             return Err(too_large("result", *max_batch_bytes));
         }
+        self.buffered = (bytes > 0).then(|| self.request.buffers.add(bytes));
         if ledger.finished() {
             self.phase = Phase::Ended;
             return Ok(true);
@@ -164,9 +171,13 @@ impl LedgerFeed {
 impl Feed for LedgerFeed {
     fn fill(&mut self, out: &mut RowBuffer) -> Result<Step, SqlError> {
         loop {
+            if self.buffered.as_ref().is_some_and(Buffered::is_withheld) {
+                return Ok(Step::Idle(None));
+            }
             if !self.pending.drain(out) {
                 return Ok(Step::Full);
             }
+            self.buffered = None;
             if matches!(self.phase, Phase::Ended) {
                 return Ok(Step::Ended);
             }
@@ -207,14 +218,17 @@ pub(crate) fn too_large(what: &str, limit: u64) -> SqlError {
     SqlError::new("XX000", format!("{what} exceeds max size of {limit}"))
 }
 
-fn encode(request: &Request, out: &mut Vec<u8>, time: u64, mut changes: Vec<SharedChange>) {
+/// Returns the size of the rows in the server's own encoding.
+fn encode(request: &Request, out: &mut Vec<u8>, time: u64, mut changes: Vec<SharedChange>) -> u64 {
     let shape = &request.shape;
     if let Some(slice) = &request.slice {
         slice.apply(&mut changes);
     }
+    let bytes = changes.iter().map(|(row, _)| row_size(row)).sum();
     let mut text = itoa::Buffer::new();
     let time = text.format(time).as_bytes();
     for row in shape.rows(&mut changes) {
         shape.data_row(out, time, &row);
     }
+    bytes
 }

@@ -236,6 +236,7 @@ impl Session {
             up_to: subscribe.up_to,
             final_progress: !self.world.stock,
             max_batch_bytes,
+            buffers: self.world.buffers.clone(),
         })?;
         let number = self.world.inner().list_subscription(Subscription {
             session: self.session_id.clone(),

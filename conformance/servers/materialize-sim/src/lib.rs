@@ -21,6 +21,7 @@
 
 mod backend;
 mod bench;
+mod buffered;
 mod catalog;
 mod changes;
 mod clock;

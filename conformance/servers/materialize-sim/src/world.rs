@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::backend::{Backend, DEFAULT_MAX_CONNECTIONS};
+use crate::buffered::Buffers;
 use crate::error::SimError;
 use crate::faults::{Failure, Logins};
 use crate::features::Features;
@@ -112,6 +113,7 @@ pub(crate) struct World {
     inner: Mutex<Inner>,
     /// Serializes statements that read and then write, as the recording `checkpoint_table` shows.
     pub(crate) write_lock: Mutex<()>,
+    pub(crate) buffers: Arc<Buffers>,
     time_limits: TimeLimits,
     /// See [`Options::stock`](crate::Options::stock).
     pub(crate) stock: bool,
@@ -139,6 +141,7 @@ impl World {
     pub(crate) fn new(time_limits: TimeLimits, first_id: u64, stock: bool) -> Self {
         Self {
             write_lock: Mutex::default(),
+            buffers: Arc::default(),
             inner: Mutex::new(Inner {
                 clock: Clock::Wall,
                 environment_id: DEFAULT_ENVIRONMENT_ID.to_owned(),

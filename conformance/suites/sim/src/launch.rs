@@ -11,8 +11,8 @@ use mz_sink_core::release::SegmentId;
 use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, SessionConfig};
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::{
-    Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions, SpillStore,
-    replay, run_with, steer,
+    BudgetPools, Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions,
+    SpillStore, replay, run_with, steer,
 };
 use tokio::sync::watch;
 
@@ -24,7 +24,7 @@ use crate::source::ModelSource;
 use crate::state::Shared;
 use crate::target::Letter;
 use crate::worker::{Mark, Worker};
-use crate::{ledger, options};
+use crate::{budget, ledger, options};
 
 /// A worker or a command that is about to start.
 pub(crate) struct Starting {
@@ -113,6 +113,10 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     sim.note(format_args!("worker {id} starts for target {target}"));
     let mut upstream = starting.source_options(sim);
     let dice = Dice::new((sim.state().profile.seed << 16) ^ id as u64);
+    let pools = BudgetPools::default();
+    upstream.budget = pools.share();
+    let memory = upstream.policy.memory_budget;
+    let competitor = budget::compete(sim.clone(), pools.share(), memory, dice.clone().fork());
     upstream.ledger = ledger::options(sim, id, target, dice);
     let connections = upstream.policy.peak_connections(&starting.config);
     let sources: Vec<_> = (0..connections).map(|_| starting.source(sim)).collect();
@@ -132,7 +136,11 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     });
     let ended = sim.clone();
     let task = tokio::spawn(async move {
-        let outcome = run_with(sources, starting.sink, options, upstream).await;
+        let outcome = tokio::select! {
+            biased;
+            never = competitor => match never {},
+            outcome = run_with(sources, starting.sink, options, upstream) => outcome,
+        };
         match &outcome {
             Outcome::Failed(error) => {
                 ended.note(format_args!("worker {id} ends: {} ({error})", error.code()))

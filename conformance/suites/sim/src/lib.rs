@@ -14,6 +14,7 @@
 //! up). This crate must not use the system's clock, its random numbers, or anything else of it.
 
 mod bites;
+mod budget;
 mod bug;
 mod dice;
 mod director;

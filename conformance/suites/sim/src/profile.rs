@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::retry::RetryPolicy;
@@ -412,6 +413,9 @@ impl Profile {
                 self.steps = self.steps.min(80);
             }
             self.policy.stream_above = dice.pick(&[None, Some(0), Some(0), Some(1 << 20)]);
+            if has_history && self.seed.is_multiple_of(2) {
+                self.policy.memory_budget = Some(MemoryBudget::new(1024));
+            }
         }
         // The judge expects a snapshot of each new object, which event sinks get only with `refollow`.
         if dice.chance(350) && (self.kind != Kind::AtLeastOnce || self.identity.refollow) {
@@ -448,6 +452,7 @@ impl Profile {
             quiet.swaps = &[5, 11, 12];
             quiet.swaps_columns = quiet.ledgers.is_none();
         }
+        quiet.policy.memory_budget = None;
         quiet.steps = 16;
         quiet.constant = 0;
         quiet.fat_value = 0;

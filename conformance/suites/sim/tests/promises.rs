@@ -58,6 +58,7 @@ fn every_kind_of_trouble_does_happen() {
         "a slice of a snapshot",
         "a slice of changes",
         "a window",
+        "a full memory budget",
         "a schema change",
         "a snapshot lost during its write",
         "a resync",

@@ -22,6 +22,7 @@ use crate::grants::Grants;
 use crate::json_schema::AnyTable;
 use crate::ledger::{LedgerSettings, LedgerStore};
 use crate::limits::Limits;
+use crate::memory_budget::SharedMaterialize;
 use crate::parse;
 use crate::postgres::PostgresConnection;
 use crate::rate::HttpRate;
@@ -61,6 +62,7 @@ pub struct Serve {
     pub admin: Admin,
     /// With this, `admin.listen` serves HTTPS.
     pub tls: Option<crate::ServerTls>,
+    pub(super) materialize: SharedMaterialize,
 }
 
 impl Default for Serve {
@@ -76,6 +78,7 @@ impl Default for Serve {
             take_over_after: Some(Duration::from_secs(60)),
             admin: Admin::default(),
             tls: None,
+            materialize: SharedMaterialize::default(),
         }
     }
 }

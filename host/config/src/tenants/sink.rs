@@ -228,7 +228,7 @@ impl SinkFile {
         let file = file::File {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
-            materialize: tenant.materialize,
+            materialize: serve.materialize.with(tenant.materialize),
             source: self.source,
             commit: self.commit,
             buffer: Buffer {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{OnHistoryLoss, SessionError};
 use crate::batch::{BatchInfo, SinkError};
+use crate::budget::Demand;
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
 use crate::chunk::Chunk;
 use crate::hold::HoldTarget;
@@ -125,6 +126,13 @@ pub enum Command {
     /// Watch exactly these names. Internal.
     #[doc(hidden)]
     WatchNames(Vec<[String; 3]>),
+    /// Reserve a part of the memory budget for a connection, and then call
+    /// `Session::handle_reserved`. Internal.
+    #[doc(hidden)]
+    Reserve(usize, Demand),
+    /// Release the reservation of a connection, or stop waiting for it. Internal.
+    #[doc(hidden)]
+    Release(usize),
     /// The response to [`Event::RowsWanted`].
     Rows(StreamedRows),
     /// Sink: read the checkpoint back.
@@ -334,6 +342,12 @@ pub enum Notice {
     /// An event sink has found no checkpoint. Internal.
     #[doc(hidden)]
     StartingAfresh,
+    /// A read starts although the memory budget has no room, before its history expires. Internal.
+    #[doc(hidden)]
+    QueueSkipped,
+    /// A read is so slow that it no longer counts against the memory budget. Internal.
+    #[doc(hidden)]
+    ReservationExpired,
     /// How long the sink could stop now and still go on from its last commit.
     Margin {
         /// The object.

@@ -70,8 +70,8 @@ pub(super) struct KeyWatch {
     is_querying: bool,
     key_bytes: usize,
     queue: VecDeque<(Timestamp, OwnedRow)>,
-    /// The upsert stream's statements, while it waits for the first duplicates.
-    deferred: Option<[String; 2]>,
+    /// Whether the upsert stream waits for the first duplicates.
+    is_deferred: bool,
 }
 
 /// Leaves out row values.
@@ -114,7 +114,7 @@ impl KeyWatch {
             is_querying: false,
             key_bytes: 0,
             queue: VecDeque::new(),
-            deferred: None,
+            is_deferred: false,
         }
     }
 
@@ -125,13 +125,13 @@ impl KeyWatch {
 
     /// Delays the upsert stream until the watch has hydrated. Otherwise the server would have to
     /// buffer the whole snapshot meanwhile.
-    pub(super) fn defer(&mut self, subscribe: [String; 2]) {
-        self.deferred = Some(subscribe);
+    pub(super) fn defer(&mut self) {
+        self.is_deferred = true;
     }
 
-    /// The statements given to [`Self::defer`], once they may run.
-    pub(super) fn take_deferred(&mut self) -> Option<[String; 2]> {
-        self.deferred.take_if(|_| self.frontier > self.as_of)
+    /// Returns true once, when the deferred stream may start.
+    pub(super) fn take_deferred(&mut self) -> bool {
+        self.frontier > self.as_of && std::mem::take(&mut self.is_deferred)
     }
 
     /// Whether rows are waiting, so that the upsert stream must pause.

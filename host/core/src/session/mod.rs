@@ -30,6 +30,7 @@ mod load;
 mod policy;
 mod reader;
 mod recover;
+mod reservation;
 mod schedule;
 mod side;
 #[cfg(test)]
@@ -155,7 +156,7 @@ impl Session {
         let maintenance = maintenance.filter(|at| *at > self.now);
         [
             self.reader.timeout(),
-            self.reader.load_timeout(),
+            self.reader.read_timeout(),
             self.writer.timeout(),
             commit,
             maintenance,
@@ -427,8 +428,7 @@ impl Session {
         self.rebuild_if_due();
         self.maintain_if_due();
         self.write_if_due();
-        self.reader
-            .pump_load(self.now, &self.config, &mut self.commands);
+        self.pump_reads();
         let for_held = self
             .config
             .memory_bytes

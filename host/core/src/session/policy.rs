@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{OnHistoryLoss, SessionConfig};
+use crate::budget::MemoryBudget;
 use crate::catalog::{CatalogError, Change, Object, Reconciled, ResolvedObject};
 use crate::checkpoint::Checkpoint;
 use crate::evolution::{Annotations, SchemaPolicy};
@@ -91,6 +92,10 @@ pub struct SourcePolicy {
     /// Whether a missing checkpoint at the start means that the sink was retired. Internal.
     #[doc(hidden)]
     pub expects_checkpoint: bool,
+    /// Bounds the size of reads. The driver must execute
+    /// [`Command::Reserve`](super::Command::Reserve). Internal.
+    #[doc(hidden)]
+    pub memory_budget: Option<MemoryBudget>,
 }
 
 impl SourcePolicy {

@@ -7,6 +7,7 @@
 //!
 //! Any view's failure ends all of them, and all start again at the common frontier.
 
+mod admission;
 mod failure;
 mod gaps;
 mod names;
@@ -30,6 +31,7 @@ use crate::cut::{self, Taken};
 use crate::release::{Held, STREAMED, Segment, SegmentId};
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, Timestamp, View};
+use admission::Estimates;
 use gaps::Expired;
 use names::NameWatch;
 use rebuild::Rebuild;
@@ -105,6 +107,7 @@ pub(super) struct Reader {
     has_new_object: bool,
     names: NameWatch,
     rebuild: Rebuild,
+    estimates: Estimates,
     /// If the ledger is valid, the latest time of its entries.
     pub(super) recorded_until: Option<Timestamp>,
     side: Side,
@@ -153,6 +156,7 @@ impl Reader {
             has_new_object: false,
             names: NameWatch::default(),
             rebuild: Rebuild::default(),
+            estimates: Estimates::default(),
             recorded_until: None,
             side: Side::new(views),
             views: Arc::from([]),
@@ -211,9 +215,10 @@ impl Reader {
         &self.objects
     }
 
-    /// Whether rows of a snapshot are arriving.
+    /// Whether rows of a snapshot are arriving, or a read waits for the memory budget.
     pub(super) fn is_loading(&self) -> bool {
         self.load.is_some()
+            || self.has_reservation()
             || matches!(self.phase, Phase::Streaming { loading: Some(view), .. } if !self.streams[view].is_quiet)
     }
 
@@ -293,7 +298,7 @@ impl Reader {
 
     /// The frontier below which everything is closed in every view.
     pub(super) fn closed(&self) -> Option<Frontier> {
-        if self.held.is_empty() || self.load.as_ref().is_some_and(Load::is_counting) {
+        if self.held.is_empty() || self.load.as_ref().is_some_and(Load::delays_write) {
             return None;
         }
         cut::closed(&self.held)

@@ -284,7 +284,7 @@ spec:
                 description: The id of the sink in its target, its checkpoint and its dead letters.
                 type: string
               state:
-                description: "`waiting`, `starting`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`, `finished`, `rejected` or `stopped`."
+                description: "`waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`, `finished`, `rejected` or `stopped`."
                 type: string
             type: object
         required:

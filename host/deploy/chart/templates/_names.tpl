@@ -19,6 +19,9 @@ sinks = {{ int .Values.serve.sinks }}
 sessions = {{ int .Values.serve.sessions }}
 compiling = {{ int .Values.serve.compiling }}
 cache_size = {{ quote .Values.serve.cacheSize }}
+{{- if .Values.serve.memoryBudget }}
+materialize.memory_budget = {{ quote .Values.serve.memoryBudget }}
+{{- end }}
 admin.tokens.operator.file = "/run/secrets/mz-wasm-sink/token"
 {{- if .Values.admin.tlsSecret }}
 tls = { cert_file = "/run/secrets/tls/tls.crt", key_file = "/run/secrets/tls/tls.key" }

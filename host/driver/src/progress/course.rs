@@ -44,6 +44,9 @@ pub(super) struct Course {
     /// Since when.
     pub(super) since: Instant,
     pub(super) epoch: Option<u64>,
+    /// How many reads wait for the memory budget, and since when the sink counts as queued.
+    pub(super) queued_reads: usize,
+    pub(super) queued_since: Option<Instant>,
     /// Failures in a row.
     pub(super) failures: u32,
     /// The first of them.
@@ -62,6 +65,8 @@ impl Course {
             activity: Activity::Starting,
             since: now,
             epoch: None,
+            queued_reads: 0,
+            queued_since: None,
             failures: 0,
             failing_since: None,
             names_unchecked_since: None,
@@ -88,6 +93,8 @@ impl Course {
 
     pub(super) fn failed(&mut self, code: &str, text: String, now: Instant) {
         self.failing_since.get_or_insert(now);
+        // A wait must not hide a failing target.
+        self.queued_since = None;
         self.tell(code, text, now);
     }
 

@@ -3,6 +3,7 @@
 
 mod course;
 mod loading;
+mod queue;
 mod restart;
 mod times;
 
@@ -134,6 +135,7 @@ impl Progress {
         let (margin_ms, is_margin_low) = course.margin(committed, now);
         let since = |then: Instant| now.saturating_duration_since(then);
         let retries = lock(&self.retries);
+        let (activity, activity_since) = course.shown_activity();
         Snapshot {
             rows_read: self.rows_read.load(Relaxed),
             rows_committed: self.rows_committed.load(Relaxed),
@@ -152,8 +154,8 @@ impl Progress {
             since_commit: self.ago(&self.last_commit, now),
             is_margin_low,
             seen: Observation {
-                activity: course.activity,
-                since: since(course.since),
+                activity,
+                since: since(activity_since),
                 failing: course
                     .failing_since
                     .map(since)

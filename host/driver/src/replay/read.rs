@@ -22,7 +22,7 @@ use crate::cursor::{Consumer, Cursor};
 use crate::look_up::run;
 use crate::open::Opened;
 use crate::source::Source;
-use crate::verify::Page;
+use crate::verify::{Page, estimate};
 
 /// How far [`present`] is ahead of the server's clock.
 const LEAD_MS: u64 = 2000;
@@ -68,10 +68,22 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         } else {
             CLOSED
         };
+        // Nothing keeps the present readable from one piece to the next.
+        let budget = source.memory_budget().filter(|_| latest == CLOSED);
+        let (_, slices) = match budget {
+            // The subscription works without an estimate, or reports the cause itself.
+            Some(_) => estimate(source, &found.object).await.unwrap_or_default(),
+            None => (0, 1),
+        };
         let scan = |as_of| {
             let relation = Relation::new(&found.object, view, config);
             let end = Some(frontier).filter(|end| *end != CLOSED);
-            Scan::new(relation, Start::SnapshotAt(as_of), end)
+            let mut scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
+            scan.slice_snapshot(slices);
+            if let Some(budget) = budget {
+                scan.pace(budget, found, Duration::ZERO, None);
+            }
+            scan
         };
         if config.envelope == Envelope::Diff && !sends_events {
             let page = R::page(sink, index as u32, None).await.map_err(unread)?;

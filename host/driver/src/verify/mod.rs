@@ -29,6 +29,7 @@ use crate::open::{Opened, open, see};
 use crate::sink::Sink;
 use crate::source::Source;
 use parts::{Expired, Parts, Sample};
+pub(crate) use view::estimate;
 use view::{Reading, ViewRows};
 
 /// How often the checkpoint is looked at while the worker has to commit more.

@@ -1,5 +1,7 @@
 //! Reads a view as it was at the committed frontier, and its changes since.
 
+use std::time::Duration;
+
 use mz_sink_core::catalog::{self, Object, ResolvedObject};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::classify::{ErrorClass, Phase};
@@ -61,12 +63,18 @@ impl<'a, S: Source> Reading<'a, S> {
         // The subscription works without an estimate, or reports the cause itself.
         let (estimated_rows, slices) = estimate(source, &found.object).await.unwrap_or((0, 1));
         let relation = Relation::new(&found.object, rows.view, config);
+        let is_sliced = slices > 1;
+        // Windows need history between them, which is arranged for slices anyway.
+        let has_history = is_sliced || found.resumable_for() >= config.commit_lag();
+        let budget = source.memory_budget().filter(|_| has_history);
         let scan = |start| {
             let mut scan = Scan::new(relation.clone(), start, None);
             scan.slice_snapshot(slices);
+            if let Some(budget) = budget {
+                scan.pace(budget, found, Duration::ZERO, None);
+            }
             scan
         };
-        let is_sliced = slices > 1;
 
         // Nothing changes before such a frontier, so any time will do.
         let is_ahead = committed == CLOSED || found.awaits_refresh_at(committed);
@@ -236,7 +244,10 @@ async fn present(
 }
 
 /// Estimates the object's rows, and how many slices its snapshot needs.
-async fn estimate<S: Source>(source: &mut S, object: &Object) -> Result<(u64, u64), SessionError> {
+pub(crate) async fn estimate<S: Source>(
+    source: &mut S,
+    object: &Object,
+) -> Result<(u64, u64), SessionError> {
     let limit = slice::result_limit(&run(source, statements::RESULT_LIMIT).await?)?;
     let failed = |error| server_error(Phase::Declare, error);
     let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
@@ -251,7 +262,8 @@ async fn estimate<S: Source>(source: &mut S, object: &Object) -> Result<(u64, u6
         size = size.or_else(|| Size::parse(&block.rows().next()?));
         if end == BlockEnd::Complete {
             let size: Size = size.unwrap_or_default();
-            return Ok((size.rows, size.slices(limit)));
+            let fitting = source.memory_budget().map_or(0, |it| it.slices(size));
+            return Ok((size.rows, size.slices(limit).max(fitting)));
         }
     }
 }

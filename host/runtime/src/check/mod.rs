@@ -1,6 +1,7 @@
 //! Preflight checks of a deployment, its source and its target.
 
 mod local;
+mod plan;
 mod report;
 mod source;
 mod target;
@@ -15,7 +16,7 @@ pub use report::Report;
 /// Which checks to skip. By default all run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckOptions {
-    /// Do not read the objects to check that their keys are unique.
+    /// Do not read the objects to check their keys and sizes.
     pub skip_data: bool,
     /// Do not open the sink to check the target and its checkpoint.
     pub skip_target: bool,
@@ -42,6 +43,9 @@ pub async fn run(
     let mut source = deployment.source();
     let policy = deployment.source_policy();
     let seen = source::check(&mut source, &session, &policy, options.skip_data, report).await?;
+    for seen in seen.iter().flatten() {
+        report.add(plan::check(&mut source, &session, &policy, seen, options.skip_data).await)?;
+    }
     let resumes = match (&seen, options.skip_target) {
         (_, true) => {
             report.skipped(

@@ -99,6 +99,31 @@ async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_command_reads_several_views_within_the_memory_budget() {
+    let (s, control) = Scenario::simulated().await;
+    s.table("$b.u", "(1, 'a')").await;
+    fill(&s, "$a.t", 3, 200).await;
+    fill(&s, "$b.u", 2, 200).await;
+    s.configure(&[
+        "source.views = [{ object = '$a.t', key = ['id'] }, { object = '$b.u', key = ['id'] }]",
+        "source.key_check = 'watch'",
+        "materialize.memory_budget = '1MiB'",
+        QUICK,
+    ]);
+    let is_within_budget = || (1..=512 << 10).contains(&control.take_peak_buffered_bytes());
+    let plan = s.command("check", 0).await;
+    assert!(plan.contains("in 200 rows, read in 4 slices"), "{plan}");
+    let _host = s.run(COUNT, "(200)").await;
+    assert_eq!(s.rows("(SELECT count(*) FROM u)").await, "(200)");
+    assert!(is_within_budget());
+    s.control_worker("pause").await;
+    s.corrupt("t WHERE id < 50").await;
+    s.command("verify --repair --yes", 0).await;
+    assert_eq!(s.rows(COUNT).await, "(200)");
+    assert!(is_within_budget());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_paused_sink_is_verified_in_slices_at_its_held_frontier() {
     let (s, _control) = limited().await;
     fill(&s, "$a.t", 3, 100).await;

@@ -17,7 +17,7 @@ use report::Printer;
 pub struct Arguments {
     #[command(flatten)]
     sink: ChosenSink,
-    /// Do not read the objects. This skips the check that keys are unique.
+    /// Do not read the objects. This skips the checks of keys and sizes.
     #[arg(long)]
     no_data: bool,
     /// Do not open the sink. This skips the target and checkpoint checks.

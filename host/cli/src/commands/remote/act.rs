@@ -13,7 +13,7 @@ use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
 
 /// The states in which a sink has a worker.
-const WORKING: [&str; 4] = ["starting", "snapshot", "running", "standing-by"];
+const WORKING: [&str; 5] = ["starting", "queued", "snapshot", "running", "standing-by"];
 
 /// A little more than the default `limits.stop_within`.
 const PAUSE_WAIT: Duration = Duration::from_secs(25);

@@ -14,16 +14,19 @@ mod rows;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::connection::{Connection, SourceError, Step};
+use super::reservation::{Read, Reservation};
 use super::{Command, Notice, Now, SessionConfig, SessionError, SourceEvent};
+use crate::budget::{MemoryBudget, SnapshotPlan};
 use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, Phase, classify, is_login_rejected};
 use crate::release::{STREAMED, Segment, SegmentId, Start};
 use crate::retry::Retries;
 use crate::server_error::ServerError;
 use crate::slice::{BucketOrdinals, Relation, Size, Slice};
-use crate::types::{Guarantee, Timestamp, View};
+use crate::types::{Timestamp, View};
 use cache::Cache;
 
 /// What to load.
@@ -36,6 +39,9 @@ pub(super) struct LoadPlan {
     /// The time that the rows stand for, which is later for scheduled views.
     pub(super) as_of: Timestamp,
     pub(super) result_limit: u64,
+    pub(super) budget: Option<MemoryBudget>,
+    /// How long the server took to count the rows.
+    pub(super) scan_time: Duration,
     pub(super) marks_violations: bool,
     /// Whether a first pass only counts. The server's count includes duplicates, and the sink is
     /// promised the exact number of rows that it will pull.
@@ -45,6 +51,7 @@ pub(super) struct LoadPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     BetweenSlices,
+    Queued,
     Reading,
     Backoff { until: Now },
 }
@@ -65,8 +72,13 @@ struct Tally {
 pub(super) struct Load {
     plan: LoadPlan,
     connection: Connection,
+    reservation: Reservation,
+    /// Whether any slice was opened.
+    has_started: bool,
     state: State,
     retries: Retries,
+    /// For each view, into how many slices its whole snapshot is split.
+    parts: Vec<u64>,
     /// By view and in order.
     slices: Vec<(usize, Slice)>,
     /// The tally after each slice that this pass has finished.
@@ -96,8 +108,15 @@ impl Load {
         first_id: SegmentId,
         config: &SessionConfig,
     ) -> Self {
+        let sizes = plan.relations.iter().map(|(_, size)| *size);
+        let plans: Vec<_> = sizes
+            .map(|size| SnapshotPlan::new(size, plan.result_limit, plan.budget, config))
+            .collect();
         let mut load = Self {
             connection: Connection::new(connection),
+            reservation: Reservation::new(connection),
+            has_started: false,
+            parts: plans.iter().map(|plan| plan.parts).collect(),
             state: State::BetweenSlices,
             retries: Retries::default(),
             slices: Vec::new(),
@@ -116,10 +135,7 @@ impl Load {
             plan,
         };
         for view in (0..load.rows.len()).filter(|view| load.rows[*view] > 0) {
-            // Whether a timestamp is sliced at all shows in its idempotency keys. So for events,
-            // only a refusal by the server may decide that.
-            let is_sliced =
-                load.planned_slices(view) > 1 && config.guarantee != Guarantee::AtLeastOnce;
+            let is_sliced = plans[view].slices > 1;
             let slices = load.split(view, Slice::WHOLE).filter(|_| is_sliced);
             load.slices
                 .extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
@@ -128,14 +144,9 @@ impl Load {
         load
     }
 
-    fn planned_slices(&self, view: usize) -> u64 {
-        let (_, size) = self.plan.relations[view];
-        size.slices(self.plan.result_limit.min(self.spill_quota / 2))
-    }
-
     fn split(&self, view: usize, slice: Slice) -> Option<Vec<(usize, Slice)>> {
         let parts = if slice == Slice::WHOLE {
-            self.planned_slices(view)
+            self.parts[view]
         } else {
             2
         };
@@ -148,8 +159,10 @@ impl Load {
         self.slices.get(self.finished.len()).copied()
     }
 
-    pub(super) fn is_counting(&self) -> bool {
-        self.is_counting
+    /// Whether the write must wait. It would time out in a long queue for the first slice.
+    pub(super) fn delays_write(&self) -> bool {
+        let awaits_budget = self.plan.budget.is_some() && !self.has_started;
+        self.is_counting || (awaits_budget && !self.slices.is_empty())
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -172,7 +185,7 @@ impl Load {
     pub(super) fn timeout(&self) -> Option<Now> {
         match self.state {
             State::Backoff { until } => Some(until),
-            State::BetweenSlices | State::Reading => None,
+            State::BetweenSlices | State::Queued | State::Reading => self.reservation.timeout(),
         }
     }
 
@@ -194,7 +207,7 @@ impl Load {
 
     /// Frees everything, and fails a waiting request.
     pub(super) fn close(mut self, reason: &str, out: &mut VecDeque<Command>) {
-        self.connection.disconnect(out);
+        self.end_slice(out);
         self.cache.reset(0, out);
         if self.wanted.is_some() {
             out.push_back(Command::Rows(Err(reason.into())));
@@ -205,8 +218,7 @@ impl Load {
         (self.cursor, self.wanted) = (row, Some(max_bytes));
         if row < self.cache.start() {
             self.has_missed = true;
-            self.connection.disconnect(out);
-            self.state = State::BetweenSlices;
+            self.end_slice(out);
             self.finished.retain(|tally| tally.position <= row);
             self.open = None;
             self.cache.reset(row, out);
@@ -232,27 +244,53 @@ impl Load {
         }
         self.cache.spill(memory, out);
 
-        if self.timeout().is_some_and(|until| until <= now) {
+        self.reservation.expire(now, out);
+        if matches!(self.state, State::Backoff { until } if until <= now) {
             self.state = State::BetweenSlices;
         }
         if let Some((view, slice)) = current
             && self.state == State::BetweenSlices
             && ahead <= disk_margin
         {
-            self.state = State::Reading;
-            self.tally = self.finished.last().copied().unwrap_or_default();
-            self.buckets.reset();
-            let (start, end) = (
-                Start::SnapshotAt(self.plan.read_at),
-                self.plan.read_at.saturating_add(1),
-            );
-            self.connection.subscribe(
-                self.plan.relations[view]
-                    .0
-                    .subscribe(slice, start, Some(end)),
-                out,
-            );
+            if self.plan.budget.is_none() {
+                return self.open_slice(out);
+            }
+            let (_, size) = self.plan.relations[view];
+            let read = Read {
+                result_bytes: size.bytes / u64::from(slice.modulus).min(size.rows).max(1),
+                scan_time: self.plan.scan_time,
+                is_continuation: self.has_started,
+                deadline: None,
+            };
+            self.state = State::Queued;
+            self.reservation.request(&read, out);
         }
+    }
+
+    pub(super) fn handle_reserved(&mut self, now: Now, out: &mut VecDeque<Command>) {
+        if self.reservation.grant(now) {
+            self.open_slice(out);
+        }
+    }
+
+    fn open_slice(&mut self, out: &mut VecDeque<Command>) {
+        let Some((view, slice)) = self.current() else {
+            return;
+        };
+        (self.state, self.has_started) = (State::Reading, true);
+        self.tally = self.finished.last().copied().unwrap_or_default();
+        self.buckets.reset();
+        let start = Start::SnapshotAt(self.plan.read_at);
+        let end = self.plan.read_at.saturating_add(1);
+        let (relation, _) = &self.plan.relations[view];
+        self.connection
+            .subscribe(relation.subscribe(slice, start, Some(end)), out);
+    }
+
+    fn end_slice(&mut self, out: &mut VecDeque<Command>) {
+        self.connection.disconnect(out);
+        self.reservation.release(out);
+        self.state = State::BetweenSlices;
     }
 
     /// Takes an event of the connection. After an error that is not final, a snapshot at another
@@ -267,7 +305,7 @@ impl Load {
     ) -> Result<(), SourceError> {
         match self.connection.handle(now, event, config, out) {
             Ok(Step::Ended) => {
-                self.state = State::BetweenSlices;
+                self.end_slice(out);
                 self.retries.reset();
                 self.finish_slice(config)
             }
@@ -289,8 +327,7 @@ impl Load {
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         use ErrorClass::{Canceled, CredentialsExpired, FellBehind, ResultTooLarge, Transient};
-        self.connection.disconnect(out);
-        self.state = State::BetweenSlices;
+        self.end_slice(out);
         let class = classify(phase, error.code.as_deref(), &error.message);
         let is_transient = matches!(class, Transient | FellBehind | CredentialsExpired)
             || is_login_rejected(error.code.as_deref());

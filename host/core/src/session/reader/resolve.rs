@@ -144,6 +144,7 @@ impl Reader {
             objects.push(found);
         }
         self.objects = objects;
+        self.estimates.looked_up = now;
         self.watch_names(out);
         self.phase = Phase::Resolving(Resolving::Keys);
         for (view, found) in self.objects.iter().enumerate() {

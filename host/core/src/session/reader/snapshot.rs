@@ -20,8 +20,16 @@ use crate::types::{Envelope, Guarantee, Timestamp};
 /// The sizes of the views that need a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    of_views: BTreeMap<usize, Size>,
+    /// `None` if the server has refused to tell.
+    of_views: BTreeMap<usize, Option<Size>>,
     result_limit: u64,
+    asked: Now,
+}
+
+impl Sizes {
+    pub(super) fn of(&self, view: usize) -> Option<Size> {
+        self.of_views.get(&view).copied().flatten()
+    }
 }
 
 impl Reader {
@@ -57,20 +65,20 @@ impl Reader {
         let size = match step {
             Ok(Step::Response(table)) => {
                 plan.sizes.result_limit = slice::result_limit(&table)?;
+                plan.sizes.asked = now;
                 let object = &self.objects[view].object;
                 let sql =
                     statements::size(&statements::by_id(&object.id, &object.full_name), *as_of);
                 self.streams[view].connection.size(sql, out);
                 return Ok(());
             }
-            Ok(Step::Sized(size)) => size,
+            Ok(Step::Sized(size)) => Some(size),
             Ok(_) => return Ok(()),
             Err(SourceError::Server(phase, error)) => {
                 match classify(phase, error.code.as_deref(), &error.message) {
                     // The subscription works without an estimate, or reports the cause itself.
-                    ErrorClass::Fatal | ErrorClass::StreamPoisoned if as_of.is_none() => {
-                        Size::default()
-                    }
+                    ErrorClass::Fatal if as_of.is_none() => None,
+                    ErrorClass::StreamPoisoned if as_of.is_none() => Some(Size::default()),
                     // Only the new hold is lost, and not the history since the last commit.
                     class @ ErrorClass::HistoryLost => {
                         return Err(SourceError::Temporary(SessionError::Server {
@@ -87,6 +95,7 @@ impl Reader {
         if plan.sizes.of_views.len() < plan.snapshots.len() {
             return Ok(());
         }
+        self.estimates.scan_time = now.saturating_sub(plan.sizes.asked);
         let (mut plan, as_of) = (std::mem::take(plan), *as_of);
         if as_of.is_some() {
             self.start(now, &plan, as_of, config, out);
@@ -95,10 +104,13 @@ impl Reader {
                 .sizes
                 .of_views
                 .values()
+                .flatten()
                 .map(|size| size.bytes)
                 .fold(0, u64::saturating_add);
             // Rows can be several times larger here than in the server's encoding.
             let limit = (plan.sizes.result_limit / 2).min(config.spill_quota() / 8);
+            let budget = self.policy.memory_budget;
+            let limit = budget.map_or(limit, |budget| limit.min(budget.max_result()));
             plan.is_streamed = self
                 .policy
                 .stream_above
@@ -116,7 +128,7 @@ impl Reader {
         config: &SessionConfig,
     ) {
         let relation = |view| {
-            let size = sizes.of_views.get(&view).copied().unwrap_or_default();
+            let size = sizes.of(view).unwrap_or_default();
             (
                 Relation::new(&self.objects[view].object, &self.views[view], config),
                 size,
@@ -128,6 +140,8 @@ impl Reader {
             read_at,
             as_of,
             result_limit: sizes.result_limit,
+            budget: self.policy.memory_budget,
+            scan_time: self.estimates.scan_time,
             marks_violations: self.policy.marks_violations,
             // Duplicates are normal without a key, and events cannot be taken back.
             counts_first: self.has_duplicates
@@ -162,10 +176,6 @@ impl Reader {
 
     pub(in crate::session) fn load_progress(&self) -> Option<(u64, u64)> {
         self.load.as_ref().map(Load::progress)
-    }
-
-    pub(in crate::session) fn load_timeout(&self) -> Option<Now> {
-        self.load.as_ref()?.timeout()
     }
 
     pub(in crate::session) fn request_rows(

@@ -253,6 +253,8 @@ impl Reader {
         if let Some((read_at, as_of)) = read_at.zip(as_of).filter(|_| plan.is_streamed) {
             self.start_load(&plan.sizes, read_at, as_of, config);
         }
+        let sizes = (0..starts.len()).map(|view| plan.sizes.of(view).map(|size| size.bytes));
+        self.estimates.snapshot_bytes = sizes.collect();
         let mut waiting = VecDeque::new();
         for (view, start) in starts.into_iter().enumerate() {
             match start {
@@ -296,19 +298,23 @@ impl Reader {
             }
             start => start,
         };
-        let scan = Scan::new(
+        let mut scan = Scan::new(
             Relation::new(object, &self.views[view], config),
             rows_from,
             config.up_to,
         );
-        let subscribe = self.streams[view].scan.insert(scan).statements();
+        if let Some(budget) = self.policy.memory_budget {
+            let bytes = self.estimates.snapshot_bytes[view];
+            scan.pace(budget, &self.objects[view], self.estimates.looked_up, bytes);
+        }
+        self.streams[view].scan = Some(scan);
         let watch_from = start.as_of().filter(|_| self.watches_key(view, config));
         let connection = self.watch_connection(view);
         let stream = &mut self.streams[view];
         stream.watch = watch_from.map(|as_of| KeyWatch::start(object, key, as_of, connection, out));
         match &mut stream.watch {
-            Some(watch) if start.is_snapshot() => watch.defer(subscribe),
-            _ => stream.connection.subscribe(subscribe, out),
+            Some(watch) if start.is_snapshot() => watch.defer(),
+            _ => self.open_piece(view, out),
         }
     }
 
@@ -340,11 +346,7 @@ impl Reader {
                 self.subscribe(next, Start::SnapshotAt(as_of), config, out);
             }
         }
-        // All views have read the common time, so it need not be kept readable any longer.
-        let is_needed = self.load.is_some() || self.rebuild.held.is_some();
-        if self.side.is_holding() && !is_needed && self.closed().is_some() {
-            self.side.disconnect(out);
-        }
+        self.release_common_time(out);
     }
 
     /// Forgets what is held, and expects new streams.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::admission::Readable;
 use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, classify};
@@ -12,6 +13,7 @@ use crate::scan::{NarrowError, Scan};
 use crate::session::command::{Command, DeadLetter, Notice, SourceEvent};
 use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::key_watch::KeyWatch;
+use crate::session::reservation::Reservation;
 use crate::session::{Now, OnKeyViolation, SessionConfig, SessionError};
 use crate::types::View;
 
@@ -21,6 +23,10 @@ pub(super) struct ViewStream {
     pub(super) connection: Connection,
     pub(super) scan: Option<Scan>,
     pub(super) watch: Option<KeyWatch>,
+    pub(super) reservation: Reservation,
+    /// Whether the current piece of the scan has yet to ask for its reservation.
+    pub(super) is_due: bool,
+    pub(super) readable: Readable,
     /// Whether a whole FETCH has passed since the last row.
     pub(super) is_quiet: bool,
     /// The columns of the result.
@@ -34,6 +40,9 @@ impl ViewStream {
             connection: Connection::new(index),
             scan: None,
             watch: None,
+            reservation: Reservation::new(index),
+            is_due: false,
+            readable: Readable::Held,
             is_quiet: false,
             names: Vec::new(),
             decoder: None,
@@ -42,6 +51,8 @@ impl ViewStream {
 
     pub(super) fn disconnect(&mut self, out: &mut VecDeque<Command>) {
         self.connection.disconnect(out);
+        self.reservation.release(out);
+        self.is_due = false;
         if let Some(watch) = self.watch.take() {
             watch.stop(out);
         }
@@ -108,16 +119,21 @@ impl Reader {
                     NarrowError::Interrupted => SourceError::Temporary(error),
                 })?;
                 stream.connection.disconnect(out);
-                stream.connection.subscribe(scan.statements(), out);
+                self.open_piece(view, out);
             }
             (Ok(Step::Ended), Some(scan)) if !scan.is_last_piece() => {
                 let progress = scan.advance(stream.names.len());
-                stream.connection.subscribe(scan.statements(), out);
+                // The stream must not count as ended while its next piece is queued.
+                stream.connection.disconnect(out);
+                self.open_piece(view, out);
                 if let Some(row) = progress {
                     self.watch_or_accept(view, &row, config, out)?;
                 }
             }
-            (Ok(Step::Ended), _) => self.end_if_drained(view, config, out)?,
+            (Ok(Step::Ended), _) => {
+                stream.reservation.release(out);
+                self.end_if_drained(view, config, out)?;
+            }
             (Ok(Step::Quiet), _) => self.quiet(view, out),
             (Ok(_), _) => {}
             (Err(error), _) => return Err(error),
@@ -210,8 +226,9 @@ impl Reader {
             let Some(watch) = &mut stream.watch else {
                 return Ok(());
             };
-            if let Some(statements) = watch.take_deferred() {
-                stream.connection.subscribe(statements, out);
+            if watch.take_deferred() {
+                self.open_piece(view, out);
+                continue;
             }
             match watch.pop(&stream.names, out) {
                 Some(row) => self.accept(view, &row, config, out)?,

@@ -1,5 +1,6 @@
 //! Scripts: events go in, and the list of commands that comes out is compared as short texts.
 
+mod budget;
 mod claim;
 mod command;
 mod disk;
@@ -353,6 +354,7 @@ impl Script {
             },
             Command::HoldHistory(targets) => format!("hold {}", targets.len()),
             Command::Catalog { .. } => "catalog".into(),
+            command @ (Command::Reserve(..) | Command::Release(_)) => budget::note(&command),
             Command::WatchNames(_) => "watch names".into(),
             Command::WriteWithLedger(write, plan) => {
                 format!(

@@ -1,6 +1,7 @@
 //! Many sinks in one process: each lives, fails and changes on its own.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod budget;
 mod deploy;
 mod hostile_files;
 mod plan;

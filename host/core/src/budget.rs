@@ -1,0 +1,154 @@
+//! Sizes reads so that they fit into a budget for the memory of Materialize's `environmentd`.
+//!
+//! ```text
+//!   budget ──1/4──> small reads: small snapshots, ordinary catch-up windows
+//!          └─3/4──> large reads: slices, windows of a heavy backlog
+//! ```
+//!
+//! The server collects a whole SUBSCRIBE result before it sends the first row. Small reads have
+//! their own pool, so that a reconnect never waits for a large snapshot.
+
+use crate::session::SessionConfig;
+use crate::slice::{BUCKETS, MAX_SLICES, Size};
+use crate::types::Guarantee;
+
+/// `environmentd` grew by 1,365 MiB for a result of 684 MiB (v26.39).
+const AMPLIFICATION: u64 = 2;
+
+/// Bytes of the server's memory that the reads of one process may occupy at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryBudget(u64);
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self(512 << 20)
+    }
+}
+
+impl MemoryBudget {
+    /// A budget of this many bytes.
+    pub fn new(bytes: u64) -> Self {
+        Self(bytes)
+    }
+
+    /// Its size in bytes.
+    pub fn bytes(self) -> u64 {
+        self.0
+    }
+
+    /// The sizes of the pools for small and for large reads.
+    pub fn pools(self) -> [u64; 2] {
+        [self.0 / 4, self.0 - self.0 / 4]
+    }
+
+    /// The index of the pool for a read that occupies this much memory.
+    pub fn pool_of(self, memory: u64) -> usize {
+        usize::from(memory > self.0 / 8)
+    }
+
+    /// The size of the largest result that fits.
+    pub(crate) fn max_result(self) -> u64 {
+        (self.pools()[1] / AMPLIFICATION).max(1)
+    }
+
+    /// The size that is assumed for a backlog until some of it has been read.
+    pub(crate) fn min_backlog(self) -> u64 {
+        self.0 / 64 / AMPLIFICATION
+    }
+
+    /// How many slices a snapshot needs in order to fit.
+    pub fn slices(self, size: Size) -> u64 {
+        size.bytes.div_ceil(self.max_result()).min(size.rows)
+    }
+}
+
+/// The server's memory that a result of this size occupies.
+pub(crate) fn memory_of(result_bytes: u64) -> u64 {
+    result_bytes.saturating_mul(AMPLIFICATION)
+}
+
+/// A request for a part of the budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Demand {
+    /// Bytes of the server's memory. More than a pool has means the whole pool.
+    pub memory: u64,
+    /// Whether it continues a snapshot. The sink may be in the middle of its write then, which
+    /// cannot wait for long.
+    pub is_continuation: bool,
+}
+
+/// How the streamed snapshot of one view is divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SnapshotPlan {
+    /// The number of slices at the outset, a power of two.
+    pub slices: u64,
+    /// The server's memory that an average one of them occupies.
+    pub memory: u64,
+    /// The number of slices if the server refuses the whole snapshot.
+    pub(crate) parts: u64,
+}
+
+impl SnapshotPlan {
+    /// Each slice scans the whole object, so there are as few as the limits allow.
+    pub fn new(
+        size: Size,
+        result_limit: u64,
+        budget: Option<MemoryBudget>,
+        config: &SessionConfig,
+    ) -> Self {
+        let parts = size.slices(result_limit.min(config.spill_bytes.div_ceil(2) / 2));
+        let parts = parts.max(budget.map_or(0, |budget| budget.slices(size)));
+        let slices = if config.guarantee == Guarantee::AtLeastOnce {
+            // Whether a timestamp is sliced at all shows in its idempotency keys, so no setting may
+            // decide that. The number of slices does not show.
+            let is_sliced = budget.is_some() && MemoryBudget::default().slices(size) > 1;
+            if is_sliced {
+                parts.clamp(2, BUCKETS.into())
+            } else {
+                1
+            }
+        } else {
+            parts.clamp(1, MAX_SLICES.into())
+        };
+        let slices = slices.next_power_of_two();
+        Self {
+            slices,
+            memory: memory_of(size.bytes / slices.min(size.rows).max(1)),
+            parts,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Envelope;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_snapshot_has_as_few_slices_as_fit_and_settings_do_not_decide_whether_events_are_sliced() {
+        use Guarantee::{AtLeastOnce, Convergent};
+        for (guarantee, rows, size, budget, expected) in [
+            (Convergent, 0, 0, 512, (1, 0)),
+            (Convergent, 14_000, 192, 512, (1, 384)),
+            (Convergent, 14_000, 684, 512, (4, 342)),
+            (Convergent, 14_000, 684, 2048, (1, 1368)),
+            (Convergent, 14_000, 4096, 1 << 20, (8, 1024)),
+            (Convergent, 1, 400, 512, (1, 800)),
+            (AtLeastOnce, 14_000, 192, 8, (1, 384)),
+            (AtLeastOnce, 14_000, 684, 512, (4, 342)),
+            (AtLeastOnce, 14_000, 684, 2048, (2, 684)),
+        ] {
+            let mut config = SessionConfig::new("s".into(), "d".into(), vec![], Envelope::Upsert);
+            config.guarantee = guarantee;
+            let bytes = size * MIB;
+            let budget = Some(MemoryBudget::new(budget * MIB));
+            let plan = SnapshotPlan::new(Size { rows, bytes }, 1 << 30, budget, &config);
+            assert_eq!((plan.slices, plan.memory / MIB), expected, "{size} MiB");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Divides a backlog into windows of time that fit into the memory budget.
+//!
+//! The server cannot report the size of a backlog. So the first window is short, and each later one
+//! is sized by the rate of changes in the one before.
+
+use super::{DOUBLINGS, Scan};
+use crate::budget::MemoryBudget;
+use crate::catalog::ResolvedObject;
+use crate::decode::Fields;
+use crate::release::Start;
+use crate::session::Now;
+use crate::types::{CLOSED, Frontier};
+
+/// In milliseconds. An ordinary reconnect or restart has a shorter backlog, and needs no window.
+const FIRST_WIDTH: u64 = 30_000;
+
+/// One tick of the server's clock. A narrower window would not hold fewer timestamps.
+const MIN_WIDTH: u64 = 1000;
+
+/// A backlog of up to two ticks is no larger than what a running subscription gets.
+const NO_BACKLOG: u64 = 2000;
+
+/// A window is at most this many times as wide as the one before.
+const GROWTH: u64 = 8;
+
+/// The rate may rise by this factor before a window exceeds its estimate.
+const HEADROOM: u64 = 2;
+
+#[derive(Debug)]
+pub(super) struct Pacing {
+    budget: MemoryBudget,
+    /// The object's write frontier at the time `looked_up`.
+    write: Frontier,
+    looked_up: Now,
+    /// Whether that frontier advances with the clock.
+    follows_clock: bool,
+    snapshot_bytes: Option<u64>,
+    /// Where the current piece began, and the bytes that it has delivered.
+    opened: Frontier,
+    received: u64,
+    /// The width and the bytes of the last window.
+    sample: Option<(u64, u64)>,
+}
+
+impl Pacing {
+    fn present(&self, now: Now) -> Frontier {
+        if !self.follows_clock {
+            return self.write;
+        }
+        let elapsed = now.saturating_sub(self.looked_up).as_millis() as u64;
+        self.write.saturating_add(elapsed)
+    }
+
+    fn width(&self) -> u64 {
+        let Some((width, bytes)) = self.sample else {
+            return FIRST_WIDTH;
+        };
+        let fitting = scaled(width, self.budget.max_result() / HEADROOM, bytes);
+        fitting.min(width.saturating_mul(GROWTH)).max(MIN_WIDTH)
+    }
+
+    pub(super) fn count(&mut self, row: &(impl Fields + ?Sized)) {
+        let values = (0..row.len()).filter_map(|at| row.get(at));
+        self.received += values.map(|value| value.len() as u64).sum::<u64>();
+    }
+
+    pub(super) fn close_window(&mut self, upper: Frontier) {
+        self.sample = Some((upper.saturating_sub(self.opened), self.received));
+    }
+}
+
+/// `value * numerator / denominator`, without overflow.
+fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
+    let product = u128::from(value) * u128::from(numerator);
+    u64::try_from(product / u128::from(denominator.max(1))).unwrap_or(u64::MAX)
+}
+
+impl Scan {
+    /// Lets [`Self::fit`] keep the pieces within a budget. Internal.
+    #[doc(hidden)]
+    pub fn pace(
+        &mut self,
+        budget: MemoryBudget,
+        found: &ResolvedObject,
+        looked_up: Now,
+        snapshot_bytes: Option<u64>,
+    ) {
+        let write = found.object.frontiers.map(|frontiers| frontiers.write);
+        self.pacing = Some(Pacing {
+            budget,
+            write: write.unwrap_or_default(),
+            looked_up,
+            follows_clock: write.is_some_and(|write| write != 0 && write != CLOSED)
+                && !found.is_scheduled()
+                && !found.object.has_own_timeline,
+            snapshot_bytes,
+            opened: 0,
+            received: 0,
+            sample: None,
+        });
+    }
+
+    /// Estimates the result with which the next piece begins. `None` if it only follows the present.
+    pub(crate) fn expected_bytes(&self, now: Now) -> Option<u64> {
+        let pacing = self.pacing.as_ref()?;
+        let most = pacing.budget.max_result();
+        // The server has refused a larger piece.
+        if self.window.is_some() {
+            return Some(most);
+        }
+        let Start::Resume(lower) = self.start else {
+            return Some(pacing.snapshot_bytes.unwrap_or(most));
+        };
+        let backlog = self.backlog(pacing, lower, now);
+        if backlog <= if pacing.follows_clock { NO_BACKLOG } else { 0 } {
+            return None;
+        }
+        let expected = pacing.sample.map_or(0, |(width, bytes)| {
+            scaled(bytes, backlog.min(pacing.width()), width).saturating_mul(HEADROOM)
+        });
+        Some(expected.max(pacing.budget.min_backlog()).min(most))
+    }
+
+    fn backlog(&self, pacing: &Pacing, lower: Frontier, now: Now) -> u64 {
+        let upper = pacing.present(now).min(self.end.unwrap_or(CLOSED));
+        upper.saturating_sub(lower)
+    }
+
+    /// Ends the next piece early if it has a long backlog, and the rest of it stays readable. To be
+    /// called before [`Self::statements`]. Internal.
+    #[doc(hidden)]
+    pub fn fit(&mut self, now: Now, stays_readable: bool) {
+        let lower = self.lower();
+        let Some(mut pacing) = self.pacing.take() else {
+            return;
+        };
+        (pacing.opened, pacing.received) = (lower.unwrap_or_default(), 0);
+        if let Some(lower) = lower
+            && stays_readable
+            && self.window.is_none()
+            && pacing.follows_clock
+            && self.backlog(&pacing, lower, now) > pacing.width()
+        {
+            let is_snapshot = self.start.is_snapshot();
+            self.open_window(lower, if is_snapshot { 1 } else { pacing.width() });
+            // Only a refusal starts the doubling of windows.
+            self.doublings = DOUBLINGS;
+        }
+        self.pacing = Some(pacing);
+    }
+
+    /// Whether the current piece has delivered the snapshot or backlog with which it began.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        match (&self.pacing, self.start) {
+            (Some(pacing), Start::Resume(closed)) => {
+                closed > pacing.opened && closed >= pacing.write.min(self.end.unwrap_or(CLOSED))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a subscription that has not started yet will read the object's history.
+    pub(crate) fn needs_history(&self) -> bool {
+        self.pacing.is_some() && !(self.is_last_piece() && self.has_piece_started)
+    }
+
+    /// The AS OF of the next piece, unless the server chooses it.
+    pub(crate) fn as_of(&self) -> Option<Frontier> {
+        self.start.as_of()
+    }
+}

@@ -1,0 +1,192 @@
+//! Opens each piece of a view's subscription when the memory budget has room for its result.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::stream::ViewStream;
+use super::{Phase, Reader};
+use crate::scan::Scan;
+use crate::session::reservation::Read;
+use crate::session::{Command, Now, SessionConfig};
+use crate::types::Timestamp;
+
+/// What the estimates of reads are based on.
+#[derive(Debug, Default)]
+pub(super) struct Estimates {
+    /// When the frontiers of the objects were looked up.
+    pub(super) looked_up: Now,
+    /// How long the last queries for sizes took.
+    pub(super) scan_time: Duration,
+    /// For each view, if its snapshot was sized.
+    pub(super) snapshot_bytes: Vec<Option<u64>>,
+}
+
+/// How long the history at the start of a piece stays readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readable {
+    Held,
+    For(Duration),
+    Lost,
+}
+
+impl ViewStream {
+    fn open(&mut self, now: Now, out: &mut VecDeque<Command>) {
+        if let Some(scan) = &mut self.scan {
+            // Otherwise only a running subscription keeps the rest of the backlog.
+            let is_fleeting = matches!(
+                self.readable,
+                Readable::Lost | Readable::For(Duration::ZERO)
+            );
+            scan.fit(now, !is_fleeting);
+            self.connection.subscribe(scan.statements(), out);
+        }
+    }
+
+    /// `None` if the next piece needs no reservation.
+    fn next_read(&self, now: Now, scan_time: Duration) -> Option<Read> {
+        let deadline = match self.readable {
+            Readable::Held => None,
+            // Lost history would cost the server a whole snapshot, and the sink a gap.
+            Readable::For(left) => Some(now.saturating_add(left / 2)),
+            // The server will refuse the subscription.
+            Readable::Lost => return None,
+        };
+        Some(Read {
+            result_bytes: self.scan.as_ref()?.expected_bytes(now)?,
+            scan_time,
+            is_continuation: false,
+            deadline,
+        })
+    }
+
+    /// Whether a subscription that has not started yet will read the object's history.
+    pub(super) fn needs_history(&self) -> bool {
+        self.is_due
+            || self.reservation.is_queued()
+            || self.scan.as_ref().is_some_and(Scan::needs_history)
+    }
+}
+
+impl Reader {
+    /// Opens the current piece of a view's scan, at once if there is no budget.
+    pub(super) fn open_piece(&mut self, view: usize, out: &mut VecDeque<Command>) {
+        let stream = &mut self.streams[view];
+        stream.reservation.release(out);
+        if self.policy.memory_budget.is_some() {
+            stream.is_due = true;
+        } else {
+            stream.open(Now::ZERO, out);
+        }
+    }
+
+    /// Requests and releases reservations. `held_from` is the time of the driver's holds.
+    pub(in crate::session) fn pump_pieces(
+        &mut self,
+        now: Now,
+        held_from: Option<Timestamp>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        if self.policy.memory_budget.is_none() {
+            return;
+        }
+        for view in 0..self.streams.len() {
+            let stream = &mut self.streams[view];
+            if stream.reservation.is_held() && stream.scan.as_ref().is_some_and(Scan::has_caught_up)
+            {
+                stream.reservation.release(out);
+            }
+            if stream.reservation.expire(now, out) {
+                stream.open(now, out);
+            }
+            if std::mem::take(&mut stream.is_due) {
+                let readable = self.readable(now, view, held_from, config);
+                let stream = &mut self.streams[view];
+                stream.readable = readable;
+                match stream.next_read(now, self.estimates.scan_time) {
+                    Some(read) => stream.reservation.request(&read, out),
+                    None => stream.open(now, out),
+                }
+            }
+        }
+        self.release_common_time(out);
+    }
+
+    fn readable(
+        &self,
+        now: Now,
+        view: usize,
+        held_from: Option<Timestamp>,
+        config: &SessionConfig,
+    ) -> Readable {
+        // A snapshot at a time of the server's choice needs no history.
+        let Some(as_of) = self.streams[view].scan.as_ref().and_then(Scan::as_of) else {
+            return Readable::Held;
+        };
+        let found = &self.objects[view];
+        let by_driver = held_from.filter(|_| self.policy.holds(found, config));
+        let by_side = match self.phase {
+            Phase::Streaming { as_of, .. } if self.side.is_holding() => {
+                self.rebuild.held.or(Some(as_of))
+            }
+            _ => None,
+        };
+        if by_driver.into_iter().chain(by_side).any(|at| at <= as_of) {
+            return Readable::Held;
+        }
+        let Some(frontiers) = found.object.frontiers else {
+            return Readable::For(Duration::ZERO);
+        };
+        if as_of < frontiers.read {
+            return Readable::Lost;
+        }
+        // History beyond the retention is kept by a hold of another process, which may end any time.
+        let age = Duration::from_millis(frontiers.write.saturating_sub(as_of))
+            .saturating_add(now.saturating_sub(self.estimates.looked_up));
+        Readable::For(found.object.retention.saturating_sub(age))
+    }
+
+    pub(in crate::session) fn handle_reserved(
+        &mut self,
+        now: Now,
+        connection: usize,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        if connection == self.policy.connections(config) {
+            if let Some(load) = &mut self.load {
+                load.handle_reserved(now, out);
+            }
+        } else if let Some(stream) = self.streams.get_mut(connection)
+            && stream.reservation.grant(now)
+        {
+            stream.open(now, out);
+        }
+    }
+
+    /// Whether a piece is queued, or its result is on the way.
+    pub(super) fn has_reservation(&self) -> bool {
+        let mut reservations = self.streams.iter().map(|stream| &stream.reservation);
+        reservations.any(|it| it.is_queued() || it.is_held())
+    }
+
+    /// When a reservation or the load needs attention.
+    pub(in crate::session) fn read_timeout(&self) -> Option<Now> {
+        let reservations = self.streams.iter().map(|it| it.reservation.timeout());
+        let load = self.load.as_ref().map(|load| load.timeout());
+        reservations.chain(load).flatten().min()
+    }
+
+    /// Ends the hold of the side connection once all views have read its time.
+    pub(super) fn release_common_time(&mut self, out: &mut VecDeque<Command>) {
+        if !self.side.is_holding() || !matches!(self.phase, Phase::Streaming { .. }) {
+            return;
+        }
+        let is_needed = self.load.is_some()
+            || self.rebuild.held.is_some()
+            || self.streams.iter().any(ViewStream::needs_history);
+        if !is_needed && self.closed().is_some() {
+            self.side.disconnect(out);
+        }
+    }
+}

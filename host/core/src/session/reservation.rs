@@ -1,0 +1,145 @@
+//! The part of the [memory budget](crate::budget) that one connection waits for or holds.
+//!
+//! ```text
+//!   none ──request──> queued ──granted──> held ──result delivered──> none
+//!                       └──history about to expire──> none     └──lease over──> none
+//! ```
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{Command, Notice, Now, Session};
+use crate::budget::{self, Demand};
+
+/// A read may keep its reservation this long, besides the time to compute and transfer its result.
+/// After that, a stalled cluster or target no longer blocks other sinks.
+const MIN_LEASE: Duration = Duration::from_secs(60);
+
+/// The slowest transfer that a lease allows for.
+const BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// Computing a result may take this many times as long as the query for its size.
+const SCANS_PER_LEASE: u32 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    None,
+    Queued {
+        deadline: Option<Now>,
+        lease: Duration,
+    },
+    Held {
+        until: Now,
+    },
+}
+
+/// A read that needs a reservation.
+#[derive(Debug)]
+pub(super) struct Read {
+    pub(super) result_bytes: u64,
+    /// How long the server took to scan the object.
+    pub(super) scan_time: Duration,
+    pub(super) is_continuation: bool,
+    /// When it starts without a reservation.
+    pub(super) deadline: Option<Now>,
+}
+
+#[derive(Debug)]
+pub(super) struct Reservation {
+    connection: usize,
+    state: State,
+}
+
+impl Reservation {
+    pub(super) fn new(connection: usize) -> Self {
+        Self {
+            connection,
+            state: State::None,
+        }
+    }
+
+    pub(super) fn is_queued(&self) -> bool {
+        matches!(self.state, State::Queued { .. })
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.state, State::Held { .. })
+    }
+
+    pub(super) fn request(&mut self, read: &Read, out: &mut VecDeque<Command>) {
+        let transfer = Duration::from_secs(read.result_bytes / BYTES_PER_SECOND);
+        self.state = State::Queued {
+            deadline: read.deadline,
+            lease: MIN_LEASE + transfer + read.scan_time.saturating_mul(SCANS_PER_LEASE),
+        };
+        let demand = Demand {
+            memory: budget::memory_of(read.result_bytes),
+            is_continuation: read.is_continuation,
+        };
+        out.push_back(Command::Reserve(self.connection, demand));
+    }
+
+    /// Returns whether the read was waiting for this.
+    pub(super) fn grant(&mut self, now: Now) -> bool {
+        let State::Queued { lease, .. } = self.state else {
+            return false;
+        };
+        let until = now.saturating_add(lease);
+        self.state = State::Held { until };
+        true
+    }
+
+    pub(super) fn release(&mut self, out: &mut VecDeque<Command>) {
+        if std::mem::replace(&mut self.state, State::None) != State::None {
+            out.push_back(Command::Release(self.connection));
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Option<Now> {
+        match self.state {
+            State::None => None,
+            State::Queued { deadline, .. } => deadline,
+            State::Held { until } => Some(until),
+        }
+    }
+
+    /// Gives it up if its time is over. Returns whether the read must start now.
+    pub(super) fn expire(&mut self, now: Now, out: &mut VecDeque<Command>) -> bool {
+        if self.timeout().is_none_or(|at| now < at) {
+            return false;
+        }
+        let was_queued = self.is_queued();
+        out.push_back(Command::Tell(if was_queued {
+            Notice::QueueSkipped
+        } else {
+            Notice::ReservationExpired
+        }));
+        self.release(out);
+        was_queued
+    }
+}
+
+impl Session {
+    /// Takes the response to the latest [`Command::Reserve`] of a connection. Internal.
+    #[doc(hidden)]
+    pub fn handle_reserved(&mut self, now: Now, connection: usize) {
+        self.now = now;
+        let (config, out) = (&self.config, &mut self.commands);
+        self.reader.handle_reserved(now, connection, config, out);
+        self.pump();
+    }
+
+    /// The id of the Materialize environment, once it is known. Internal.
+    #[doc(hidden)]
+    pub fn environment(&self) -> Option<&str> {
+        self.reader.environment()
+    }
+
+    /// Starts the reads that are due.
+    pub(super) fn pump_reads(&mut self) {
+        let (config, out) = (&self.config, &mut self.commands);
+        self.reader
+            .pump_pieces(self.now, self.held_from, config, out);
+        self.reader.pump_load(self.now, config, out);
+    }
+}

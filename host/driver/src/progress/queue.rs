@@ -1,0 +1,85 @@
+//! Shows a sink as queued while one of its reads waits for the memory budget.
+
+use std::sync::Arc;
+
+use mz_sink_health::Activity;
+use tokio::time::Instant;
+
+use super::course::Course;
+use super::{Progress, lock};
+
+/// A waiting read. Dropping it ends the wait.
+pub(crate) struct QueuedRead(Arc<Progress>);
+
+impl Course {
+    /// The activity that operators see, and since when.
+    pub(super) fn shown_activity(&self) -> (Activity, Instant) {
+        match self.queued_since {
+            Some(since) => (Activity::Queued, since),
+            None => (self.activity, self.since),
+        }
+    }
+}
+
+impl Progress {
+    pub(crate) fn queue(self: &Arc<Self>) -> QueuedRead {
+        let mut course = lock(&self.course);
+        course.queued_reads += 1;
+        course.queued_since.get_or_insert_with(Instant::now);
+        QueuedRead(self.clone())
+    }
+}
+
+impl Drop for QueuedRead {
+    /// The time in the queue does not count towards any of the limits after which a sink is stuck.
+    fn drop(&mut self) {
+        let progress = &self.0;
+        let mut course = lock(&progress.course);
+        course.queued_reads -= 1;
+        if course.queued_reads > 0 {
+            return;
+        }
+        let Some(since) = course.queued_since.take() else {
+            return;
+        };
+        let now = Instant::now();
+        let postponed = |moment: Instant| now.min(moment + (now - since));
+        course.failing_since = course.failing_since.map(postponed);
+        for moment in [&progress.last_news, &progress.unwritten_since] {
+            if let Some(ago) = progress.ago(moment, now) {
+                progress.note(moment, postponed(now - ago));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mz_sink_health::{FAILING, StuckReason, stuck};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_after_a_lost_connection_is_not_stuck_but_hides_no_later_failure() {
+        let progress = Arc::new(Progress::default());
+        let fail = || lock(&progress.course).failed("transient", String::new(), Instant::now());
+        let state = || {
+            let seen = progress.snapshot().seen;
+            (seen.activity.name(), stuck(&seen))
+        };
+        progress.begin();
+        fail();
+        let waiting = progress.queue();
+        tokio::time::advance(Duration::from_secs(3600)).await;
+        assert_eq!(state(), ("queued", None));
+        drop(waiting);
+        assert_eq!(state(), ("starting", None));
+
+        let _waiting = progress.queue();
+        fail();
+        tokio::time::advance(FAILING).await;
+        assert_eq!(state(), ("starting", Some(StuckReason::Failing)));
+    }
+}
