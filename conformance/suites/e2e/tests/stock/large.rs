@@ -124,6 +124,17 @@ async fn every_command_reads_several_views_within_the_memory_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_above_the_memory_budget_is_read() {
+    let (s, _) = Scenario::simulated().await;
+    s.sql("INSERT INTO $a.t SELECT 3, repeat('x', 2000000)")
+        .await;
+    s.configure(&[TABLE, QUICK, "materialize.memory_budget = '1MiB'"]);
+    let plan = s.command("check", 0).await;
+    assert!(plan.contains("cannot be divided"), "{plan}");
+    s.run(COUNT, "(3)").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_paused_sink_is_verified_in_slices_at_its_held_frontier() {
     let (s, _control) = limited().await;
     fill(&s, "$a.t", 3, 100).await;

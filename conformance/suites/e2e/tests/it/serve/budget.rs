@@ -80,7 +80,7 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
     let tables = directory.sinks[..25].iter().map(|(_, table, _)| table);
     // For 4, 48 and 48 sinks: a snapshot above the budget, a small snapshot, and a backlog.
     let changes = |table: usize| match table % 25 {
-        0 => (300, 2500),
+        0 => (270, 2500),
         1..=12 => (10, 4000),
         _ => (10, 750),
     };
@@ -92,6 +92,7 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
     .await;
 
     control.stop();
+    until(&mut host, "stop", async || control.connections() == 0).await;
     control.withhold_results(true);
     for (index, table) in tables.clone().enumerate() {
         let (rows, bytes) = changes(index);
@@ -127,7 +128,7 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
 async fn a_paused_sink_frees_the_budget_and_a_queued_one_stops_cleanly() {
     let (directory, control) = directory(1, 2).await;
     for (_, table, _) in &directory.sinks {
-        insert(&control, table, 0..1, 1_100_000);
+        insert(&control, table, 0..270, 2500);
     }
     control.withhold_results(true);
     let mut host = directory.serve(&[]).unwrap();
@@ -163,10 +164,7 @@ async fn a_paused_sink_frees_the_budget_and_a_queued_one_stops_cleanly() {
         ended.output
     );
 
-    // A row that is larger than the whole budget is read, too.
     control.withhold_results(false);
     let mut host = directory.serve(&[]).unwrap();
-    delivered(&directory, &mut host, |_| 1).await;
-    let checked = command(&directory, "check acme/s0").await;
-    assert!(checked.contains("cannot be divided"), "{checked}");
+    delivered(&directory, &mut host, |_| 270).await;
 }
