@@ -218,7 +218,7 @@ async fn what_is_wrong_with_an_object_is_found() {
     assert_eq!(ended.code, Some(0));
     assert_eq!(
         ended.output.matches("skipped").count(),
-        3,
+        4,
         "{}",
         ended.output
     );
