@@ -52,9 +52,10 @@ impl MemoryBudget {
         (self.pools()[1] / AMPLIFICATION).max(1)
     }
 
-    /// The size that is assumed for a backlog until some of it has been read.
+    /// The size that is assumed for a backlog until some of it has been read. Beyond the default,
+    /// a larger budget lets more sinks catch up at once.
     pub(crate) fn min_backlog(self) -> u64 {
-        self.0 / 64 / AMPLIFICATION
+        self.0.min(Self::default().0) / 64 / AMPLIFICATION
     }
 
     /// How many slices a snapshot needs in order to fit.

@@ -123,6 +123,7 @@ impl BudgetShare {
 }
 
 /// A part of the budget.
+#[non_exhaustive]
 pub struct Reserved {
     _permit: Permit,
     share: Share,

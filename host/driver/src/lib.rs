@@ -12,7 +12,8 @@
 //! decided by `mz-sink-core`.
 
 mod batch;
-mod budget;
+#[doc(hidden)]
+pub mod budget;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
@@ -40,8 +41,6 @@ mod steer;
 mod verify;
 
 pub use batch::BatchReader;
-#[doc(hidden)]
-pub use budget::{BudgetPools, BudgetShare};
 pub use checkpoint::{Checkpointed, Keeper};
 pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;

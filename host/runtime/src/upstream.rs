@@ -3,9 +3,8 @@
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use mz_sink_driver::{
-    BudgetPools, BudgetShare, HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions,
-};
+use mz_sink_driver::budget::{BudgetPools, BudgetShare};
+use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions};
 
 use crate::deployment::Deployment;
 use crate::random::random_seed;

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use mz_sink_core::budget::MemoryBudget;
-use mz_sink_driver::BudgetShare;
+use mz_sink_driver::budget::BudgetShare;
 
 use crate::dice::Dice;
 use crate::state::Shared;

@@ -10,9 +10,10 @@ use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::release::SegmentId;
 use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, SessionConfig};
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
+use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
-    BudgetPools, Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions,
-    SpillStore, replay, run_with, steer,
+    Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions, SpillStore,
+    replay, run_with, steer,
 };
 use tokio::sync::watch;
 
