@@ -12,6 +12,8 @@
 //! decided by `mz-sink-core`.
 
 mod batch;
+#[doc(hidden)]
+pub mod budget;
 mod checkpoint;
 mod checkpoint_store;
 mod command;

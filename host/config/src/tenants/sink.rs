@@ -230,7 +230,7 @@ impl SinkFile {
         let file = file::File {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
-            materialize: tenant.materialize,
+            materialize: serve.materialize.with(tenant.materialize),
             source,
             commit: self.commit,
             buffer: Buffer {
