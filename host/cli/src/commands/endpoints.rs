@@ -60,7 +60,7 @@ fn notes_for(message: &str) -> Vec<String> {
     let flags = FLAGS.iter().filter(|(setting, _)| words.contains(setting));
     notes.extend(flags.map(|(setting, flag)| match *flag {
         "--query" => format!("{flag} stands for {setting}"),
-        _ => format!("with --from, {flag} stands for {setting}"),
+        _ => format!("on the command line, {setting} is {flag}"),
     }));
     let needs_file = |word: &&str| {
         let section = word.split_once('.').unwrap_or_default().0;
@@ -139,7 +139,7 @@ impl Endpoints {
         let builtin = component.and_then(|it| Builtin::named(&it.to_string()));
         let (component, builtin) = component.zip(builtin).ok_or_else(|| {
             let text = format!(
-                "--from needs a built-in sink ({}); use --config for others",
+                "--from needs a built-in sink; use one of {}, or --config for another",
                 Builtin::names()
             );
             Failure::usage("arguments", text)

@@ -11,8 +11,8 @@ use crate::server_error::ServerError;
 pub enum CatalogError {
     /// A name with more than three parts, or none.
     #[error(
-        "source.object: {0:?} is not a name of the form database.schema.object (quote parts that \
-         contain dots: \"my.db\".public.t)"
+        "source.object: {0:?} is not a name of the form database.schema.object; correct it, and \
+         quote parts that contain dots: \"my.db\".public.t"
     )]
     BadName(String),
     /// No such object.
@@ -86,7 +86,9 @@ pub enum CatalogError {
         remedy: String,
     },
     /// A key column that is not there.
-    #[error("source.key: {object} has no column {column:?}; it has {columns}")]
+    #[error(
+        "source.key: {object} has no column {column:?}; it has {columns}; correct the key, and if the sink has run before, run `mz-wasm-sink resnapshot`"
+    )]
     NoKeyColumn {
         /// The object.
         object: String,

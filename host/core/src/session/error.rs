@@ -37,7 +37,7 @@ impl std::fmt::Display for FailedCall {
 #[non_exhaustive]
 pub enum SessionError {
     /// Materialize has reported an error, or the connection has failed.
-    #[error("{}: {error}{}", summary(*.class), advice(*.class))]
+    #[error("{}: {error}{}", summary(*.class), advice(*.class, .error))]
     Server {
         /// What it means.
         class: ErrorClass,
@@ -71,7 +71,7 @@ pub enum SessionError {
     #[error(
         "this sink's checkpoint disappeared from the target while it was running: it was deleted, \
          or the sink was retired. If the sink is still needed, start it again for a new snapshot, \
-         or restore the checkpoint"
+         or restore the checkpoint. For an event sink, run `mz-wasm-sink checkpoint reset` first"
     )]
     CheckpointLost,
     /// The checkpoint is from the past.
@@ -89,8 +89,9 @@ pub enum SessionError {
     /// Another worker of the same deployment has taken over.
     #[error(
         "fenced: another worker with this sink_id has taken over with epoch {found} (ours was \
-         {epoch}). Run one worker per sink_id, or give this one its own id. If there is no other \
-         worker, the target was restored from a backup: start this one again"
+         {epoch}). That is expected if you started a replacement. Otherwise, run one worker per \
+         sink_id, or give this one its own id. If there is no other worker, the target was \
+         restored from a backup: start this one again"
     )]
     Fenced {
         /// In the target.
@@ -362,7 +363,7 @@ fn summary(class: ErrorClass) -> &'static str {
 }
 
 /// The next step, by class.
-fn advice(class: ErrorClass) -> &'static str {
+fn advice(class: ErrorClass, error: &ServerError) -> &'static str {
     match class {
         ErrorClass::Transient => "",
         ErrorClass::CredentialsExpired => "; renew the credentials",
@@ -383,6 +384,9 @@ fn advice(class: ErrorClass) -> &'static str {
             ". A subscription cannot advance past that time even after the cause is fixed. Once \
              the object can be queried again, run `mz-wasm-sink resnapshot` and start the sink, \
              or set source.on_view_error = \"wait\" to recover automatically"
+        }
+        ErrorClass::Fatal if error.code.as_deref() == Some("42501") => {
+            "; grant that privilege to the sink's role, as in GRANT SELECT ON OBJECT TO ROLE"
         }
         ErrorClass::Fatal => "",
     }

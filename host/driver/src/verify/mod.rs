@@ -122,10 +122,12 @@ pub enum VerifyFailure {
     #[error("nothing is committed in the target yet: run the sink first")]
     NothingCommitted,
     /// Not one of the configuration.
-    #[error("there is no view {0:?}; the views are: {1}")]
+    #[error("there is no view {0:?}; the views are: {1}; pass one of them")]
     NoView(String, String),
     /// The component does not export `read-back`.
-    #[error("this sink cannot read its target back, so there is nothing to compare")]
+    #[error(
+        "this sink cannot read its target back, so there is nothing to compare; use a sink that exports `read-back`"
+    )]
     NotReadable,
     /// The target is not read back as the contract says.
     #[error("the sink read back an invalid page: {0}")]

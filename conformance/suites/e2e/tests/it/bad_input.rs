@@ -377,7 +377,7 @@ async fn inspect_shows_what_a_sink_is_and_what_it_may_do() {
         "materialize:sink@0.1",
         "/http@",
         &granted,
-        "  namespace           text; required\n",
+        "  namespace           string; required\n",
         "  requests_in_flight  integer from 1 to 64; default 4\n",
     ] {
         assert!(
