@@ -59,8 +59,9 @@ fn what_the_example_leaves_out_can_be_put_in() {
         Some(setting) if setting.contains(" = ") || setting.starts_with('[') => setting,
         _ => line,
     });
-    // Of the two ways to name what is read, the first; of those to grant HTTP, the second.
+    // Of the three ways to name what is read, the first; of those to grant HTTP, the second.
     let all = all.filter(|line| !line.starts_with("views = ") && *line != "http = []");
+    let all = all.filter(|line| !line.starts_with("query = "));
     let all: Vec<_> = all
         .filter(|line| !line.starts_with("password_file") && !line.starts_with("command"))
         .filter(|line| *line != "store = \"postgres:state\"")

@@ -76,7 +76,7 @@ impl Connector {
     }
 
     /// The connection gets this tap instead of one that nobody reads.
-    pub fn with_tap(self, tap: RowTap) -> Self {
+    pub(crate) fn with_tap(self, tap: RowTap) -> Self {
         Self { tap, ..self }
     }
 

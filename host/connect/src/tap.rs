@@ -12,13 +12,13 @@ pub(crate) const CAPACITY: usize = 256 << 10;
 #[derive(Default)]
 pub(crate) struct State {
     /// How many `ReadyForQuery` messages have arrived, which is the number of the current request.
-    pub request: u64,
+    pub(crate) request: u64,
     /// The request whose rows are taken.
-    pub wanted: Option<u64>,
+    pub(crate) wanted: Option<u64>,
     /// Whole messages, except that the last one may be incomplete.
-    pub rows: Vec<u8>,
-    pub producer: Option<Waker>,
-    pub consumer: Option<Waker>,
+    pub(crate) rows: Vec<u8>,
+    pub(crate) producer: Option<Waker>,
+    pub(crate) consumer: Option<Waker>,
 }
 
 /// The shared end of a connection's tap. Internal.
@@ -26,6 +26,7 @@ pub(crate) struct State {
 #[derive(Clone, Default)]
 pub struct RowTap(Arc<Mutex<State>>);
 
+#[doc(hidden)]
 impl RowTap {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

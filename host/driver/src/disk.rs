@@ -73,7 +73,7 @@ impl<T: Send + 'static> Disk<T> {
             .is_err()
         {
             tracing::warn!(
-                "a write or disk I/O did not finish within `limits.stop_within`; exiting without waiting for \
+                "a write or disk I/O did not finish within `limits.stop_within`; stopping without waiting for \
                  it"
             );
         }

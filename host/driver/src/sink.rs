@@ -136,7 +136,7 @@ impl SinkTask {
             .is_err()
         {
             tracing::warn!(
-                "the sink did not close within `limits.stop_within`; exiting without waiting for \
+                "the sink did not close within `limits.stop_within`; stopping without waiting for \
                  it"
             );
         }

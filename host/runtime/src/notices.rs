@@ -221,7 +221,7 @@ pub fn logger(
         }
         Notice::NotAwaited => tracing::warn!(
             %sink_id,
-            "the sink did not respond in time; exiting without waiting for it. The next start \
+            "the sink did not respond in time; stopping without waiting for it. The next start \
              reads the committed state from the target"
         ),
         Notice::StandingBy { epoch, patience } => tracing::info!(

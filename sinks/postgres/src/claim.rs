@@ -238,7 +238,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 " To take the table over and stop that sink, set `on_existing = \"replace\"`.";
         }
         advice += &format!(
-            " If that sink is no longer used, set `on_existing = \"replace\"` and run DELETE FROM {} WHERE sink_id = {}",
+            " If that sink is no longer used, run DELETE FROM {} WHERE sink_id = {}",
             qualified(&self.config.schema, &rival.table),
             literal(&rival.sink_id)
         );

@@ -35,7 +35,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// The table of a removed view, if it is known. A guess could hit a table of the application.
-    fn removed_table<'a>(&'a self, view: &'a StoredView) -> Option<&'a String> {
+    pub(crate) fn removed_table<'a>(&'a self, view: &'a StoredView) -> Option<&'a String> {
         let default = (view.had_setting(TABLE_NAME) == Some(false)).then_some(&view.name);
         default.or_else(|| self.config.tables.get(&view.name)?.name.as_ref())
     }

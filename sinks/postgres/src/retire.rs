@@ -89,6 +89,19 @@ impl<H: Postgres + Log> TableSink<H> {
                 comment: found.comment,
             });
         }
+        for view in StoredView::all(stored.text()) {
+            // Without the view's settings, the sink cannot tell its own columns from the user's.
+            if let Some(name) = self.removed_table(&view)
+                && self.tables.iter().all(|table| table.name != *name)
+                && self.look(name)?.is_some()
+            {
+                candidates.push(Candidate {
+                    sql: qualified(schema, name),
+                    comment: None,
+                    kept: Some("its view is no longer configured. Drop it yourself if you no longer need it"),
+                });
+            }
+        }
         Ok(candidates)
     }
 

@@ -22,7 +22,7 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
         Contender::new("mz-wasm-sink run", None),
         Contender::new("psycopg, executemany from objects", Some(5.0)),
         Contender::new("psycopg, and reading from Materialize", None),
-        Contender::new("limit: SQL from tables of the server", Some(0.8)),
+        Contender::new("limit: SQL from tables of the server", Some(0.9)),
         Contender::new("mz-wasm-sink run, larger commits", None),
     ];
     target.note_frontiers().await?;

@@ -53,15 +53,15 @@ fn notes_for(message: &str) -> Vec<String> {
         .into_iter()
         .any(mentions)
     {
-        notes.push("give that command the same sink, --from, --key and --to".into());
+        notes.push(
+            "give that command the same sink, --key and --to, and --from or --query and --name"
+                .into(),
+        );
     }
     let words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
     let words: Vec<_> = words.map(|word| word.trim_end_matches('.')).collect();
     let flags = FLAGS.iter().filter(|(setting, _)| words.contains(setting));
-    notes.extend(flags.map(|(setting, flag)| match *flag {
-        "--query" => format!("{flag} stands for {setting}"),
-        _ => format!("on the command line, {setting} is {flag}"),
-    }));
+    notes.extend(flags.map(|(setting, flag)| format!("on the command line, {setting} is {flag}")));
     let needs_file = |word: &&str| {
         let section = word.split_once('.').unwrap_or_default().0;
         SECTIONS.split(' ').any(|it| it == section)

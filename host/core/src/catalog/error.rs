@@ -188,7 +188,8 @@ pub enum CatalogError {
     /// Another object has the name now.
     #[error(
         "{}; set source.refollow = true to read it again into the same target, run `mz-wasm-sink \
-         resnapshot` to do so once, or use a new sink_id with an empty target",
+         resnapshot` to do so once, or use a new sink_id with an empty target. If the sink \
+         already follows changes, start it first",
         replacement(.object, .from, .to)
     )]
     Replaced {

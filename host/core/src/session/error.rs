@@ -89,7 +89,7 @@ pub enum SessionError {
     /// Another worker of the same deployment has taken over.
     #[error(
         "fenced: another worker with this sink_id has taken over with epoch {found} (ours was \
-         {epoch}). That is expected if you started a replacement. Otherwise, run one worker per \
+         {epoch}). That is expected if you started a replacement. Run one worker per \
          sink_id, or give this one its own id. If there is no other worker, the target was \
          restored from a backup: start this one again"
     )]

@@ -229,6 +229,18 @@ fn retire_drops_only_what_the_sink_has_created() {
 }
 
 #[test]
+fn retire_names_the_table_of_a_view_that_is_no_longer_configured() {
+    let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|a"]);
+    world.views = vec![view("u", COLUMNS, &["id"])];
+    let report = world.retire("test", false);
+    assert!(
+        report.contains("\"t\" is kept: its view is no longer"),
+        "{report}"
+    );
+    assert_eq!(world.query(TABLES), ["t"]);
+}
+
+#[test]
 fn of_two_sinks_from_an_older_release_the_last_writer_becomes_the_owner() {
     let mut world = deployed(t(COLUMNS), defaults(), &[]);
     world.deploy_as("second", replace(), &["0 + 2|b"]).unwrap();

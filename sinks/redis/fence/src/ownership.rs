@@ -169,12 +169,19 @@ impl<H: Redis> Store<H> {
 
     /// Finds the other sinks with SCAN. It returns every key that exists throughout, whatever the ACL's patterns.
     pub(crate) fn peers(&self) -> Result<Peers> {
-        self.scan_peers(&mut Some("0".into()), usize::MAX, &BTreeSet::new())
+        // In a cluster, a script cannot read the keys of several slots.
+        let scan = if self.tags.is_some() {
+            Command::new("SCAN")
+        } else {
+            Command::eval(PEERS, Vec::new())
+        };
+        self.scan_peers(&scan, &mut Some("0".into()), usize::MAX, &BTreeSet::new())
     }
 
     /// The sinks on the next pages of a SCAN.
     pub(crate) fn scan_peers(
         &self,
+        scan: &Command,
         cursor: &mut Cursor,
         pages: usize,
         ignored: &BTreeSet<String>,
@@ -185,13 +192,7 @@ impl<H: Redis> Store<H> {
             if cursor.is_none() {
                 break;
             }
-            // In a cluster, a script cannot read the keys of several slots.
-            let command = if self.tags.is_some() {
-                Command::new("SCAN")
-            } else {
-                Command::eval(PEERS, Vec::new())
-            };
-            let page = unless_denied(self.scan_with(command, &glob, cursor, SCAN_COUNT))?;
+            let page = unless_denied(self.scan_with(scan.clone(), &glob, cursor, SCAN_COUNT))?;
             peers.is_incomplete |= page.is_none();
             for key in page.flatten().unwrap_or_default() {
                 let key = String::from_utf8_lossy(&key);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_guest::redis::Redis;
+use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{Error, Level, Log, Result};
 
 use crate::ownership::UNREADABLE;
@@ -30,7 +30,13 @@ impl<H: Redis + Log> Store<H> {
         }
         self.watch.due = frontier.saturating_add(INTERVAL_MS);
         let mut cursor = self.watch.cursor.take().or_else(|| Some("0".into()));
-        let peers = self.scan_peers(&mut cursor, PAGES, &self.watch.ignored);
+        // Unlike a script, this also works if the database has become sharded.
+        let peers = self.scan_peers(
+            &Command::new("SCAN"),
+            &mut cursor,
+            PAGES,
+            &self.watch.ignored,
+        );
         self.watch.cursor = cursor;
         let peers = match peers {
             // That stops claims, but must not stop a running sink.
