@@ -196,7 +196,7 @@ impl Director {
         let faults = self.sim.state().profile.faults;
         let replaces = faults.has(Fault::Swap) || faults.has(Fault::Replacement);
         // One that was dropped is created again, as another object.
-        let is_other = |error: &String| error.contains("is another object");
+        let is_other = |error: &String| error.contains("is not the object that");
         if found.is_err() && (replaces || found.as_ref().is_err_and(is_other)) {
             self.sim.state().count("not verified");
             return;

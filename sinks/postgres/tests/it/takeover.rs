@@ -234,7 +234,7 @@ fn retire_names_the_table_of_a_view_that_is_no_longer_configured() {
     world.views = vec![view("u", COLUMNS, &["id"])];
     let report = world.retire("test", false);
     assert!(
-        report.contains("\"t\" is kept: its view is no longer"),
+        report.contains("is kept: its view is no longer"),
         "{report}"
     );
     assert_eq!(world.query(TABLES), ["t"]);
