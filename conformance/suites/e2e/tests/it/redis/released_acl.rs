@@ -138,6 +138,14 @@ async fn an_owner_without_keys_yields_to_a_newcomer_that_cannot_see_it() {
     log.fails("run", "displaced").await;
     owner.succeeds("retire --yes").await;
     newcomer.succeeds("verify").await;
+
+    // The owner can write until it notices the newcomer, so its error advises a repair.
+    cli(&redis, &["DEL", "user:0"]).await;
+    cli(&redis, &["SET", "user:7", r#"{"k":7,"v":"owner"}"#]).await;
+    let _host = newcomer.start().await;
+    newcomer.fails("verify", "differs").await;
+    newcomer.succeeds("verify --repair --yes").await;
+    assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0", "user:1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
