@@ -14,10 +14,11 @@ use crate::{conda, debian, process};
 const SDK: &str = "guest-sdk/javascript";
 
 /// Folders with a `package-lock.json`.
-const NPM: [&str; 11] = [
+const NPM: [&str; 12] = [
     SDK,
     "conformance/xtask/linters",
     "conformance/suites/clients/typescript",
+    "conformance/fixtures/guests/mistakes-javascript",
     "conformance/fixtures/guests/trouble-javascript",
     "conformance/fixtures/guests/libraries-javascript",
     "conformance/suites/page",

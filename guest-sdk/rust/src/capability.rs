@@ -19,6 +19,13 @@ pub enum Level {
 pub trait Log {
     /// Writes one line. Never put row values or secrets into it.
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]);
+
+    /// Backs [`Host::reject`](crate::documents::Host::reject), which its blanket implementation cannot
+    /// override. Returns whether rows can be rejected here. Internal.
+    #[doc(hidden)]
+    fn record_rejection(&self, _id: &str, _category: &str, _message: &str) -> bool {
+        false
+    }
 }
 
 /// Tells the time, and waits.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::convergent::digest;
+use crate::guard::{Rejected, guarded, unknown_row};
 use crate::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, JsonRow, Log, Op, Page, ReadBack,
     Result, Retire, Sink, View, json_rows,
@@ -27,16 +28,18 @@ const BATCH_ROWS: usize = 1000;
 
 const NEEDS_CLEAR: &str = "snapshot-needs-clear";
 
-/// Divides a batch into calls, each with some rows of one view.
+/// Divides a batch into calls, each with some rows of one view. A call returns the rows that it rejects.
 pub(crate) fn for_each_call(
     batch: &mut impl Batch,
-    mut call: impl FnMut(&[JsonRow]) -> Result,
+    mut call: impl FnMut(&[JsonRow]) -> Result<Vec<Rejected>>,
 ) -> Result {
     while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
         let rows = json_rows(&chunk)?;
         let of_views = rows.chunk_by(|a, b| a.view == b.view);
         for rows in of_views.flat_map(|rows| rows.chunks(BATCH_ROWS)) {
-            call(rows)?;
+            for (position, rejection) in call(rows)? {
+                batch.reject(position, &rejection.category, &rejection.message)?;
+            }
             batch.acknowledge(rows[0].position, rows.len() as u64);
         }
     }
@@ -44,7 +47,18 @@ pub(crate) fn for_each_call(
 }
 
 /// The capabilities of a [`DocumentStore`].
-pub trait Host: Http + Clock + Log {}
+pub trait Host: Http + Clock + Log {
+    /// Makes one row of the running `put`, `delete` or `send` a dead letter, if that call succeeds. `id`
+    /// is the id of a document, or the idempotency key of an event. `category` is
+    /// lower-case-with-dashes. Neither it nor `message` may contain a row value.
+    ///
+    /// # Errors
+    /// [`Error::Permanent`] outside of those calls. An unknown `id` fails the write.
+    fn reject(&self, id: &str, category: &str, message: &str) -> Result {
+        let is_recorded = self.record_rejection(id, category, message);
+        is_recorded.then_some(()).ok_or_else(unknown_row)
+    }
+}
 
 impl<H: Http + Clock + Log> Host for H {}
 
@@ -190,10 +204,8 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
         let info = batch.info();
         let may_skip_clear = info.generation <= 1 || self.overwrite_on_snapshot;
         for view in info.snapshot_of {
-            match self
-                .store
-                .clear(&self.host, &self.views[view as usize].name)
-            {
+            let view = &self.views[view as usize].name;
+            match guarded(&self.host, [], |host| self.store.clear(host, view)).map(drop) {
                 Err(Error::Permanent(failure)) if failure.code == NEEDS_CLEAR && may_skip_clear => {
                 }
                 cleared => cleared?,
@@ -212,13 +224,24 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
                     Op::Delete => deletes.push(id),
                 }
             }
+            let positions = |op| {
+                let rows = rows.iter().filter(move |row| row.op == op);
+                rows.map(|row| row.position)
+            };
+            let mut rejected = Vec::new();
             if !deletes.is_empty() {
-                self.store.delete(&self.host, &view.name, &deletes)?;
+                let ids = deletes.iter().map(String::as_str);
+                rejected = guarded(&self.host, ids.zip(positions(Op::Delete)), |host| {
+                    self.store.delete(host, &view.name, &deletes)
+                })?;
             }
             if !puts.is_empty() {
-                self.store.put(&self.host, &view.name, &puts)?;
+                let ids = puts.iter().map(|document| document.id.as_str());
+                rejected.extend(guarded(&self.host, ids.zip(positions(Op::Put)), |host| {
+                    self.store.put(host, &view.name, &puts)
+                })?);
             }
-            Ok(())
+            Ok(rejected)
         })
     }
 }
@@ -234,7 +257,9 @@ impl<H: Host, S: DocumentStore> Retire for DocumentSink<H, S> {
             return Ok(());
         }
         let mut views = self.views.iter();
-        views.try_for_each(|view| self.store.remove(&self.host, &view.name))
+        views.try_for_each(|view| {
+            guarded(&self.host, [], |host| self.store.remove(host, &view.name)).map(drop)
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::documents::{Host, for_each_call};
+use crate::guard::guarded;
 use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
 
 /// A change of a row. It serializes as an object with these fields.
@@ -101,9 +102,12 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
                     row: row.row,
                 })
             });
-            context
-                .config
-                .send(host, &events.collect::<Result<Vec<_>>>()?)
+            let events = events.collect::<Result<Vec<_>>>()?;
+            let keys = events.iter().map(|event| event.idempotency_key.as_str());
+            let positions = rows.iter().map(|row| row.position);
+            guarded(host, keys.zip(positions), |host| {
+                context.config.send(host, &events)
+            })
         })
     }
 }

@@ -82,6 +82,7 @@ pub mod documents;
 mod error;
 pub mod events;
 mod export;
+mod guard;
 mod http;
 mod http_types;
 pub mod json;

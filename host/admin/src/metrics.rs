@@ -80,7 +80,7 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 32] = [
+const FAMILIES: [Family; 33] = [
     each(("state", "state"), false, "State of the sink: 1 for the current state, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
     each(("stuck", "reason"), false, "1 if the sink is not delivering and is unlikely to recover soon on its own, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("lag_seconds", "Lag of the committed frontier behind the wall clock", |s| s.lag),
@@ -113,6 +113,7 @@ const FAMILIES: [Family; 32] = [
     each(("http_requests", "outcome"), true, "HTTP requests of the sink, by outcome", |s| s.requests.clone()),
     counter("http_sent_bytes", "Bytes of request bodies", |s| Some(s.sent)),
     counter("http_received_bytes", "Bytes of response bodies", |s| Some(s.received)),
+    counter("unconfirmed_commits", "Commits that may have lost rows, because an HTTP request was still open, or had failed and was not retried", |s| Some(s.unconfirmed_commits)),
 ];
 
 /// The table of all metrics, as the documentation has it.
@@ -165,6 +166,7 @@ struct Sample {
     requests: Vec<(String, f64)>,
     sent: f64,
     received: f64,
+    unconfirmed_commits: f64,
 }
 
 fn counts<K: ToString>(counts: impl IntoIterator<Item = (K, u64)>) -> Vec<(String, f64)> {
@@ -239,6 +241,7 @@ impl Sample {
             requests: counts(requests.into_iter().filter(|(_, count)| *count > 0)),
             sent: traffic.sent() as f64,
             received: traffic.received() as f64,
+            unconfirmed_commits: traffic.unconfirmed_commits() as f64,
         }
     }
 
@@ -293,6 +296,7 @@ impl Sample {
             ),
             sent: self.sent + other.sent,
             received: self.received + other.received,
+            unconfirmed_commits: self.unconfirmed_commits + other.unconfirmed_commits,
             ..self
         }
     }

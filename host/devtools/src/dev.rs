@@ -1,6 +1,7 @@
 //! The session behind `mz-wasm-sink dev`.
 
 mod isolation;
+mod tracebacks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -252,7 +253,9 @@ impl WorkerTask {
         config: &Config,
         on_failure: fn(Failure),
     ) -> Result<Self, Failure> {
-        let worker = Worker::prepare(component, config.clone(), WorkerContext::default()).await?;
+        let mut worker =
+            Worker::prepare(component, config.clone(), WorkerContext::default()).await?;
+        worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
         let (shutdown, asked) = watch::channel(false);
         let task = tokio::spawn(async move {
             match worker.run(asked).await {

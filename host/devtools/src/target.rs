@@ -21,6 +21,9 @@ use crate::read_back::{ReadableSink, Reader};
 const CALL: Duration = Duration::from_secs(20);
 const CPU: Duration = Duration::from_secs(10);
 
+/// A real target may be remote, and get one request for each row of a full call.
+const CALL_TO_REAL_TARGET: Duration = Duration::from_secs(240);
+
 /// The idle timeout of transactions, so that a new worker does not wait long for a stalled one.
 const TRANSACTION: Duration = Duration::from_secs(1);
 
@@ -153,12 +156,17 @@ impl Target for SinkUnderTest {
     ) -> Result<ReadableSink, String> {
         let config = &place.config;
         let limits = load::limits(config);
+        let call = if self.is_new(place) {
+            CALL
+        } else {
+            CALL_TO_REAL_TARGET
+        };
         let mut sink = PluginSink::new(
             self.component.clone(),
             PluginOptions {
                 limits: Limits {
-                    call_timeout: limits.call_timeout.min(CALL),
-                    idle_timeout: limits.idle_timeout.min(CALL),
+                    call_timeout: limits.call_timeout.min(call),
+                    idle_timeout: limits.idle_timeout.min(call),
                     cpu_timeout: limits.cpu_timeout.min(CPU),
                     ..limits
                 },

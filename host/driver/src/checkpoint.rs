@@ -147,6 +147,9 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 
     async fn close(&mut self) {
         self.sink.close().await;
+        if let (Some(lease), Some(store)) = (&mut self.lease, self.keeper.store()) {
+            lease.release(store).await;
+        }
     }
 }
 

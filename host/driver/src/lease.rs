@@ -4,6 +4,9 @@
 //! [`LeaseTerms::validity`], counted from before the read. A successor stores its epoch and then waits for
 //! [`LeaseTerms::duration`]. The difference is how long a request may be delayed without harm. No clocks are
 //! compared between machines.
+//!
+//! A worker that stops while no request can be in flight releases the lease, by marking its checkpoint. A
+//! successor that replaces exactly that checkpoint does not wait.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -11,11 +14,16 @@ use std::task::Poll;
 use std::time::Duration;
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::sink::Sink;
+
+/// Ends the first word of the nonce when the lease is released. Releases that do not know it ignore it, and
+/// every writer generates a new nonce, so it is never inherited.
+const CLOSED: &str = "-closed";
 
 /// The timing of a lease. All workers of a sink must use the same terms.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +56,8 @@ pub(crate) struct Lease {
     /// The batch that the sink has written last. Its checkpoint can arrive late, and must not find the
     /// target in the middle of a second attempt.
     applied: Option<BatchInfo>,
+    /// The checkpoint that this worker has stored, unless it has begun another write since.
+    stored: Option<String>,
 }
 
 impl Lease {
@@ -57,6 +67,7 @@ impl Lease {
             epoch: None,
             not_before: Instant::now(),
             applied: None,
+            stored: None,
         }
     }
 
@@ -70,6 +81,7 @@ impl Lease {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), SinkError> {
+        self.stored = None;
         let info = rows.info().clone();
         let has_effects = info.rows > 0 || !info.snapshot_of.is_empty();
         // Replays do not advance the frontier, so two different ones can look alike.
@@ -94,12 +106,30 @@ impl Lease {
             self.applied = Some(info.clone());
         }
         store.replace(expected, next).await?;
-        if expected.is_none() {
-            // The first worker has no predecessor.
+        // There is no predecessor to wait for.
+        if self.epoch != Some(info.epoch) && expected.is_none_or(is_closed) {
             self.epoch = Some(info.epoch);
         }
         self.acquired(info.epoch);
+        self.stored = Some(next.to_owned());
         Ok(())
+    }
+
+    /// Releases the lease, unless a request of this worker or of a predecessor may still arrive. The
+    /// sink must be closed. A failure only makes the successor wait.
+    pub(crate) async fn release(&mut self, store: &mut impl CheckpointStore) {
+        let is_quiet = self.not_before <= Instant::now();
+        let Some(stored) = self.stored.take().filter(|_| is_quiet) else {
+            return;
+        };
+        let Some(closed) = closed(&stored) else {
+            return;
+        };
+        self.epoch = None;
+        let released = timeout(self.terms.validity, store.replace(Some(&stored), &closed)).await;
+        if !matches!(released, Ok(Ok(()))) {
+            tracing::debug!("the lease was not released");
+        }
     }
 
     fn acquired(&mut self, epoch: u64) {
@@ -158,6 +188,25 @@ impl Lease {
             written = guarded => written,
         }
     }
+}
+
+/// A worker's checkpoint with the mark of a released lease. Commands keep theirs unchanged, because a
+/// waiting worker watches it.
+fn closed(text: &str) -> Option<String> {
+    let mut checkpoint: Checkpoint = serde_json::from_str(text).ok()?;
+    if checkpoint.is_held() || checkpoint.is_released() {
+        return None;
+    }
+    let nonce = &mut checkpoint.nonce;
+    nonce.insert_str(nonce.find(' ').unwrap_or(nonce.len()), CLOSED);
+    checkpoint.encode().ok()
+}
+
+fn is_closed(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|checkpoint: Checkpoint| {
+        let first = checkpoint.nonce.split(' ').next();
+        first.is_some_and(|word| word.ends_with(CLOSED))
+    })
 }
 
 fn expired() -> SinkError {

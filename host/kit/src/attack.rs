@@ -3,6 +3,7 @@
 mod shrink;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -14,7 +15,7 @@ use mz_sink_core::types::Guarantee;
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
 use crate::finding::{Finding, Leftover, Test};
-use crate::problem::{Problem, diagnose};
+use crate::problem::Problem;
 use crate::random;
 use crate::rules::IN_TIME;
 use crate::run::{Played, play};
@@ -85,8 +86,8 @@ impl<T: Target> Arena<T> {
             .refusal()
             .is_some_and(|it| it.failure.code == NEEDS_CLEAR)
         {
-            (played.problem, played.lacks_clear) = (None, true);
-            played.notes.push(LACKS_CLEAR.into());
+            played.problem = None;
+            played.caveats.push(LACKS_CLEAR);
         }
         let refusal = played
             .refusal()
@@ -270,7 +271,7 @@ impl<T: Target> Arena<T> {
         if !is_right || !has_faults {
             return Ok(());
         }
-        for fault in Fault::ALL {
+        for fault in Fault::every() {
             let is_asked_for = chosen.faults.contains(&fault);
             if !chosen.is_whole && !is_asked_for {
                 continue;
@@ -330,6 +331,8 @@ impl<T: Target> Arena<T> {
         let started = Instant::now();
         let finding = self.finding(scenario, points, &mut played).await?;
         took += started.elapsed();
+        let mut notes = std::mem::take(&mut played.notes);
+        notes.extend(played.caveats.iter().map(ToString::to_string));
         let test = Test {
             id: id(scenario, points),
             about: match points.first() {
@@ -338,7 +341,7 @@ impl<T: Target> Arena<T> {
             },
             runs: 1,
             took,
-            notes: std::mem::take(&mut played.notes),
+            notes,
             finding,
         };
         Ok((test, played))
@@ -382,15 +385,13 @@ impl<T: Target> Arena<T> {
             (scenario, points, played)
         });
         let mut played = futures::stream::iter(runs).buffered(jobs.max(1));
-        let (mut count, mut found, mut notes) = (0, None, Vec::new());
+        let (mut count, mut found, mut notes) = (0, None, BTreeSet::<&str>::new());
         while let Some(run) = played.next().await {
             if found.is_some() {
                 continue;
             }
             count += 1;
-            if run.2.lacks_clear {
-                notes = vec![LACKS_CLEAR.into()];
-            }
+            notes.extend(&run.2.caveats);
             if run.2.problem.is_some() {
                 has_problem.store(true, Relaxed);
                 found = Some(run);
@@ -407,7 +408,7 @@ impl<T: Target> Arena<T> {
             about,
             runs: count,
             took: started.elapsed(),
-            notes,
+            notes: notes.into_iter().map(Into::into).collect(),
             finding,
         })
     }
@@ -419,12 +420,12 @@ impl<T: Target> Arena<T> {
         points: &[Point],
         played: &mut Played,
     ) -> Result<Option<Finding>, Unusable> {
-        let problem = match played.problem.take() {
-            None => return Ok(None),
-            Some(Problem::Unusable(reason)) => return Err(Unusable::Target(reason)),
-            Some(problem) => problem,
+        if let Some(Problem::Unusable(reason)) = &played.problem {
+            return Err(Unusable::Target(reason.clone()));
+        }
+        let Some(first) = played.diagnose(scenario, points) else {
+            return Ok(None);
         };
-        let first = diagnose(scenario, points, problem);
         let trace = std::mem::take(&mut played.trace);
         let (small, diagnosis, trace) = shrink(self, scenario, points, (first, trace)).await;
         Ok(Some(Finding {

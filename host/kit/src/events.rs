@@ -12,8 +12,8 @@ use mz_sink_core::types::Envelope;
 
 use crate::materialize::{Change, Key, Move};
 use crate::problem::Problem;
+use crate::record::Delivery;
 use crate::scenario::{Scenario, Step};
-use crate::tap::Delivery;
 use crate::words::Words;
 
 /// Events that are shown.

@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use mz_sink_sandbox::interpose::Call;
 
+use crate::responses::{self, ItemError};
+
 /// Something that goes wrong at one call of the sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -33,10 +35,16 @@ pub enum Fault {
     Stale,
     /// Somebody stops the worker during the call.
     Stopped,
+    /// A proxy responds with an HTML error page (502).
+    BadGateway,
+    /// The target refuses the credentials (401), which no SDK can retry for the sink.
+    Unauthorized,
+    /// The target responds with 200, and with errors for the items of a bulk request.
+    ItemError,
 }
 
 impl Fault {
-    /// All of them. Those that find most come first.
+    /// Those that apply to any capability. Those that find most come first.
     pub const ALL: [Self; 12] = [
         Self::CrashBefore,
         Self::CrashAfter,
@@ -51,6 +59,18 @@ impl Fault {
         Self::Stopped,
         Self::Slow,
     ];
+
+    /// [`Self::ALL`], and those that only HTTP has. Random scenarios leave the latter out, so that
+    /// their seeds keep their meaning.
+    pub(crate) fn every() -> impl Iterator<Item = Self> {
+        let http = [Self::BadGateway, Self::Unauthorized, Self::ItemError];
+        Self::ALL.into_iter().chain(http)
+    }
+
+    /// Whether a correct sink may stop, or reject rows, instead of retrying.
+    pub(crate) fn may_be_permanent(self) -> bool {
+        matches!(self, Self::Unauthorized | Self::ItemError)
+    }
 
     /// Its name in ids.
     #[must_use]
@@ -68,11 +88,17 @@ impl Fault {
             Self::Late => "late",
             Self::Stale => "stale",
             Self::Stopped => "stopped",
+            Self::BadGateway => "bad-gateway",
+            Self::Unauthorized => "unauthorized",
+            Self::ItemError => "item-error",
         }
     }
 
     /// Whether it can happen to a call.
-    pub(crate) fn is_possible(self, call: Call<'_>) -> bool {
+    pub(crate) fn is_possible(self, call: Call<'_>, item_errors: &[ItemError]) -> bool {
+        if !Self::ALL.contains(&self) {
+            return responses::body(self, call, item_errors).is_some();
+        }
         let Call::Postgres { step, .. } = call else {
             return true;
         };
@@ -101,6 +127,9 @@ impl Fault {
             Self::Late => "there is no response, and this request arrives much later",
             Self::Stale => "the worker freezes here, and another one takes over",
             Self::Stopped => "the worker is asked to stop here",
+            Self::BadGateway => "a proxy responds with an HTML error page",
+            Self::Unauthorized => "the target refuses the credentials",
+            Self::ItemError => "the status is 200, but the body says that the items failed",
         }
     }
 }
@@ -125,8 +154,8 @@ impl FromStr for Point {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, call) = text.split_once('@').ok_or("expected FAULT@CALL")?;
-        let fault = Fault::ALL.into_iter().find(|fault| fault.name() == name);
-        let names = || Fault::ALL.map(Fault::name).join(", ");
+        let fault = Fault::every().find(|fault| fault.name() == name);
+        let names = || Vec::from_iter(Fault::every().map(Fault::name)).join(", ");
         Ok(Self {
             fault: fault.ok_or_else(|| format!("{name:?} is not one of {}", names()))?,
             call: call

@@ -25,6 +25,8 @@ mod mask;
 mod materialize;
 mod problem;
 mod random;
+mod record;
+mod responses;
 mod rules;
 mod run;
 mod scenario;

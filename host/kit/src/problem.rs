@@ -58,6 +58,10 @@ pub(crate) enum Problem {
     Compared { is_copy: bool, what: String },
     /// The sink does not see what another worker has stored.
     Remembered(String),
+    /// The sink returned while a request was open.
+    Unawaited(String),
+    /// A secret's placeholder reached the target.
+    Placeholder(String),
     /// An event did not arrive.
     NotSent(Vec<String>),
     /// An event does not have a value of its row.
@@ -88,6 +92,8 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
     let plain = |rule, what: &str| told(rule, what.to_owned(), Vec::new());
     match problem {
         Problem::Unusable(text) => told(&FREE_CHOICE, text, Vec::new()),
+        Problem::Unawaited(text) => told(&AWAIT, text, Vec::new()),
+        Problem::Placeholder(text) => told(&SECRETS, text, Vec::new()),
         Problem::Unreadable(text) => told(&READ_BACK, text, Vec::new()),
         // Materialize does what it does without the fault, so the host has started from a wrong place.
         Problem::Ended(error) if !points.is_empty() && is_of_scenario(&error) => {
@@ -107,13 +113,18 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 {
                     &REJECTS
                 }
+                (rule, _) if *rule == ACCEPTS && *scenario.rule == FULL_CALL => &FULL_CALL,
                 (rule, _) => rule,
             };
             told(rule, error.to_string(), Vec::new())
         }
         Problem::Crashed { failure, said } => {
             let is_late = failure.message.contains("_timeout");
-            let rule = if is_late { &IN_TIME } else { &NO_CRASH };
+            let rule = match fault {
+                _ if is_late => &IN_TIME,
+                None if *scenario.rule == FULL_CALL => &FULL_CALL,
+                _ => &NO_CRASH,
+            };
             let said = said
                 .into_iter()
                 .map(|line| format!("the sink logs: {line}"));
@@ -172,7 +183,8 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         Problem::Remembered(what) => told(&READ_AGAIN, what, Vec::new()),
         Problem::NotSent(events) => {
             let rule = match fault.map(|fault| of_rows(fault, false)) {
-                Some(rule) if [&CHECK_ANSWERS, &DOUBT].contains(&rule) => rule,
+                Some(rule) if [&CHECK_ANSWERS, &ITEM_ERRORS, &DOUBT].contains(&rule) => rule,
+                None if *scenario.rule == FULL_CALL => &FULL_CALL,
                 _ => &EVENTS,
             };
             told(
@@ -210,7 +222,9 @@ fn of_rows(fault: Fault, only_extra: bool) -> &'static Rule {
     match fault {
         Fault::CrashBefore | Fault::CrashAfter | Fault::Stopped if only_extra => &SAME_AGAIN,
         Fault::CrashBefore | Fault::CrashAfter | Fault::Stopped => &CHECKPOINT_LAST,
-        Fault::Throttled | Fault::Unavailable if !only_extra => &CHECK_ANSWERS,
+        Fault::Throttled | Fault::Unavailable | Fault::BadGateway if !only_extra => &CHECK_ANSWERS,
+        Fault::Unauthorized => &CHECK_ANSWERS,
+        Fault::ItemError => &ITEM_ERRORS,
         Fault::Lost | Fault::AnswerLost | Fault::Refused if !only_extra => &DOUBT,
         Fault::Late | Fault::Stale => &LATE_WRITES,
         _ => &SAME_AGAIN,

@@ -24,7 +24,16 @@ macro_rules! rules {
 rules! {
     ALL_ROWS = "all-rows",
         "write every row of a batch before `write` returns",
-        "pull chunks until there are none left, and wait for the response to each request";
+        "write all rows that you are given, not only the first row or chunk, and `await` each request";
+    AWAIT = "await",
+        "wait for the response to every request before returning",
+        "look for a missing `await`; `forEach(async ...)` does not wait, so use `for ... of` or `await Promise.all(rows.map(...))`";
+    FULL_CALL = "full-call",
+        "write batches of any size",
+        "one call can have 1,000 rows or more: send every page of them, and keep no more than `limits.http_exchanges` requests open at once";
+    SECRETS = "secrets",
+        "put a secret's placeholder only where the host replaces it",
+        "send `{{secret:NAME}}` in a header, or as the whole user name or password of Basic authentication; in a URL or body it stays as it is, because a row could name a secret there";
     ACCEPTS = "accepts",
         "write every batch that the target can hold",
         "the sink stopped with the error above although no fault was injected";
@@ -39,19 +48,19 @@ rules! {
         "do not parse and reformat numbers: 64-bit integers and numerics do not fit in a floating-point number, and strings can have any length";
     WHOLE_KEY = "whole-key",
         "distinguish rows by the exact values of all key columns",
-        "join the values so that (\"a\", \"bc\") and (\"ab\", \"c\") differ, and preserve case and whitespace";
+        "join the values so that (\"a\", \"bc\") and (\"ab\", \"c\") differ, preserve case and whitespace, and escape them in a URL; in the short form, use the row's `id`";
     NULL_KEYS = "null-keys",
         "treat NULL in a key like any other value, or reject the row",
         "a row that is skipped without `reject` is silently lost";
     DELETES = "deletes",
         "remove a row when its `delete` arrives",
-        "a row whose key changes arrives as a `delete` of the old key and a `put` of the new one; remove it by its key, not by its position";
+        "`delete` must remove the same id that `put` wrote. A row whose key changes arrives as a `delete` of the old key and a `put` of the new one; remove it by its key, not by its position";
     ORDER = "order",
         "apply the changes of a key in the order in which they arrive",
         "the last change of a key wins; do not apply all puts first and then all deletes, or apply them in parallel";
     SNAPSHOTS = "snapshots",
         "replace all rows of the views in `snapshot-of`",
-        "remove the rows that the target has for these views before you write the batch: they may be from a different object";
+        "before you write the batch, remove the rows of these views and of no other view, which in the short form is the job of `clear`: they may be from a different object";
     REJECTS = "rejects",
         "reject a row that the target cannot hold, and only such a row",
         "call `reject` for it and continue with the others; check the result of each item in a bulk response";
@@ -78,13 +87,16 @@ rules! {
         "after a crash, the host resends the last batch; derive each row's id from its key, and set values instead of incrementing them";
     CHECK_ANSWERS = "check-answers",
         "check the status of every response",
-        "a server that responds with an error has not stored the rows: return `retryable`, or resend them";
+        "an error response has a body too, and `fetch` does not throw for it: check `response.ok` before you read the body, or return the response; a `catch` must rethrow. In the full interface, return `retryable` or `permanent`";
+    ITEM_ERRORS = "item-errors",
+        "check the result of each item of a bulk request",
+        "this API responds with 200 even if items have failed: read the body, then resend those items, reject their rows, or throw";
     DOUBT = "doubt",
         "treat a request without a response as one that may not have arrived",
-        "return `unknown` or `retryable`: returning success would lose its rows";
+        "return `unknown` or `retryable`: a `catch` that swallows the error loses its rows";
     RETRYABLE = "retryable",
         "return `retryable` for a transient failure",
-        "the host stops on a `permanent` error, and an operator has to restart the sink";
+        "the host stops on a `permanent` error, and an operator has to restart the sink; check the status before you parse a body, which may be HTML";
     LATE_WRITES = "late-writes",
         "make the target refuse writes from a superseded worker",
         "make each write conditional on the version that it was made for, or store each row's timestamp and ignore older ones";

@@ -87,6 +87,8 @@ impl Scenario {
             rule: &FREE_CHOICE,
             has_faults: true,
             may_reject: true,
+            is_recorded: true,
+            item_errors: Vec::new(),
             views: vec![reading.view],
             steps: reading.steps,
         })

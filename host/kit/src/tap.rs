@@ -1,22 +1,20 @@
-//! Stands between a worker and its target: counts the calls, keeps what happened, and makes faults.
+//! Stands between a worker and its target: counts the calls, records them, and injects faults.
 
-use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mz_sink_core::batch::Failure;
+use mz_sink_sandbox::Hazard;
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::described::described;
 use crate::fault::{Fault, Point};
+use crate::record::{Delivery, Log, Record, Strike};
+use crate::responses::{self, Body};
 
 /// How long a slow answer takes.
 const SLOW: Duration = Duration::from_millis(20);
-
-/// Lines of a trace, at most. The first and the last ones are kept.
-const LINES: usize = 2_000;
 
 /// Lines of the sink's own log that are kept: the last ones.
 const SAID: usize = 6;
@@ -27,223 +25,11 @@ const SAID_LETTERS: usize = 500;
 /// Calls of looks have numbers from here on.
 const LOOKS: u64 = 1 << 63;
 
-/// What the run has to do about a fault. It comes with the number of the worker.
-pub(crate) enum Strike {
-    /// The worker is dead.
-    Crash,
-    /// The worker stands still until this is used or dropped.
-    Stale(oneshot::Sender<()>),
-    /// The worker was asked to stop.
-    Stop,
-    /// The sink has crashed, or did not return in time.
-    Trap(Failure),
-}
-
-/// A request that was answered, for sinks that send events.
-#[derive(Clone, Debug)]
-pub(crate) struct Delivery {
-    /// URL and body.
-    pub(crate) text: Arc<str>,
-    pub(crate) is_accepted: bool,
-}
-
-/// What happened in a run.
-#[derive(Default)]
-struct Log {
-    calls: u64,
-    looks: u64,
-    points: Vec<Point>,
-    /// Those of them that have struck.
-    struck: Vec<Point>,
-    /// Faults that cannot happen to their calls.
-    impossible: HashSet<Point>,
-    lines: Vec<String>,
-    /// The last lines of the sink's own log.
-    said: VecDeque<String>,
-    deliveries: Vec<Delivery>,
-    /// Whether the target has answered a call.
-    has_answer: bool,
-    /// The first call that has failed although no fault was made, and how.
-    outage: Option<String>,
-    /// What the host has denied first, for an operator.
-    denial: Option<String>,
-    /// All checkpoints that the host has given to the sink.
-    checkpoints: HashSet<String>,
-    /// Those that the sink has returned.
-    returned: HashSet<String>,
-    /// Those whose `write` has failed.
-    failed: HashSet<String>,
-    /// Whether the sink has returned another text as a checkpoint.
-    has_other_checkpoint: bool,
-    /// Whether the sink has changed something while it was opened to look at the target.
-    has_changed_in_look: bool,
-    /// Whether some view was read back without any row.
-    has_read_nothing: bool,
-    /// Whether the last page of some view had all the rows that were asked for.
-    has_full_last_page: bool,
-}
-
-/// What all workers of a run have in common.
-#[derive(Clone)]
-pub(crate) struct Record {
-    log: Arc<Mutex<Log>>,
-    strikes: mpsc::UnboundedSender<(usize, Strike)>,
-    /// Becomes true when late requests arrive.
-    pub(crate) released: watch::Sender<bool>,
-    /// Late requests that the target has not answered yet.
-    pub(crate) late: watch::Sender<usize>,
-    keeps_bodies: bool,
-    /// Faults that are never injected.
-    pub(crate) exempt: &'static [Fault],
-}
-
-impl Record {
-    pub(crate) fn new(
-        points: &[Point],
-        keeps_bodies: bool,
-    ) -> (Self, mpsc::UnboundedReceiver<(usize, Strike)>) {
-        let (strikes, struck) = mpsc::unbounded_channel();
-        let record = Self {
-            log: Arc::new(Mutex::new(Log {
-                points: points.to_vec(),
-                ..Log::default()
-            })),
-            strikes,
-            released: watch::Sender::new(false),
-            late: watch::Sender::new(0),
-            keeps_bodies,
-            exempt: &[],
-        };
-        (record, struck)
-    }
-
-    fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds a line to the trace.
-    pub(crate) fn note(&self, line: impl Into<String>) {
-        self.log().note(line.into());
-    }
-
-    pub(crate) fn trace(&self) -> Vec<String> {
-        self.log().lines.clone()
-    }
-
-    /// The host gives this checkpoint to the sink.
-    pub(crate) fn gives(&self, checkpoint: &str) {
-        self.log().checkpoints.insert(checkpoint.into());
-    }
-
-    /// The sink returns this checkpoint.
-    pub(crate) fn gets(&self, checkpoint: Option<&str>) {
-        let mut log = self.log();
-        let is_known = checkpoint.is_none_or(|text| log.checkpoints.contains(text));
-        log.has_other_checkpoint |= !is_known;
-        log.returned.extend(checkpoint.map(str::to_owned));
-    }
-
-    /// The sink has found this checkpoint where it had expected another one.
-    pub(crate) fn finds(&self, checkpoint: &str) {
-        self.log().returned.insert(checkpoint.into());
-    }
-
-    /// The last page of a view was read back.
-    pub(crate) fn reads_last_page(&self, rows: u64, most: u32) {
-        let mut log = self.log();
-        log.has_read_nothing |= rows == 0;
-        log.has_full_last_page |= rows == u64::from(most);
-    }
-
-    pub(crate) fn has_read_nothing(&self) -> bool {
-        self.log().has_read_nothing
-    }
-
-    pub(crate) fn has_full_last_page(&self) -> bool {
-        self.log().has_full_last_page
-    }
-
-    /// The `write` with this checkpoint has failed.
-    pub(crate) fn fails(&self, checkpoint: String) {
-        self.log().failed.insert(checkpoint);
-    }
-
-    /// Whether a checkpoint was stored although its `write` has failed.
-    pub(crate) fn has_early_checkpoint(&self) -> bool {
-        let log = self.log();
-        !log.returned.is_disjoint(&log.failed)
-    }
-
-    /// The first fault that was to be made, and could not.
-    pub(crate) fn missed(&self) -> Option<Point> {
-        let log = self.log();
-        let is_missed = |point: &&Point| !log.struck.contains(point);
-        log.points.iter().find(is_missed).copied()
-    }
-
-    /// Faults that cannot happen to their calls.
-    pub(crate) fn impossible(&self) -> HashSet<Point> {
-        self.log().impossible.clone()
-    }
-
-    /// The last lines of the sink's own log.
-    pub(crate) fn said(&self) -> Vec<String> {
-        self.log().said.iter().cloned().collect()
-    }
-
-    /// The call that could not reach the target, if none has.
-    pub(crate) fn outage(&self) -> Option<String> {
-        let log = self.log();
-        log.outage.clone().filter(|_| !log.has_answer)
-    }
-
-    /// What the host has denied to the sink, and how an operator allows it.
-    pub(crate) fn denial(&self) -> Option<String> {
-        self.log().denial.clone()
-    }
-
-    /// Whether all checkpoints that the sink has returned were those of the host.
-    pub(crate) fn has_kept_checkpoints(&self) -> bool {
-        !self.log().has_other_checkpoint
-    }
-
-    /// Whether the sink has changed something while it was opened to look at the target.
-    pub(crate) fn has_changed_in_look(&self) -> bool {
-        self.log().has_changed_in_look
-    }
-
-    pub(crate) fn calls(&self) -> u64 {
-        self.log().calls
-    }
-
-    pub(crate) fn deliveries(&self) -> Vec<Delivery> {
-        self.log().deliveries.clone()
-    }
-
-    /// How many deliveries there are.
-    pub(crate) fn delivered(&self) -> usize {
-        self.log().deliveries.len()
-    }
-
-    /// The way of one worker to its target.
-    pub(crate) fn tap(&self, worker: usize) -> Arc<Tap> {
-        Arc::new(Tap {
-            record: self.clone(),
-            worker,
-            is_dead: AtomicBool::new(false),
-            requests: Mutex::default(),
-        })
-    }
-}
+/// At run time, the host does not search bodies: they are large, and mostly rows.
+const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, which \
+    was sent literally, because the host replaces placeholders only in headers";
 
 impl Log {
-    fn note(&mut self, line: String) {
-        if self.lines.len() == LINES {
-            self.lines.remove(LINES / 2);
-        }
-        self.lines.push(line);
-    }
-
     /// Learns whether the target can be reached.
     fn learn(&mut self, request: &Request, ending: CallOutcome<'_>) {
         match ending {
@@ -273,6 +59,7 @@ struct Request {
     text: String,
     body: Arc<str>,
     fault: Option<Fault>,
+    response: Option<Body>,
 }
 
 /// Counts a late request until the target has answered it.
@@ -285,6 +72,16 @@ impl Drop for Landing {
 }
 
 impl Tap {
+    /// Worker 0 is an observer, whose calls are not counted.
+    pub(crate) fn new(record: Record, worker: usize) -> Arc<Self> {
+        Arc::new(Self {
+            record,
+            worker,
+            is_dead: AtomicBool::new(false),
+            requests: Mutex::default(),
+        })
+    }
+
     /// Adds a line about the worker to the trace.
     pub(crate) fn note(&self, line: &str) {
         self.record.note(match self.worker {
@@ -324,6 +121,9 @@ impl Tap {
             Some(Fault::AnswerLost) => FaultAction::AnswerLost,
             Some(Fault::Throttled) => FaultAction::Status(429),
             Some(Fault::Unavailable) => FaultAction::Status(503),
+            Some(Fault::BadGateway) => FaultAction::Status(502),
+            Some(Fault::Unauthorized) => FaultAction::Status(401),
+            Some(Fault::ItemError) => FaultAction::Status(200),
             Some(Fault::Twice) => FaultAction::Twice,
             Some(Fault::Late) => {
                 let mut released = self.record.released.subscribe();
@@ -359,6 +159,11 @@ impl Interposer for Tap {
         if self.is_dead() {
             return (0, Box::pin(std::future::pending()));
         }
+        if let Call::Http { body, .. } = call
+            && String::from_utf8_lossy(body).contains(crate::scenario::PLACEHOLDER)
+        {
+            self.warned(Hazard::PlaceholderSent, PLACEHOLDER_IN_BODY);
+        }
         let mut log = self.record.log();
         if self.worker == 0 {
             let is_change = |method| ["DELETE", "PATCH", "PUT"].contains(&method);
@@ -372,14 +177,15 @@ impl Interposer for Tap {
                 text: described(call),
                 body: Arc::default(),
                 fault: None,
+                response: None,
             });
             return (number, Box::pin(std::future::ready(FaultAction::Passes)));
         }
         log.calls += 1;
         let number = log.calls;
-        let impossible = Fault::ALL
-            .into_iter()
-            .filter(|it| !it.is_possible(call) || self.record.exempt.contains(it));
+        let item_errors = &self.record.item_errors;
+        let impossible = Fault::every()
+            .filter(|it| !it.is_possible(call, item_errors) || self.record.exempt.contains(it));
         let impossible = impossible.map(|fault| Point {
             call: number,
             fault,
@@ -412,6 +218,7 @@ impl Interposer for Tap {
             text,
             body,
             fault,
+            response: fault.and_then(|fault| responses::body(fault, call, item_errors)),
         });
         (number, self.fate(fault))
     }
@@ -433,8 +240,11 @@ impl Interposer for Tap {
             CallOutcome::Failed(text) => text.into(),
             CallOutcome::Refused => "denied by the host".into(),
         };
-        let is_accepted = matches!(ending, CallOutcome::Status(200..=299) | CallOutcome::Done)
-            || request.fault == Some(Fault::AnswerLost);
+        let is_accepted = match request.fault {
+            Some(Fault::AnswerLost) => true,
+            Some(Fault::ItemError) => false,
+            _ => matches!(ending, CallOutcome::Status(200..=299) | CallOutcome::Done),
+        };
         let mut log = self.record.log();
         log.learn(&request, ending);
         if self.worker == 0 {
@@ -487,5 +297,21 @@ impl Interposer for Tap {
     fn denied(&self, text: &str) {
         let mut log = self.record.log();
         log.denial.get_or_insert_with(|| text.into());
+    }
+
+    fn response_body(&self, number: u64) -> Option<Body> {
+        let mut requests = self.requests();
+        let request = requests.iter_mut().find(|it| it.number == number)?;
+        request.response.take()
+    }
+
+    fn warned(&self, hazard: Hazard, text: &str) {
+        if !self.is_dead() && self.record.warns(hazard, text) {
+            self.note(&format!("warning: {text}"));
+        }
+    }
+
+    fn traceback(&self, lines: Vec<String>) {
+        self.record.log().traceback = lines;
     }
 }

@@ -8,8 +8,10 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire, Sink};
+use mz_sink_sandbox::Hazard;
 
-use crate::tap::{Strike, Tap};
+use crate::record::Strike;
+use crate::tap::Tap;
 
 /// The code of a call without an instance, which a crash has left.
 const NOT_OPEN: &str = "not-open";
@@ -133,9 +135,19 @@ impl<S: Sink> Sink for Watched<S> {
         });
         let written = self.sink.write(rows, expected, next).await;
         match &written {
-            Ok(()) | Err(SinkError::Conflict(None)) => {}
+            Ok(()) => self.tap.record.log().traceback.clear(),
+            Err(SinkError::Conflict(None)) => {}
             Err(SinkError::Conflict(Some(found))) => self.tap.record.finds(found),
-            Err(_) => self.tap.record.fails(given),
+            Err(error) => {
+                self.tap.record.fails(given);
+                // An SDK's guard has failed the write, where the host would only have warned.
+                if let SinkError::Retryable(failure) | SinkError::Permanent(failure) = error {
+                    let mut hazards = [Hazard::RequestOpen, Hazard::RequestFailed].into_iter();
+                    if let Some(hazard) = hazards.find(|it| it.code() == failure.code) {
+                        self.tap.record.warns(hazard, &failure.message);
+                    }
+                }
+            }
         }
         self.ended("write", &written, &format!("success with {next_shown}"));
         written

@@ -3,6 +3,7 @@
 mod account;
 mod handles;
 mod reporter;
+mod requests;
 
 use wasmtime::component::ResourceTable;
 
@@ -16,6 +17,7 @@ pub use account::Counts;
 use handles::Handles;
 pub(crate) use reporter::Report;
 pub use reporter::Reporter;
+pub use requests::{Hazard, OpenRequest, RequestId, ResponseHead};
 
 /// The memory budget, handles and log of an instance.
 ///

@@ -10,6 +10,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use crate::Hazard;
+
 /// Something that an interposer lets a call wait for. If it never ends, the call never returns.
 pub type Pause<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -94,6 +96,20 @@ pub trait Interposer: Send + Sync + 'static {
     /// Called when the sink asks for something that is not granted. The text is for the operator, and
     /// says what to do.
     fn denied(&self, _text: &str) {}
+
+    /// The content type and body of the response that [`FaultAction::Status`] injects. Internal.
+    #[doc(hidden)]
+    fn response_body(&self, _number: u64) -> Option<(&'static str, String)> {
+        None
+    }
+
+    /// Called for each warning of the host about the sink, without a rate limit. Internal.
+    #[doc(hidden)]
+    fn warned(&self, _hazard: Hazard, _text: &str) {}
+
+    /// Called with the message and traceback of an exception, which may quote rows. Internal.
+    #[doc(hidden)]
+    fn traceback(&self, _lines: Vec<String>) {}
 }
 
 /// The interposer of a sink, if it has one.

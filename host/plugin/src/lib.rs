@@ -47,6 +47,8 @@ pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
 pub use host::{Counts, HostState, Reporter};
+#[doc(hidden)]
+pub use host::{Hazard, OpenRequest, RequestId, ResponseHead};
 pub use limits::{Exceeded, Limit, Limits, Usage};
 pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};

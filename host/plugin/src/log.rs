@@ -1,8 +1,10 @@
 //! A guest's log lines, made safe and counted.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::bindings::materialize::sink::log::Level;
+use crate::host::Hazard;
 use crate::text::clean;
 
 /// The longest message, and the longest list of fields, in bytes.
@@ -14,7 +16,7 @@ const FRAME: u64 = 100;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Shortest time between two lines about lines that were dropped.
+/// Shortest time between two lines about lines that were dropped, or about the same hazard.
 const TELL: Duration = Duration::from_secs(60);
 
 /// Writes a sink's lines to the log under the target `sink`. All instances of a sink share it, so
@@ -26,6 +28,7 @@ pub(crate) struct GuestLog {
     bytes: Allowance,
     dropped: u64,
     told: Option<Instant>,
+    warned: BTreeMap<&'static str, Instant>,
 }
 
 /// A log that allows nothing yet.
@@ -37,6 +40,7 @@ impl Default for GuestLog {
             bytes: Allowance::new(DAY),
             dropped: 0,
             told: None,
+            warned: BTreeMap::new(),
         }
     }
 }
@@ -83,6 +87,16 @@ impl GuestLog {
         let text = clean(message, TEXT);
         self.count(text.len());
         tracing::warn!(sink = self.sink, denied = %code, "{text}");
+    }
+
+    /// Warns about a hazard, at most once in [`TELL`]. The sink's own lines cannot crowd this out.
+    pub(crate) fn warn(&mut self, now: Instant, hazard: Hazard, message: &str) {
+        let code = hazard.code();
+        let last = self.warned.get(code);
+        if last.is_none_or(|last| now.duration_since(*last) >= TELL) {
+            self.warned.insert(code, now);
+            tracing::warn!(sink = self.sink, warning = %code, "{}", clean(message, TEXT));
+        }
     }
 
     /// Whether there may be a line now. Otherwise it counts as dropped.
@@ -230,6 +244,20 @@ mod tests {
         for (line, told) in lines.iter().zip(told) {
             assert!(line.contains(&told), "{line}: {told}");
         }
+    }
+
+    #[test]
+    fn each_hazard_is_logged_once_a_minute() {
+        let start = Instant::now();
+        let lines = logged(|| {
+            let mut log = log(0, 0);
+            for second in 0..90 {
+                log.warn(start + SECOND * second, Hazard::RequestOpen, "open");
+            }
+            log.warn(start + SECOND * 90, Hazard::RequestFailed, "failed");
+        });
+        let of = |word: &str| lines.iter().filter(|line| line.contains(word)).count();
+        assert_eq!((of("request-open"), of("request-failed")), (2, 1));
     }
 
     #[test]

@@ -159,6 +159,12 @@ impl PluginSink {
         let store = &mut instance.store;
         let call = instance.sink.call_write(store, batch, expected, &next);
         let result = clocks.run(call).await;
+        if matches!(result, Ok(Ok(())))
+            && let Some((hazard, warning)) = instance.store.data().host.reporter.hazard()
+        {
+            self.account.usage.traffic.record_unconfirmed_commit();
+            self.account.warn(hazard, &warning);
+        }
         self.end_call(instance, result)
     }
 
@@ -362,7 +368,7 @@ impl PluginSink {
         let answer = result.map_err(|error| explained(stopped(error)))?;
         instance.store.data_mut().end_call();
         self.instance = Some(instance);
-        answer.map_err(|error| explained(convert::sink_error(error)))
+        answer.map_err(|error| explained(report.classify(convert::sink_error(error))))
     }
 }
 

@@ -46,6 +46,7 @@ pub struct Traffic {
     outcomes: [AtomicU64; RequestOutcome::ALL.len()],
     sent: AtomicU64,
     received: AtomicU64,
+    unconfirmed_commits: AtomicU64,
 }
 
 impl Traffic {
@@ -62,6 +63,16 @@ impl Traffic {
     /// Bytes of response bodies, as the server sent them.
     pub fn received(&self) -> u64 {
         self.received.load(Relaxed)
+    }
+
+    /// Commits with a request that was still open, or had failed and was not retried. Internal.
+    #[doc(hidden)]
+    pub fn unconfirmed_commits(&self) -> u64 {
+        self.unconfirmed_commits.load(Relaxed)
+    }
+
+    pub(crate) fn record_unconfirmed_commit(&self) {
+        self.unconfirmed_commits.fetch_add(1, Relaxed);
     }
 
     /// Counts a finished request.

@@ -99,6 +99,12 @@ impl Worker {
         })
     }
 
+    /// Lets an interposer observe the sink. Internal.
+    #[doc(hidden)]
+    pub fn interpose(&mut self, interposer: Arc<dyn mz_sink_sandbox::interpose::Interposer>) {
+        self.sink.sink.0.interpose(interposer);
+    }
+
     /// The component, for the next worker.
     pub fn loaded(&self) -> LoadedComponent {
         self.deployment.loaded()

@@ -30,7 +30,7 @@ enum Sdk {
     Go,
 }
 
-const SCRIPTS: [Script; 18] = [
+const SCRIPTS: [Script; 19] = [
     Script {
         component: "kv-javascript",
         folder: "sinks/examples/kv/javascript",
@@ -70,6 +70,11 @@ const SCRIPTS: [Script; 18] = [
         component: "matrix",
         folder: "sinks/examples/matrix",
         sdk: Sdk::Python,
+    },
+    Script {
+        component: "mistakes-javascript",
+        folder: "conformance/fixtures/guests/mistakes-javascript",
+        sdk: Sdk::JavaScript,
     },
     Script {
         component: "trouble-javascript",

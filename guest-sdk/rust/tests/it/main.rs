@@ -3,6 +3,7 @@
 mod chunk;
 mod documents;
 mod events;
+mod guard;
 mod http;
 mod json_rows;
 mod versioned;

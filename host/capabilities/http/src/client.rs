@@ -19,9 +19,9 @@ use super::rate::{RateLimiter, RateLimiters};
 use super::request::{self, PreparedRequest};
 use super::route::Route;
 use super::{HttpError, Request, Response};
-use mz_sink_sandbox::RequestOutcome;
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::interpose::{Call, Interposed};
+use mz_sink_sandbox::{Hazard, OpenRequest, Reporter, RequestOutcome, ResponseHead};
 
 /// Why the client cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +48,9 @@ impl std::fmt::Debug for HttpClient {
 /// A running request. Dropping it cancels it, but the server may still process it.
 pub struct Exchange {
     task: JoinHandle<Result<Response, HttpError>>,
+    open: Option<OpenRequest>,
+    /// The task's result, if [`Self::ready`] has already taken it.
+    outcome: Option<Result<Response, HttpError>>,
 }
 
 impl Drop for Exchange {
@@ -62,9 +65,46 @@ impl Exchange {
     /// # Errors
     /// See [`HttpError`].
     pub async fn wait(mut self) -> Result<Response, HttpError> {
-        let lost = |_| HttpError::MaybeSent("the request was cancelled".into());
-        (&mut self.task).await.map_err(lost)?
+        match self.outcome.take() {
+            Some(outcome) => outcome,
+            None => self.join().await,
+        }
     }
+
+    /// Waits at most `timeout`, and returns whether the exchange has ended.
+    pub(crate) async fn ready(&mut self, timeout: std::time::Duration) -> bool {
+        // Even a timeout of zero would wait for the next tick of tokio's timer.
+        if self.outcome.is_none() && (self.task.is_finished() || !timeout.is_zero()) {
+            self.outcome = tokio::time::timeout(timeout, self.join()).await.ok();
+        }
+        self.outcome.is_some()
+    }
+
+    async fn join(&mut self) -> Result<Response, HttpError> {
+        let lost = |_| HttpError::MaybeSent("the request was cancelled".into());
+        let result = (&mut self.task).await.map_err(lost).flatten();
+        if let Some(open) = self.open.take() {
+            open.finish(result.as_ref().ok().map(head));
+        }
+        result
+    }
+}
+
+fn head(response: &Response) -> ResponseHead {
+    let mut headers = response.headers.iter();
+    let retry_after = headers.find(|(name, _)| name == "retry-after");
+    let seconds = retry_after.and_then(|(_, value)| value.trim().parse::<u32>().ok());
+    ResponseHead {
+        status: response.status,
+        retry_after_ms: seconds.map(|seconds| seconds.saturating_mul(1000)),
+    }
+}
+
+/// Connects a request to the guest's call that makes it.
+pub(crate) struct Caller<'a> {
+    pub(crate) interposer: Interposed,
+    pub(crate) reporter: &'a Reporter,
+    pub(crate) open: OpenRequest,
 }
 
 impl HttpClient {
@@ -179,16 +219,23 @@ impl HttpClient {
         self.start_with(request, budget, None)
     }
 
-    /// Like [`Self::start`], with fault injection.
+    /// Like [`Self::start`], for a guest.
     pub(crate) fn start_with(
         &self,
         request: Request,
         budget: &Budget,
-        interposer: Interposed,
+        caller: Option<Caller<'_>>,
     ) -> Result<Exchange, HttpError> {
         let ready = self.prepare(request, budget);
         let mut ready =
             ready.inspect_err(|_| budget.usage().traffic.record(RequestOutcome::NotSent))?;
+        let (interposer, open) = caller.map_or((None, None), |mut caller| {
+            if let Some(warning) = &ready.warning {
+                caller.reporter.warn(Hazard::PlaceholderSent, warning);
+            }
+            caller.open.sent(ready.id());
+            (caller.interposer, Some(caller.open))
+        });
         let span = tracing::info_span!(
             "http",
             method = %ready.method,
@@ -224,6 +271,10 @@ impl HttpClient {
                 runtime.spawn(sending.through(interposer, action).instrument(span))
             }
         };
-        Ok(Exchange { task })
+        Ok(Exchange {
+            task,
+            open,
+            outcome: None,
+        })
     }
 }

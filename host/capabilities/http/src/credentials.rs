@@ -124,6 +124,11 @@ impl Credentials {
         })
     }
 
+    /// See [`Secrets::basic`].
+    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, String> {
+        self.secrets.basic(name, is_user, url)
+    }
+
     /// The secret with this name.
     pub(super) fn secret(&self, name: &str) -> Option<&Secret> {
         self.secrets.0.iter().find(|secret| secret.name == name)

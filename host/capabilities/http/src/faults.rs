@@ -66,7 +66,7 @@ impl PendingRequest {
                 drop(self.send().await);
                 self.send().await
             }
-            FaultAction::Status(status) => self.answer(status),
+            FaultAction::Status(status) => self.answer(status, interposer.response_body(number)),
         };
         let ending = match &answer {
             Ok(response) => CallOutcome::Status(response.status),
@@ -77,12 +77,17 @@ impl PendingRequest {
         answer
     }
 
-    fn answer(&self, status: u16) -> Result<Response, HttpError> {
-        let headers = vec![("retry-after".to_owned(), "0".to_owned())];
+    fn answer(&self, status: u16, body: Option<(&str, String)>) -> Result<Response, HttpError> {
+        let mut headers = vec![("retry-after".to_owned(), "0".to_owned())];
+        let mut held = Held::empty(&self.budget);
+        if let Some((content_type, body)) = body {
+            headers.push(("content-type".into(), content_type.into()));
+            held.extend(body.as_bytes())?;
+        }
         Ok(Response {
             status,
-            headers: Held::new(self.budget.take(64)?, headers),
-            body: Held::empty(&self.budget),
+            headers: Held::new(self.budget.take(128)?, headers),
+            body: held,
         })
     }
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use wasmtime::component::{HasData, Resource};
 
 use crate::bindings::wire;
-use crate::client::HttpClient;
+use crate::client::{Caller, HttpClient};
 use crate::{Exchange, HttpError, Request, Response};
 use mz_sink_sandbox::{HostState, Limit};
 
@@ -36,8 +36,14 @@ impl HttpHost<'_> {
             body: request.body,
             timeout_ms: request.timeout_ms,
         };
+        let reporter = self.host.reporter();
+        let caller = Caller {
+            interposer: self.host.interposer(),
+            reporter: &reporter,
+            open: reporter.open_request(),
+        };
         self.client
-            .start_with(request, self.host.budget(), self.host.interposer())
+            .start_with(request, self.host.budget(), Some(caller))
     }
 
     fn start_exchange(&mut self, request: wire::Request) -> Result<u32, HttpError> {
@@ -128,6 +134,18 @@ impl wire::HostExchange for HttpHost<'_> {
             )));
         };
         Ok(self.wait(exchange).await)
+    }
+
+    async fn ready(
+        &mut self,
+        exchange: Resource<wire::Exchange>,
+        timeout_ms: u32,
+    ) -> wasmtime::Result<bool> {
+        let timeout = std::time::Duration::from_millis(timeout_ms.into());
+        Ok(match self.exchanges.get_mut(&exchange.rep()) {
+            Some(exchange) => exchange.ready(timeout).await,
+            None => true,
+        })
     }
 
     fn drop(&mut self, exchange: Resource<wire::Exchange>) -> wasmtime::Result<()> {

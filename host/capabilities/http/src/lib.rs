@@ -10,6 +10,7 @@
 //! `wasi:http` use the same client.
 
 mod address;
+mod basic;
 mod bindings;
 mod body;
 mod capability;

@@ -39,6 +39,12 @@ pub(super) fn first(text: &str) -> Option<(Kind, &str)> {
     Some((kind, name))
 }
 
+/// Whether `bytes` contain the placeholder of a secret, as it is or percent-encoded.
+pub(super) fn is_in(bytes: &[u8]) -> bool {
+    let text = percent_encoding::percent_decode(bytes).decode_utf8_lossy();
+    text.contains(Kind::Secret.open())
+}
+
 /// A name that a guest has written, for a message of one line.
 pub(super) fn shown(name: &str) -> String {
     name.chars().take(64).filter(|c| !c.is_control()).collect()

@@ -4,6 +4,8 @@
 //! Another entry can only add to this, and never takes anything away. The addresses belong to the
 //! server, so entries for the same one share them.
 
+use std::collections::BTreeSet;
+
 use http::{HeaderName, Method};
 use url::{Origin, Url};
 
@@ -198,28 +200,37 @@ impl Granted<'_> {
         self.0[0].number
     }
 
-    /// Goes on with those that allow this header.
+    /// Keeps the entries that allow all of these headers.
     ///
     /// # Errors
-    /// Returns a denial if no entry matches.
-    pub(super) fn header(&mut self, name: &HeaderName) -> Result<(), Denial> {
-        if headers::is_usual(name) {
-            return Ok(());
-        }
-        let allows = |grant: &&&Grant| grant.headers.iter().any(|pattern| pattern.fits(name));
-        let left: Vec<_> = self.0.iter().filter(allows).copied().collect();
-        if !left.is_empty() {
-            self.0 = left;
-            return Ok(());
-        }
-        let first = self.0[0];
-        let known: Vec<_> = first.headers.iter().map(Pattern::to_string).collect();
+    /// Returns a denial that names every header that the closest entry lacks.
+    pub(super) fn headers(&mut self, names: &[HeaderName]) -> Result<(), Denial> {
+        let missing = |grant: &Grant| -> BTreeSet<&str> {
+            let is_granted =
+                |name: &HeaderName| grant.headers.iter().any(|pattern| pattern.fits(name));
+            let names = names
+                .iter()
+                .filter(|name| !headers::is_usual(name) && !is_granted(name));
+            names.map(HeaderName::as_str).collect()
+        };
+        let closest = self.0.iter().min_by_key(|grant| missing(grant).len());
+        let closest = *closest.unwrap_or(&self.0[0]);
+        let names = Vec::from_iter(missing(closest));
+        let what = match names[..] {
+            [] => {
+                self.0.retain(|grant| missing(grant).is_empty());
+                return Ok(());
+            }
+            [name] => format!("the header {name} is"),
+            _ => format!("the headers {} are", names.join(", ")),
+        };
+        let known: Vec<_> = closest.headers.iter().map(Pattern::to_string).collect();
         Err(Denial::of_grant(
             Denied::Header,
-            &format!("the header {name} is not granted to this sink"),
-            &first.place.text,
+            &format!("{what} not granted to this sink"),
+            &closest.place.text,
             "headers",
-            known.iter().map(String::as_str).chain([name.as_str()]),
+            known.iter().map(String::as_str).chain(names),
         ))
     }
 }
@@ -251,10 +262,21 @@ mod tests {
         };
         let names = headers
             .iter()
-            .map(|name| HeaderName::from_bytes(name.as_bytes()));
-        names
-            .filter_map(|name| granted.header(&name.unwrap()).err())
-            .next()
+            .map(|name| HeaderName::from_bytes(name.as_bytes()).unwrap());
+        granted.headers(&names.collect::<Vec<_>>()).err()
+    }
+
+    #[test]
+    fn a_denial_names_all_missing_headers_and_the_line_to_add() {
+        let url = "https://a.example";
+        let grants = [grant(url, &[], &[]), grant(url, &[], &["x-a"])];
+        let headers = ["x-c", "accept", "x-a", "x-b", "x-c"];
+        assert_eq!(
+            denial(&grants, "GET", url, &headers).unwrap().text,
+            "the headers x-b, x-c are not granted to this sink; to allow it, change the entry in \
+             the configuration: [grants] http = [{ url = \"https://a.example\", headers = \
+             [\"x-a\", \"x-b\", \"x-c\"] }]"
+        );
     }
 
     #[test]

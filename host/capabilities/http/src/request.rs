@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::Method;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use url::Url;
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use url::{Position, Url};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::basic::Login;
 use super::credentials::{Credentials, RequestedCredential};
 use super::options::HttpOptions;
 use super::policy::{Granted, METHODS};
 use super::signing::SigningRule;
-use super::{HttpError, Request, headers, reading};
-use mz_sink_sandbox::Limit;
+use super::{HttpError, Request, headers, placeholder, reading};
 use mz_sink_sandbox::budget::{Budget, Held, Permit};
+use mz_sink_sandbox::{Limit, RequestId};
 
 /// Bytes that each header counts in addition to its name and value, as in HTTP/2.
 pub(super) const HEADER: usize = 32;
@@ -25,6 +27,11 @@ const MOST_HEADERS: usize = 10_000;
 /// About how many bytes an exchange takes in the host in addition to its texts.
 const EXCHANGE: usize = 16 << 10;
 
+/// The text has nothing of the URL, because the placeholder may come from a row.
+const PLACEHOLDER_IN_URL: &str = "a URL contains a `{{secret:NAME}}` placeholder, which was sent \
+    literally, because the host replaces placeholders only in headers; unless it comes from a row, \
+    send the secret in a header";
+
 /// A request with the secrets in it. Has no `Debug` for that reason.
 pub(super) struct PreparedRequest {
     pub(super) method: Method,
@@ -34,6 +41,10 @@ pub(super) struct PreparedRequest {
     pub(super) headers: HeaderMap,
     /// Which headers have a secret, with its name.
     secrets: Vec<(HeaderName, String)>,
+    /// Basic authentication with a secret.
+    login: Option<Login>,
+    /// For the operator, if a placeholder is sent literally.
+    pub(super) warning: Option<String>,
     /// Where the secrets are from.
     pub(super) credentials: Arc<Credentials>,
     /// By which the request is signed when it is sent.
@@ -48,7 +59,19 @@ pub(super) struct PreparedRequest {
 impl PreparedRequest {
     /// Whether it has a secret or a signature.
     pub(super) fn has_credentials(&self) -> bool {
-        !self.secrets.is_empty() || self.signing.is_some()
+        !self.secrets.is_empty() || self.login.is_some() || self.signing.is_some()
+    }
+
+    /// Omits the origin and the headers, because a retry may go to another node or be signed again.
+    pub(super) fn id(&self) -> RequestId {
+        let hash = |seed, text: &str| xxh3_64_with_seed(text.as_bytes(), seed);
+        let route = hash(hash(0, self.method.as_str()), self.url.path());
+        let query = hash(route, self.url.query().unwrap_or_default());
+        RequestId {
+            route,
+            content: xxh3_64_with_seed(&self.body, query),
+            bytes: self.body.len(),
+        }
     }
 
     /// Puts the secrets of now in.
@@ -57,6 +80,11 @@ impl PreparedRequest {
             if let Some(secret) = credentials.secret(name) {
                 self.headers.insert(header, secret.sent.clone());
             }
+        }
+        if let Some(login) = &self.login
+            && let Ok(header) = login.header(&credentials, &self.url)
+        {
+            self.headers.insert(AUTHORIZATION, header);
         }
         let rule = self.signing.as_ref();
         if let Some(rule) = rule.and_then(|rule| credentials.rule(rule.name())) {
@@ -109,18 +137,34 @@ pub(super) fn prepare(
     let (wanted, allowed) = (request.body.len() as u64, options.request_bytes as u64);
     let usage = budget.usage();
     usage.check(Limit::HttpRequest, wanted, allowed)?;
-    let (headers, secrets, signing) = fill(
+    let (mut headers, secrets, signing) = fill(
         &request.headers,
         &url,
         &credentials,
         &mut granted,
         &mut head,
     )?;
+    // Rows can reach a URL or a login, so a placeholder that is not replaced there is no error.
+    let (login, warning) = match log_in(&mut headers, &url, &credentials) {
+        Ok(login) => {
+            let is_in_url = placeholder::is_in(url[Position::BeforePath..].as_bytes());
+            (login, is_in_url.then(|| PLACEHOLDER_IN_URL.into()))
+        }
+        Err(reason) => {
+            let warning = "a placeholder in Basic authentication was sent literally";
+            (None, Some(format!("{warning}: {reason}")))
+        }
+    };
+    if login.is_some() {
+        head.add(headers[AUTHORIZATION].len())?;
+    }
     let body = Held::new(budget.take(request.body.capacity())?, request.body);
     Ok(PreparedRequest {
         grant: granted.number(),
         headers,
         secrets,
+        login,
+        warning,
         signing: signing.cloned(),
         body: Bytes::from_owner(body),
         timeout: request
@@ -132,6 +176,22 @@ pub(super) fn prepare(
         credentials,
         _permit: budget.take(EXCHANGE + head.bytes)?,
     })
+}
+
+/// Replaces the encoded placeholders of Basic authentication, if there are any.
+fn log_in(
+    headers: &mut HeaderMap,
+    url: &Url,
+    credentials: &Credentials,
+) -> Result<Option<Login>, String> {
+    // A sensitive value is a secret that the host has inserted, and not the guest's text.
+    let header = headers.get(AUTHORIZATION).filter(|it| !it.is_sensitive());
+    let header = header.and_then(|header| header.to_str().ok());
+    let Some(login) = header.map_or(Ok(None), Login::parse)? else {
+        return Ok(None);
+    };
+    headers.insert(AUTHORIZATION, login.header(credentials, url)?);
+    Ok(Some(login))
 }
 
 /// Headers, those of them that have a secret, and the rule by which the request is to be signed.
@@ -155,6 +215,7 @@ fn fill<'a>(
     let mut map = HeaderMap::with_capacity(headers.len());
     let mut secrets = Vec::new();
     let mut signing = None;
+    let mut plain = Vec::new();
     for (name, text) in headers {
         head.add(name.len() + text.len() + HEADER)?;
         let name = HeaderName::from_bytes(name.as_bytes())
@@ -164,7 +225,7 @@ fn fill<'a>(
         }
         match credentials.asked(&name, text, url)? {
             None => {
-                granted.header(&name)?;
+                plain.push(name.clone());
                 let value = HeaderValue::from_str(text).map_err(|_| {
                     HttpError::Invalid(format!("the value of the header {name} is not valid"))
                 })?;
@@ -182,6 +243,7 @@ fn fill<'a>(
             }
         }
     }
+    granted.headers(&plain)?;
     let is_repeated = |name: &&HeaderName| map.get_all(*name).iter().count() > 1;
     if let Some(name) = secrets.iter().map(|(name, _)| name).find(is_repeated) {
         return invalid(format!(

@@ -2,11 +2,13 @@
 //!
 //! The operator binds each secret to hosts, to one header and to the text around it. A guest writes
 //! this header with `{{secret:NAME}}` in the place of the value. Anything else is refused before it
-//! is sent, so a guest cannot choose where a value goes. Request bodies are not changed: they hold
-//! rows, and a row could name a secret.
+//! is sent, so a guest cannot choose where a value goes. A secret with the default header may also
+//! be the user name or password of Basic authentication. URLs and request bodies are not changed: they
+//! hold rows, and a row could name a secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue};
 use url::Url;
 
@@ -142,6 +144,25 @@ impl Secret {
 pub(super) struct Secrets(pub(super) Vec<Secret>);
 
 impl Secrets {
+    /// The secret `name`, if it may be sent to `url`. The error is for the operator.
+    fn granted(&self, name: &str, url: &Url) -> Result<&Secret, String> {
+        let shown = placeholder::shown(name);
+        let origin = url.origin().ascii_serialization();
+        let Some(secret) = self.0.iter().find(|secret| secret.name == name) else {
+            return Err(format!(
+                "the secret {shown:?} is not granted to this sink; to grant it, add to the \
+                 configuration: [secrets.{shown}] env = \"...\", hosts = [\"{origin}\"]"
+            ));
+        };
+        if !secret.hosts.cover(url) {
+            return Err(format!(
+                "the secret {shown:?} may not be sent to {origin}; to allow it, add to the \
+                 configuration: [secrets.{shown}] hosts = [\"{origin}\"]"
+            ));
+        }
+        Ok(secret)
+    }
+
     /// The secret to send in a header in which a guest has written the placeholder of the secret
     /// `name`.
     ///
@@ -153,32 +174,43 @@ impl Secrets {
         (header, text): (&HeaderName, &str),
         url: &Url,
     ) -> Result<&Secret, HttpError> {
-        let shown = placeholder::shown(name);
-        let origin = url.origin().ascii_serialization();
-        let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Secret, text)));
-        let Some(secret) = self.0.iter().find(|secret| secret.name == name) else {
-            return denied(format!(
-                "the secret {shown:?} is not granted to this sink; to grant it, add to the \
-                 configuration: [secrets.{shown}] env = \"...\", hosts = [\"{origin}\"]"
-            ));
-        };
-        if !secret.hosts.cover(url) {
-            return denied(format!(
-                "the secret {shown:?} may not be sent to {origin}; to allow it, add to the \
-                 configuration: [secrets.{shown}] hosts = [\"{origin}\"]"
-            ));
-        }
+        let denied = |text| HttpError::Denied(Denial::new(Denied::Secret, text));
+        let secret = self.granted(name, url).map_err(denied)?;
         if (header, text) != (&secret.header, secret.written.as_str()) {
-            return denied(format!(
+            let shown = placeholder::shown(name);
+            return Err(denied(format!(
                 "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \
                  form that the sink used, add to the configuration: [secrets.{shown}] header = \
                  \"{header}\", template = \"{}\"",
                 secret.header,
                 secret.written,
                 template_of(text, name),
-            ));
+            )));
         }
         Ok(secret)
+    }
+
+    /// The value of the secret `name`, as the user name or password of Basic authentication.
+    ///
+    /// # Errors
+    /// Returns the reason for the operator if it may not go there.
+    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, String> {
+        let secret = self.granted(name, url)?;
+        if secret.header != AUTHORIZATION || template_of(&secret.written, name) != "Bearer {}" {
+            return Err(format!(
+                "the secret {name:?} may only be sent as `{}: {}`; to allow this form, remove \
+                 `header` and `template` from [secrets.{name}]",
+                secret.header, secret.written
+            ));
+        }
+        // The server would split it there, and the parts would not be masked in its response.
+        if is_user && secret.value.contains(':') {
+            return Err(format!(
+                "the secret {name:?} contains a colon, so it cannot be a user name; store the user \
+                 name and the password as two secrets"
+            ));
+        }
+        Ok(&secret.value)
     }
 }
 

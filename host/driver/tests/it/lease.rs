@@ -232,3 +232,90 @@ async fn a_retry_waits_for_the_requests_of_the_failed_attempt() {
     let requests = world.requests(1);
     assert!(requests[sent - 1] + MARGIN <= requests[sent]);
 }
+
+/// A worker's checkpoint, with annotations in its nonce.
+fn checkpoint(epoch: u64, attempt: u64) -> String {
+    format!(
+        r#"{{"component":"c","epoch":{epoch},"format":1,"frontier":null,"generation":1,"nonce":"a{epoch}-{attempt} {{\"environment\":\"e\"}}","sink_id":"s","views":[{{"columns":[],"envelope":"upsert","id":"u1","key":[],"name":"v","object":"v","shard":null}}]}}"#
+    )
+}
+
+impl Fake {
+    /// Like `claim`, with a checkpoint in the real format.
+    async fn start(&self, worker: u64) -> Worker {
+        let fake = Self {
+            worker,
+            ..self.clone()
+        };
+        let mut sink = Checkpointed::leased(fake.clone(), fake, LeaseTerms::default());
+        let stored = sink.open(&[]).await.unwrap();
+        let claim = sink.write(batch(worker, 0), stored, checkpoint(worker, 0));
+        claim.await.unwrap();
+        sink
+    }
+}
+
+async fn commit(worker: &mut Worker, rows: u64) -> Result<(), SinkError> {
+    let epoch = worker.sink.worker;
+    let (expected, next) = (checkpoint(epoch, 0), checkpoint(epoch, 1));
+    worker.write(batch(epoch, rows), Some(expected), next).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_waits_unless_every_earlier_worker_stopped_cleanly() {
+    for (end, waits) in [
+        ("stop", false),
+        ("stop, then an idle worker stops", false),
+        ("crash, then a worker waits and stops", false),
+        ("crash", true),
+        ("stop during a write", true),
+        ("stop after a failed write", true),
+        ("stop without reaching the store", true),
+        ("crash, then a worker stops at once", true),
+        ("stop, then a worker crashes", true),
+        ("stop after being replaced", true),
+    ] {
+        let world = Fake::default();
+        let mut old = world.start(1).await;
+        match end {
+            "stop during a write" => {
+                let writing = tokio::time::timeout(MARGIN, commit(&mut old, 1000));
+                writing.await.unwrap_err();
+            }
+            "stop after a failed write" => {
+                let partition = async {
+                    sleep(Duration::from_secs(2)).await;
+                    world.state().partitioned = Some(1);
+                };
+                let (failed, ()) = tokio::join!(commit(&mut old, 1000), partition);
+                failed.unwrap_err();
+            }
+            _ => commit(&mut old, 1).await.unwrap(),
+        }
+        world.state().loses_commit = end == "stop without reaching the store";
+        if end == "stop after being replaced" {
+            drop(world.start(2).await);
+        }
+        if end.starts_with("stop") {
+            old.close().await;
+        }
+        if end.contains(", then") {
+            let mut next = world.start(2).await;
+            if end.contains("waits") || end.ends_with("crashes") {
+                commit(&mut next, 1).await.unwrap();
+            }
+            if end.contains("stops") {
+                next.close().await;
+            }
+        }
+        let stored = world.state().checkpoint.clone().unwrap();
+        let parsed = mz_sink_core::checkpoint::Checkpoint::parse(&stored, "s").unwrap();
+        assert!(parsed.check_environment(Some("other")).is_err(), "{end}");
+        let mut new = world.start(3).await;
+        let started = Instant::now();
+        commit(&mut new, 1).await.unwrap();
+        let waited = world.requests(3)[0] - started;
+        assert_eq!(waited >= LeaseTerms::default().duration, waits, "{end}");
+        assert!(waits || waited < Duration::from_secs(1), "{end}");
+    }
+}

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Arena;
 use crate::fault::Point;
-use crate::problem::{Diagnosis, diagnose};
+use crate::problem::Diagnosis;
 use crate::scenario::{Scenario, Step};
 use crate::target::Target;
 
@@ -63,8 +63,8 @@ async fn again<T: Target>(
     }
     let left = until.saturating_duration_since(Instant::now());
     let played = tokio::time::timeout(left, arena.play(scenario, points)).await;
-    let played = played.ok()?;
-    let found = diagnose(scenario, points, played.problem?);
+    let mut played = played.ok()?;
+    let found = played.diagnose(scenario, points)?;
     (found.rule == diagnosis.rule).then_some((found, played.trace))
 }
 

@@ -2,6 +2,7 @@
 
 use mz_sink_core::batch::Failure;
 use mz_sink_core::session::{FailedCall, SessionError};
+use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target};
 use crate::problem::is_of_scenario;
@@ -13,8 +14,30 @@ const CRASHES: [&str; 2] = ["panic", "exception"];
 const BEGINNING: usize = 60;
 
 impl<T: Target> Run<'_, T> {
+    /// Judges the result of a run together with the host's warnings, which name the cause of a problem
+    /// and can be one even if the target happens to be right.
+    pub(super) fn verdict(&self, result: Result<(), Problem>) -> Result<(), Problem> {
+        if let Some(warning) = self.record.warning(Hazard::PlaceholderSent)
+            && !self.scenario.has_placeholder()
+        {
+            return Err(Problem::Placeholder(warning));
+        }
+        // After a fault, a sink may abandon requests on purpose.
+        if let Some(warning) = self.record.warning(Hazard::RequestOpen)
+            && (self.has_no_faults || result.is_err())
+        {
+            return Err(Problem::Unawaited(warning));
+        }
+        match result {
+            Err(Problem::Ended(SessionError::SinkPermanent(_))) if self.record.may_give_up() => {
+                Ok(())
+            }
+            result => result.map_err(|problem| self.blamed(problem)),
+        }
+    }
+
     /// The same problem, unless the target, the configuration or the scenario is to blame.
-    pub(super) fn blamed(&self, problem: Problem) -> Problem {
+    fn blamed(&self, problem: Problem) -> Problem {
         let error = match problem {
             Problem::Unusable(_) => return problem,
             Problem::Ended(error) => error,

@@ -14,7 +14,7 @@ use super::worker::PATIENCE;
 use super::{Problem, Run, Target, When};
 use crate::events;
 use crate::materialize::Move;
-use crate::tap::Record;
+use crate::record::Record;
 use crate::watched::told;
 
 /// Differences that are shown of each view.
@@ -155,7 +155,7 @@ impl<T: Target> Run<'_, T> {
         let is_of_sink = |entry: &Entry| entry.category != "key-violation";
         let entries = self.letters.entries();
         let mut of_sink = entries.iter().filter(|entry| is_of_sink(entry)).peekable();
-        if self.scenario.may_reject || of_sink.peek().is_none() {
+        if self.scenario.may_reject || self.record.may_give_up() || of_sink.peek().is_none() {
             return Ok(());
         }
         let lines = of_sink.take(SHOWN).map(|entry| {

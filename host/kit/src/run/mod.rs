@@ -4,113 +4,41 @@ mod blame;
 mod cleanup;
 mod intrude;
 mod judge;
+mod play;
 mod stale;
 mod worker;
 
-use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::plural::counted;
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{
-    FailedCall, OnHistoryLoss, Outcome, SessionConfig, SessionError, ViewConfig,
-};
+use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::ledger::MemoryLedger;
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::events::Sent;
-use crate::fault::{Fault, Point};
-use crate::finding::Leftover;
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
 use crate::problem::{Problem, When};
+use crate::record::{Record, Strike};
 use crate::scenario::{Scenario, Step, ViewSpec};
-use crate::tap::{Record, Strike};
+use crate::tap::Tap;
 use crate::target::Target;
 use crate::watched::Watched;
+pub(crate) use play::{Played, play};
 use stale::Stale;
 use worker::{PATIENCE, Strikes, Worker};
 
+/// How long a batch may take while the sink keeps making calls, such as one per row to a remote target.
+const SLOWEST_BATCH: Duration = Duration::from_secs(300);
+
 /// An instance of the sink with its checkpoint.
 type Instance<T> = Checkpointed<Watched<<T as Target>::Sink>, HostCheckpoint>;
-
-/// What a run has shown.
-#[derive(Debug)]
-pub(crate) struct Played {
-    pub(crate) problem: Option<Problem>,
-    /// What one should know of the sink although it need not be a mistake.
-    pub(crate) notes: Vec<String>,
-    /// The calls that reached the target, or should have.
-    pub(crate) calls: u64,
-    /// The first fault that was to be made, and could not.
-    pub(crate) missed: Option<Point>,
-    /// Faults that cannot happen to their calls.
-    pub(crate) impossible: HashSet<Point>,
-    pub(crate) trace: Vec<String>,
-    pub(crate) took: Duration,
-    pub(crate) leftover: Option<Leftover>,
-    /// Whether the run ended early, because the sink cannot repeat a snapshot.
-    pub(crate) lacks_clear: bool,
-}
-
-impl Played {
-    /// The permanent error with which the sink has stopped, if it has.
-    pub(crate) fn refusal(&self) -> Option<&FailedCall> {
-        match &self.problem {
-            Some(Problem::Ended(SessionError::SinkPermanent(error))) => Some(error),
-            _ => None,
-        }
-    }
-}
-
-/// Plays a scenario with faults at some points, in a new place of the target.
-pub(crate) async fn play<T: Target>(
-    target: &T,
-    run: &str,
-    scenario: &Scenario,
-    points: &[Point],
-) -> Played {
-    let started = Instant::now();
-    let is_for_events = target.facts().guarantee == Guarantee::AtLeastOnce;
-    let (mut record, strikes) = Record::new(points, is_for_events);
-    if target.is_leased() {
-        record.exempt = &[Fault::Late, Fault::Stale];
-    }
-    let (mut notes, mut leftover) = (Vec::new(), None);
-    let problem = match target.place(run).await {
-        Err(reason) => Err(Problem::Unusable(reason)),
-        Ok(place) => {
-            let mut run = Run::new(
-                target,
-                place,
-                scenario,
-                (record.clone(), strikes),
-                points.is_empty(),
-            );
-            let problem = run.whole().await;
-            let problem = problem.map_err(|problem| run.blamed(problem));
-            notes = std::mem::take(&mut run.notes);
-            leftover = run.clean_up().await;
-            problem
-        }
-    };
-    Played {
-        problem: problem.err(),
-        notes,
-        calls: record.calls(),
-        missed: record.missed(),
-        impossible: record.impossible(),
-        trace: record.trace(),
-        took: started.elapsed(),
-        leftover,
-        lacks_clear: false,
-    }
-}
 
 fn view_config<T: Target>(target: &T, place: &T::Place, view: &ViewSpec) -> ViewConfig {
     ViewConfig {
@@ -339,7 +267,7 @@ impl<'a, T: Target> Run<'a, T> {
 
     /// A new instance of the sink. Without a worker, its calls are not counted.
     fn instance(&self, worker: Option<usize>) -> Result<Instance<T>, Problem> {
-        let tap = self.record.tap(worker.unwrap_or(0));
+        let tap = Tap::new(self.record.clone(), worker.unwrap_or(0));
         let sink = self.target.sink(&self.place, tap.clone());
         let keeper = match self.target.facts().guarantee {
             Guarantee::AtLeastOnce => Keeper::HostIfNeeded(self.checkpoint.clone()),
@@ -390,7 +318,9 @@ impl<'a, T: Target> Run<'a, T> {
 
     /// Lets workers work until everything is committed.
     async fn caught_up(&mut self) -> Result<(), Problem> {
+        let deadline = Instant::now() + SLOWEST_BATCH;
         loop {
+            let calls = self.record.calls();
             if self.worker.is_none() {
                 self.start()?;
             }
@@ -413,7 +343,11 @@ impl<'a, T: Target> Run<'a, T> {
                     }
                 }
                 Ok(_) = is_committed => return Ok(()),
-                () = tokio::time::sleep(PATIENCE) => return Err(Problem::Stuck),
+                () = tokio::time::sleep(PATIENCE) => {
+                    if self.record.calls() == calls || Instant::now() > deadline {
+                        return Err(Problem::Stuck);
+                    }
+                }
             }
         }
     }

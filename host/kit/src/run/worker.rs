@@ -136,7 +136,7 @@ impl News {
 }
 
 /// The number of strikes that a run can still hear of.
-pub(super) type Strikes = mpsc::UnboundedReceiver<(usize, crate::tap::Strike)>;
+pub(super) type Strikes = mpsc::UnboundedReceiver<(usize, crate::record::Strike)>;
 
 /// The longest time without any progress.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);

@@ -16,6 +16,7 @@ pub(super) fn all() -> Vec<Scenario> {
         "updates",
         "deletes",
         "many-rows",
+        "full-call",
         "restart",
         "key-change",
         "key-swap",

@@ -8,9 +8,13 @@ mod values;
 mod write;
 
 use crate::materialize::{Change, Column};
+use crate::responses::ItemError;
 use crate::rules::Rule;
 
 pub use parse::ScenarioError;
+
+/// How the placeholder of a secret begins.
+pub(crate) const PLACEHOLDER: &str = "{{secret:";
 
 /// A view of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +71,10 @@ pub struct Scenario {
     pub(crate) has_faults: bool,
     /// Whether the sink may reject some of the rows.
     pub(crate) may_reject: bool,
+    /// Whether its rows are from a real object, so that exceptions must not be shown.
+    pub(crate) is_recorded: bool,
+    /// How the target reports failed items, if the kit does not know its API.
+    pub(crate) item_errors: Vec<ItemError>,
     pub(crate) views: Vec<ViewSpec>,
     pub(crate) steps: Vec<Step>,
 }
@@ -96,6 +104,11 @@ impl Scenario {
         self.steps
             .iter()
             .any(|step| matches!(step, Step::Swap(_) | Step::AddView(_) | Step::RemoveView(_)))
+    }
+
+    /// Whether a row contains a placeholder, which a correct sink sends like any other text.
+    pub(crate) fn has_placeholder(&self) -> bool {
+        format!("{:?}", self.steps).contains(PLACEHOLDER)
     }
 
     /// Whether the host keeps a ledger.

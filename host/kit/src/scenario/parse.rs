@@ -23,6 +23,7 @@ use serde_json::value::RawValue;
 
 use super::{Scenario, Step, ViewSpec};
 use crate::materialize::{Change, Column, Op, Row};
+use crate::responses::ItemError;
 use crate::rules::{FREE_CHOICE, rule};
 
 /// A mistake in a scenario.
@@ -57,6 +58,8 @@ impl Scenario {
             rule: &FREE_CHOICE,
             has_faults: false,
             may_reject: false,
+            is_recorded: false,
+            item_errors: Vec::new(),
             views: Vec::new(),
             steps: Vec::new(),
         };
@@ -99,6 +102,13 @@ impl Scenario {
             }
             "faults" => self.has_faults = true,
             "may-reject" => self.may_reject = true,
+            "item-error" => {
+                let (path, body) = rest
+                    .split_once(' ')
+                    .ok_or("expected item-error PATH BODY")?;
+                let (path, body) = (path.into(), body.trim().into());
+                self.item_errors.push(ItemError { path, body });
+            }
             "view" => {
                 let view = view(rest)?;
                 if self.view(&view.name).is_ok() {
@@ -150,8 +160,8 @@ impl Scenario {
             "maintain" => self.steps.push(Step::Maintain),
             _ => {
                 return Err(format!(
-                    "{word:?} is not one of rule, faults, may-reject, view, batch, then, +, =, -, \
-                     restart, reread, gap, replace, add-column, replay, bystander, intrude, \
+                    "{word:?} is not one of rule, faults, may-reject, item-error, view, batch, \
+                     then, +, =, -, restart, reread, gap, replace, add-column, replay, bystander, intrude, \
                      maintain, swap, add-view, remove-view"
                 ));
             }

@@ -15,6 +15,9 @@ impl fmt::Display for Scenario {
         if self.may_reject {
             writeln!(f, "may-reject")?;
         }
+        for error in &self.item_errors {
+            writeln!(f, "item-error {} {}", error.path, error.body)?;
+        }
         for view in &self.views {
             writeln!(f, "view {view}")?;
         }

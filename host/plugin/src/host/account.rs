@@ -5,16 +5,22 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use super::Hazard;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
-use crate::log::GuestLog;
+use crate::log::{GuestLog, TEXT};
+use crate::text::clean;
 use mz_sink_scheduler::Share;
 
 /// One host call may have at least so many bytes of arguments, even if requests must be smaller.
 /// Log lines and pages of `read-back` need it. Only `limits.host_memory` can lower this.
 const LEAST_BROUGHT: usize = 16 << 20;
+
+/// The field of a log line that holds an exception's message and traceback.
+const TRACEBACK: &str = "mz:traceback";
+const TRACEBACK_LINES: usize = 100;
 
 /// What a sink has used of the limits that last longer than one worker: those for a day, and those
 /// since the start. Clones share the counts.
@@ -87,10 +93,26 @@ impl Account {
 
     /// Logs a line of the guest.
     pub(crate) fn emit(&self, level: Level, message: &str, fields: &[(String, String)]) {
+        // It may quote rows, so it is never logged.
+        if fields.iter().any(|(name, _)| name == TRACEBACK) {
+            if let Some(interposer) = &self.interposer {
+                let lines = message.lines().filter(|line| !line.trim().is_empty());
+                let lines = lines.take(TRACEBACK_LINES).map(|line| clean(line, TEXT));
+                interposer.traceback(lines.collect());
+            }
+            return;
+        }
         if let Some(interposer) = &self.interposer {
             interposer.logged(message);
         }
         self.log().emit(Instant::now(), level, message, fields);
+    }
+
+    pub(crate) fn warn(&self, hazard: Hazard, message: &str) {
+        if let Some(interposer) = &self.interposer {
+            interposer.warned(hazard, message);
+        }
+        self.log().warn(Instant::now(), hazard, message);
     }
 
     pub(crate) fn tell_dropped_lines(&self) {

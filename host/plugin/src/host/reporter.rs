@@ -3,7 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use mz_sink_core::batch::SinkError;
+
 use super::Account;
+use super::requests::{Hazard, OpenRequest, Requests};
 
 /// Clones share a [`Report`], which the host adds to the error of the running call. The guest never
 /// sees it.
@@ -19,6 +22,17 @@ pub(crate) struct Report {
     pub(crate) reason: Option<String>,
     /// The error code, if retrying the call cannot succeed.
     pub(crate) permanent: Option<&'static str>,
+    pub(crate) requests: Requests,
+}
+
+impl Report {
+    /// Classifies an exception by the responses of the call, unless a denial explains it.
+    pub(crate) fn classify(&self, error: SinkError) -> SinkError {
+        match self.permanent {
+            Some(_) => error,
+            None => self.requests.classify(error),
+        }
+    }
 }
 
 impl Reporter {
@@ -47,6 +61,27 @@ impl Reporter {
     /// guests that cannot tell a denial from a network failure.
     pub fn set_permanent(&self, code: Option<&'static str>) {
         self.report().permanent = code;
+    }
+
+    /// Logs a warning about the sink, at most once a minute for each hazard. Internal.
+    #[doc(hidden)]
+    pub fn warn(&self, hazard: Hazard, message: &str) {
+        self.account.warn(hazard, message);
+    }
+
+    /// Starts to track a request of the running call. Internal.
+    #[doc(hidden)]
+    pub fn open_request(&self) -> OpenRequest {
+        self.report().requests.open()
+    }
+
+    pub(crate) fn row_rejected(&self) {
+        self.report().requests.resolve_all();
+    }
+
+    /// Why a commit of the running call may lose rows.
+    pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
+        self.report().requests.hazard()
     }
 
     pub(crate) fn take(&self) -> Report {

@@ -219,6 +219,7 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
+        self.host.reporter.row_rejected();
         let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(handle).map_err(RefuseError::Told)?;

@@ -11,6 +11,7 @@ mod loading;
 mod pool;
 mod postgres;
 mod probe;
+mod requests;
 mod signing;
 mod structure;
 mod support;

@@ -17,6 +17,7 @@ mod kit;
 mod known_faults;
 mod kubernetes;
 mod languages;
+mod lease;
 mod limits;
 mod manual;
 mod meilisearch;

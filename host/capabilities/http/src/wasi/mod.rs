@@ -11,7 +11,7 @@ use std::time::Duration;
 use http::HeaderName;
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::interpose::Interposed;
-use mz_sink_sandbox::{HostState, Limit, Reporter, StoreData};
+use mz_sink_sandbox::{HostState, Limit, OpenRequest, Reporter, StoreData};
 use tokio::sync::watch;
 use wasmtime::component::Linker;
 use wasmtime_wasi_http::p2::bindings::LinkOptions;
@@ -21,6 +21,7 @@ use wasmtime_wasi_http::{
     WasiHttpHooks,
 };
 
+use crate::client::Caller;
 use crate::{HttpClient, HttpError};
 
 /// Whether an import is one of the two interfaces of outgoing HTTP in WASI 0.2.
@@ -109,11 +110,13 @@ impl WasiHttpHooks for Hooks {
             return Box::new(std::future::ready(Err(sender.report(exceeded.into()))));
         }
         let mut call = self.call.subscribe();
+        // It is open from here on, although the guest may not have finished its body.
+        let open = sender.reporter.open_request();
         Box::new(async move {
             let response = tokio::select! {
                 biased;
                 _ = call.changed() => return Err(Error::ConnectionTerminated),
-                response = sender.send(request, options.and_then(timeout)) => response,
+                response = sender.send(request, options.and_then(timeout), open) => response,
             };
             // StarlingMonkey's `fetch` discards the error code. Only the last request counts, because
             // a sink may ignore a denial and fail for another reason.
@@ -147,10 +150,16 @@ impl Sender {
         &self,
         request: http::Request<WasiBody>,
         timeout: Option<Duration>,
+        open: OpenRequest,
     ) -> Result<http::Response<WasiBody>, HttpError> {
         let (client, budget) = (&self.client, &self.budget);
         let request = convert::request(request, timeout, client, budget).await?;
-        let exchange = client.start_with(request, budget, self.interposer.clone())?;
+        let caller = Caller {
+            interposer: self.interposer.clone(),
+            reporter: &self.reporter,
+            open,
+        };
+        let exchange = client.start_with(request, budget, Some(caller))?;
         Ok(convert::response(exchange.wait().await?))
     }
 

@@ -10,7 +10,7 @@ use e2e::{Ended, PATIENCE, Postgres, edited, guest, program};
 use super::{EVENTS, KV, Kit, says};
 
 /// Starts `dev`, and types a table with the key `id` and one row.
-fn start(component: &Path, config: &Path, table: &str) -> Child {
+pub(super) fn start(component: &Path, config: &Path, table: &str) -> Child {
     let mut command = Command::new(program().unwrap());
     command
         .arg("dev")
@@ -34,7 +34,7 @@ fn start(component: &Path, config: &Path, table: &str) -> Child {
     dev
 }
 
-async fn end(dev: Child) -> Ended {
+pub(super) async fn end(dev: Child) -> Ended {
     let ended = tokio::task::spawn_blocking(|| dev.wait_with_output())
         .await
         .unwrap()

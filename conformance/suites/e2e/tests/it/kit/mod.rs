@@ -1,6 +1,7 @@
 //! `mz-wasm-sink test` finds the mistakes of sinks, and none in sinks that are right.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod corpus;
 mod dev;
 mod files;
 mod mistakes;

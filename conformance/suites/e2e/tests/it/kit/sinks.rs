@@ -38,8 +38,11 @@ async fn is_right(component: &str, config: &str, arguments: &[&str]) {
                 .flat_map(|scenario| ["--only", scenario]),
         );
     }
-    let findings = Kit::new(component, config).findings(&arguments).await;
-    assert!(findings.is_empty(), "{component}: {findings:#?}");
+    let ended = Kit::new(component, config).run(&arguments).await;
+    assert_eq!(ended.code, Some(0), "{component}: {}", ended.output);
+    // The host's warning must not be a false alarm.
+    let is_warned = ended.output.contains("`request-failed`");
+    assert!(!is_warned, "{component}: {}", ended.output);
 }
 
 /// For sinks that follow schema changes.

@@ -1,0 +1,252 @@
+//! What happened in a run, across all of its workers.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_core::batch::Failure;
+use mz_sink_sandbox::Hazard;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::fault::{Fault, Point};
+use crate::responses::ItemError;
+use crate::scenario::Scenario;
+
+/// Lines of a trace, at most. The first and the last ones are kept.
+const LINES: usize = 2_000;
+
+/// What the run has to do about a fault. It comes with the number of the worker.
+pub(crate) enum Strike {
+    /// The worker is dead.
+    Crash,
+    /// The worker stands still until this is used or dropped.
+    Stale(oneshot::Sender<()>),
+    /// The worker was asked to stop.
+    Stop,
+    /// The sink has crashed, or did not return in time.
+    Trap(Failure),
+}
+
+/// A request that was answered, for sinks that send events.
+#[derive(Clone, Debug)]
+pub(crate) struct Delivery {
+    /// URL and body.
+    pub(crate) text: Arc<str>,
+    pub(crate) is_accepted: bool,
+}
+
+/// What happened in a run.
+#[derive(Default)]
+pub(crate) struct Log {
+    pub(crate) calls: u64,
+    pub(crate) looks: u64,
+    pub(crate) points: Vec<Point>,
+    /// Those of them that have struck.
+    pub(crate) struck: Vec<Point>,
+    /// Faults that cannot happen to their calls.
+    pub(crate) impossible: HashSet<Point>,
+    lines: Vec<String>,
+    /// The last lines of the sink's own log.
+    pub(crate) said: VecDeque<String>,
+    pub(crate) deliveries: Vec<Delivery>,
+    /// Whether the target has answered a call.
+    pub(crate) has_answer: bool,
+    /// The first call that has failed although no fault was made, and how.
+    pub(crate) outage: Option<String>,
+    /// What the host has denied first, for an operator.
+    pub(crate) denial: Option<String>,
+    /// The first warning of the host about each hazard.
+    warnings: Vec<(Hazard, String)>,
+    /// The last exception, unless a write has succeeded since.
+    pub(crate) traceback: Vec<String>,
+    /// All checkpoints that the host has given to the sink.
+    checkpoints: HashSet<String>,
+    /// Those that the sink has returned.
+    returned: HashSet<String>,
+    /// Those whose `write` has failed.
+    failed: HashSet<String>,
+    /// Whether the sink has returned another text as a checkpoint.
+    has_other_checkpoint: bool,
+    /// Whether the sink has changed something while it was opened to look at the target.
+    pub(crate) has_changed_in_look: bool,
+    /// Whether some view was read back without any row.
+    has_read_nothing: bool,
+    /// Whether the last page of some view had all the rows that were asked for.
+    has_full_last_page: bool,
+}
+
+/// What all workers of a run have in common.
+#[derive(Clone)]
+pub(crate) struct Record {
+    log: Arc<Mutex<Log>>,
+    pub(crate) strikes: mpsc::UnboundedSender<(usize, Strike)>,
+    /// Becomes true when late requests arrive.
+    pub(crate) released: watch::Sender<bool>,
+    /// Late requests that the target has not answered yet.
+    pub(crate) late: watch::Sender<usize>,
+    pub(crate) keeps_bodies: bool,
+    pub(crate) item_errors: Arc<[ItemError]>,
+    /// Faults that are never injected.
+    pub(crate) exempt: &'static [Fault],
+}
+
+impl Record {
+    pub(crate) fn new(
+        scenario: &Scenario,
+        points: &[Point],
+        keeps_bodies: bool,
+    ) -> (Self, mpsc::UnboundedReceiver<(usize, Strike)>) {
+        let (strikes, struck) = mpsc::unbounded_channel();
+        let record = Self {
+            log: Arc::new(Mutex::new(Log {
+                points: points.to_vec(),
+                ..Log::default()
+            })),
+            strikes,
+            released: watch::Sender::new(false),
+            late: watch::Sender::new(0),
+            keeps_bodies,
+            item_errors: scenario.item_errors.as_slice().into(),
+            exempt: &[],
+        };
+        (record, struck)
+    }
+
+    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a line to the trace.
+    pub(crate) fn note(&self, line: impl Into<String>) {
+        self.log().note(line.into());
+    }
+
+    pub(crate) fn trace(&self) -> Vec<String> {
+        self.log().lines.clone()
+    }
+
+    /// The host gives this checkpoint to the sink.
+    pub(crate) fn gives(&self, checkpoint: &str) {
+        self.log().checkpoints.insert(checkpoint.into());
+    }
+
+    /// The sink returns this checkpoint.
+    pub(crate) fn gets(&self, checkpoint: Option<&str>) {
+        let mut log = self.log();
+        let is_known = checkpoint.is_none_or(|text| log.checkpoints.contains(text));
+        log.has_other_checkpoint |= !is_known;
+        log.returned.extend(checkpoint.map(str::to_owned));
+    }
+
+    /// The sink has found this checkpoint where it had expected another one.
+    pub(crate) fn finds(&self, checkpoint: &str) {
+        self.log().returned.insert(checkpoint.into());
+    }
+
+    /// The last page of a view was read back.
+    pub(crate) fn reads_last_page(&self, rows: u64, most: u32) {
+        let mut log = self.log();
+        log.has_read_nothing |= rows == 0;
+        log.has_full_last_page |= rows == u64::from(most);
+    }
+
+    pub(crate) fn has_read_nothing(&self) -> bool {
+        self.log().has_read_nothing
+    }
+
+    pub(crate) fn has_full_last_page(&self) -> bool {
+        self.log().has_full_last_page
+    }
+
+    /// The `write` with this checkpoint has failed.
+    pub(crate) fn fails(&self, checkpoint: String) {
+        self.log().failed.insert(checkpoint);
+    }
+
+    /// Whether a checkpoint was stored although its `write` has failed.
+    pub(crate) fn has_early_checkpoint(&self) -> bool {
+        let log = self.log();
+        !log.returned.is_disjoint(&log.failed)
+    }
+
+    /// Keeps the first warning about `hazard`, and returns whether this is it.
+    pub(crate) fn warns(&self, hazard: Hazard, text: &str) -> bool {
+        let is_first = self.warning(hazard).is_none();
+        if is_first {
+            self.log().warnings.push((hazard, text.into()));
+        }
+        is_first
+    }
+
+    /// The host's warning about `hazard`, if it gave one.
+    pub(crate) fn warning(&self, hazard: Hazard) -> Option<String> {
+        let log = self.log();
+        let found = log.warnings.iter().find(|(other, _)| *other == hazard);
+        found.map(|(_, text)| text.clone())
+    }
+
+    /// Whether a fault has struck after which a correct sink may stop or reject rows.
+    pub(crate) fn may_give_up(&self) -> bool {
+        let log = self.log();
+        log.struck.iter().any(|it| it.fault.may_be_permanent())
+    }
+
+    /// The first fault that was to be made, and could not.
+    pub(crate) fn missed(&self) -> Option<Point> {
+        let log = self.log();
+        let is_missed = |point: &&Point| !log.struck.contains(point);
+        log.points.iter().find(is_missed).copied()
+    }
+
+    /// Faults that cannot happen to their calls.
+    pub(crate) fn impossible(&self) -> HashSet<Point> {
+        self.log().impossible.clone()
+    }
+
+    /// The last lines of the sink's own log.
+    pub(crate) fn said(&self) -> Vec<String> {
+        self.log().said.iter().cloned().collect()
+    }
+
+    /// The call that could not reach the target, if none has.
+    pub(crate) fn outage(&self) -> Option<String> {
+        let log = self.log();
+        log.outage.clone().filter(|_| !log.has_answer)
+    }
+
+    /// What the host has denied to the sink, and how an operator allows it.
+    pub(crate) fn denial(&self) -> Option<String> {
+        self.log().denial.clone()
+    }
+
+    /// Whether all checkpoints that the sink has returned were those of the host.
+    pub(crate) fn has_kept_checkpoints(&self) -> bool {
+        !self.log().has_other_checkpoint
+    }
+
+    /// Whether the sink has changed something while it was opened to look at the target.
+    pub(crate) fn has_changed_in_look(&self) -> bool {
+        self.log().has_changed_in_look
+    }
+
+    pub(crate) fn calls(&self) -> u64 {
+        self.log().calls
+    }
+
+    pub(crate) fn deliveries(&self) -> Vec<Delivery> {
+        self.log().deliveries.clone()
+    }
+
+    /// How many deliveries there are.
+    pub(crate) fn delivered(&self) -> usize {
+        self.log().deliveries.len()
+    }
+}
+
+impl Log {
+    pub(crate) fn note(&mut self, line: String) {
+        if self.lines.len() == LINES {
+            self.lines.remove(LINES / 2);
+        }
+        self.lines.push(line);
+    }
+}

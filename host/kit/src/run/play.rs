@@ -1,0 +1,112 @@
+//! One run from start to end, and what it has shown.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use mz_sink_core::session::{FailedCall, SessionError};
+use mz_sink_core::types::Guarantee;
+use mz_sink_sandbox::Hazard;
+
+use super::Run;
+use crate::fault::{Fault, Point};
+use crate::finding::Leftover;
+use crate::problem::{Diagnosis, Problem, diagnose};
+use crate::record::Record;
+use crate::scenario::Scenario;
+use crate::target::Target;
+
+const IGNORES_FAILURE: &str = "the sink returned success although a request got a 429, a 5xx or no \
+    response, and was not retried. No row was lost, but `run` reports this as `request-failed`: check \
+    the result of every request, and rethrow what you catch";
+
+/// What a run has shown.
+#[derive(Debug)]
+pub(crate) struct Played {
+    pub(crate) problem: Option<Problem>,
+    /// What one should know of the sink although it need not be a mistake.
+    pub(crate) notes: Vec<String>,
+    /// The calls that reached the target, or should have.
+    pub(crate) calls: u64,
+    /// The first fault that was to be made, and could not.
+    pub(crate) missed: Option<Point>,
+    /// Faults that cannot happen to their calls.
+    pub(crate) impossible: HashSet<Point>,
+    pub(crate) trace: Vec<String>,
+    pub(crate) took: Duration,
+    pub(crate) leftover: Option<Leftover>,
+    /// Notes that are also reported from a run with faults.
+    pub(crate) caveats: Vec<&'static str>,
+    /// The exception that ended the run, if its rows are invented.
+    traceback: Vec<String>,
+}
+
+impl Played {
+    /// Takes the problem, and says which rule it breaks.
+    pub(crate) fn diagnose(&mut self, scenario: &Scenario, points: &[Point]) -> Option<Diagnosis> {
+        let mut diagnosis = diagnose(scenario, points, self.problem.take()?);
+        diagnosis.details.append(&mut self.traceback);
+        Some(diagnosis)
+    }
+
+    /// The permanent error with which the sink has stopped, if it has.
+    pub(crate) fn refusal(&self) -> Option<&FailedCall> {
+        match &self.problem {
+            Some(Problem::Ended(SessionError::SinkPermanent(error))) => Some(error),
+            _ => None,
+        }
+    }
+}
+
+/// Plays a scenario with faults at some points, in a new place of the target.
+pub(crate) async fn play<T: Target>(
+    target: &T,
+    run: &str,
+    scenario: &Scenario,
+    points: &[Point],
+) -> Played {
+    let started = Instant::now();
+    let is_for_events = target.facts().guarantee == Guarantee::AtLeastOnce;
+    let (mut record, strikes) = Record::new(scenario, points, is_for_events);
+    if target.is_leased() {
+        record.exempt = &[Fault::Late, Fault::Stale];
+    }
+    let (mut notes, mut traceback, mut leftover) = (Vec::new(), Vec::new(), None);
+    let problem = match target.place(run).await {
+        Err(reason) => Err(Problem::Unusable(reason)),
+        Ok(place) => {
+            let mut run = Run::new(
+                target,
+                place,
+                scenario,
+                (record.clone(), strikes),
+                points.is_empty(),
+            );
+            let result = run.whole().await;
+            let problem = run.verdict(result);
+            notes = std::mem::take(&mut run.notes);
+            traceback = std::mem::take(&mut record.log().traceback);
+            leftover = run.clean_up().await;
+            problem
+        }
+    };
+    let has_failed = matches!(problem, Err(Problem::Ended(_) | Problem::Crashed { .. }));
+    let traceback = if has_failed && !scenario.is_recorded {
+        traceback
+    } else {
+        Vec::new()
+    };
+    let ignores_failure = problem.is_ok() && record.warning(Hazard::RequestFailed).is_some();
+    let caveats = Vec::from_iter(ignores_failure.then_some(IGNORES_FAILURE));
+    Played {
+        problem: problem.err(),
+        notes,
+        calls: record.calls(),
+        missed: record.missed(),
+        impossible: record.impossible(),
+        trace: record.trace(),
+        took: started.elapsed(),
+        leftover,
+        caveats,
+        traceback,
+    }
+}

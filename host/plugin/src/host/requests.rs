@@ -1,0 +1,363 @@
+//! Audits the requests of one call, to notice a commit that may have lost rows, and to classify an
+//! error that the sink did not.
+//!
+//! A request has *failed* if it got a 429, a 5xx or no response, or if the sink dropped it. Any of
+//! these resolves a failure:
+//!
+//! | later in the same call | typical cause |
+//! | --- | --- |
+//! | the same method, path, query and body get another status | a retry, perhaps on another host |
+//! | smaller requests with the same method and path add up to about its size | it was split |
+//! | the sink rejects a row | it was dead-lettered |
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_core::batch::{Failure, SinkError};
+
+/// The most failures that are tracked. One is enough for a warning.
+const MAX_FAILURES: usize = 1024;
+
+/// The codes with which the SDKs report an error that the sink's author did not classify.
+const UNCLASSIFIED: [&str; 3] = ["exception", "error", "unexpected-json"];
+
+/// A sign that a sink is wrong, which the host reports without stopping it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hazard {
+    /// It committed without waiting for a response.
+    RequestOpen,
+    /// It committed after a failure that was not resolved.
+    RequestFailed,
+    /// It sent a placeholder where the host does not replace it.
+    PlaceholderSent,
+}
+
+impl Hazard {
+    /// The name in the log. The SDKs use the same codes when they fail a write.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::RequestOpen => "request-open",
+            Self::RequestFailed => "request-failed",
+            Self::PlaceholderSent => "placeholder-sent",
+        }
+    }
+}
+
+/// Identifies a request without keeping its contents.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestId {
+    /// A hash of the method and path.
+    pub route: u64,
+    /// A hash of those, the query and the body.
+    pub content: u64,
+    /// The size of the body.
+    pub bytes: usize,
+}
+
+/// What a server responded.
+#[derive(Clone, Copy, Debug)]
+pub struct ResponseHead {
+    /// The HTTP status.
+    pub status: u16,
+    /// The delay that it asked for.
+    pub retry_after_ms: Option<u32>,
+}
+
+#[derive(Clone, Copy)]
+enum Cause {
+    Status(ResponseHead),
+    NoResponse,
+    Dropped,
+}
+
+struct FailedRequest {
+    id: RequestId,
+    cause: Cause,
+    /// The number and total size of the requests that may be its parts.
+    parts: (usize, usize),
+}
+
+impl FailedRequest {
+    /// Accounts for a request that got a final status, and returns whether that resolves this one.
+    fn resolve(&mut self, by: RequestId) -> bool {
+        if by.route == self.id.route && by.bytes < self.id.bytes {
+            self.parts = (self.parts.0 + 1, self.parts.1 + by.bytes);
+        }
+        // Compressed parts can add up to less than the whole.
+        let is_split = self.parts.0 > 1 && self.parts.1 >= self.id.bytes / 4 * 3;
+        is_split || by.content == self.id.content
+    }
+}
+
+#[derive(Default)]
+struct Audit {
+    started: u64,
+    open: usize,
+    failures: Vec<FailedRequest>,
+    /// The last 4xx, and how many requests had started by then. A later request supersedes it,
+    /// because the sink has evidently handled it.
+    client_error: Option<(ResponseHead, u64)>,
+}
+
+impl Audit {
+    fn fail(&mut self, id: RequestId, cause: Cause) {
+        self.failures.retain(|it| it.id.content != id.content);
+        if self.failures.len() < MAX_FAILURES {
+            let parts = (0, 0);
+            self.failures.push(FailedRequest { id, cause, parts });
+        }
+    }
+
+    fn respond(&mut self, id: RequestId, number: u64, head: ResponseHead) {
+        if matches!(head.status, 429 | 500..) {
+            return self.fail(id, Cause::Status(head));
+        }
+        self.failures.retain_mut(|failed| !failed.resolve(id));
+        if head.status >= 400 {
+            self.client_error = Some((head, self.started));
+        } else {
+            self.client_error.take_if(|(_, started)| number > *started);
+        }
+    }
+}
+
+/// The requests of one call. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Requests(Arc<Mutex<Audit>>);
+
+impl Requests {
+    fn audit(&self) -> MutexGuard<'_, Audit> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn open(&self) -> OpenRequest {
+        let mut audit = self.audit();
+        audit.started += 1;
+        audit.open += 1;
+        OpenRequest {
+            requests: self.clone(),
+            number: audit.started,
+            id: None,
+        }
+    }
+
+    /// The sink has rejected a row, so it has handled the responses so far.
+    pub(crate) fn resolve_all(&self) {
+        let mut audit = self.audit();
+        audit.failures.clear();
+        audit.client_error = None;
+    }
+
+    /// Why a commit at this point may lose rows, with the warning for the operator.
+    pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
+        let audit = self.audit();
+        let cause = match audit.open {
+            0 => audit.failures.last()?.cause,
+            _ => Cause::Dropped,
+        };
+        let outcome = match cause {
+            Cause::Status(head) => format!("status {}", head.status),
+            Cause::NoResponse => "no response".into(),
+            Cause::Dropped => {
+                let text = "the sink committed a batch while a request was still open, so rows \
+                            may be lost; its author should look for a missing `await`";
+                return Some((Hazard::RequestOpen, text.into()));
+            }
+        };
+        let text = format!(
+            "the sink committed a batch although a request got {outcome} and no retry succeeded, \
+             so rows may be lost; its author should check the result of every request"
+        );
+        Some((Hazard::RequestFailed, text))
+    }
+
+    /// Classifies an unclassified error by the responses that preceded it.
+    pub(crate) fn classify(&self, error: SinkError) -> SinkError {
+        let (SinkError::Retryable(failure)
+        | SinkError::Permanent(failure)
+        | SinkError::Unknown(failure)) = &error
+        else {
+            return error;
+        };
+        if !UNCLASSIFIED.contains(&failure.code.as_str()) {
+            return error;
+        }
+        let audit = self.audit();
+        // An exception drops the other requests in flight, so those are not its cause.
+        let mut causes = audit.failures.iter().rev().map(|failed| failed.cause);
+        let cause = causes.find(|cause| !matches!(cause, Cause::Dropped));
+        let head = match (cause, audit.client_error) {
+            (Some(Cause::Status(head)), _) | (None, Some((head, _))) => head,
+            (Some(_), _) => {
+                return SinkError::Unknown(Failure {
+                    code: "no-answer".into(),
+                    message: format!("{}; a request got no response", failure.message),
+                    retry_after_ms: None,
+                });
+            }
+            (None, None) => return error,
+        };
+        let failure = Failure {
+            code: format!("http-{}", head.status),
+            message: format!("{}; a request got status {}", failure.message, head.status),
+            retry_after_ms: head.retry_after_ms,
+        };
+        match head.status {
+            // This may be a lost compare-and-set, which only reading the checkpoint can tell.
+            409 | 412 => error,
+            // Earlier requests of the call may have committed it.
+            408 | 425 | 429 | 500.. => SinkError::Unknown(failure),
+            _ => SinkError::Permanent(failure),
+        }
+    }
+}
+
+/// A request whose result the sink has not received. Dropping it after [`Self::sent`] is a failure.
+pub struct OpenRequest {
+    requests: Requests,
+    number: u64,
+    id: Option<RequestId>,
+}
+
+impl OpenRequest {
+    /// Records that the request is on its way.
+    pub fn sent(&mut self, id: RequestId) {
+        self.id = Some(id);
+    }
+
+    /// Records the response, or that there is none.
+    pub fn finish(mut self, response: Option<ResponseHead>) {
+        let Some(id) = self.id.take() else { return };
+        let mut audit = self.requests.audit();
+        match response {
+            Some(head) => audit.respond(id, self.number, head),
+            None => audit.fail(id, Cause::NoResponse),
+        }
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        let mut audit = self.requests.audit();
+        audit.open -= 1;
+        if let Some(id) = self.id {
+            audit.fail(id, Cause::Dropped);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A request to one route: its content, its size, and its status or 0 for no response.
+    type Sent = (u64, usize, u16);
+
+    fn start(requests: &Requests, content: u64, bytes: usize) -> OpenRequest {
+        let mut request = requests.open();
+        let route = 1;
+        request.sent(RequestId {
+            route,
+            content,
+            bytes,
+        });
+        request
+    }
+
+    fn head(status: u16) -> Option<ResponseHead> {
+        (status > 0).then_some(ResponseHead {
+            status,
+            retry_after_ms: Some(7),
+        })
+    }
+
+    fn after(sent: &[Sent]) -> Requests {
+        let requests = Requests::default();
+        for &(content, bytes, status) in sent {
+            start(&requests, content, bytes).finish(head(status));
+        }
+        requests
+    }
+
+    fn hazard(requests: &Requests) -> Option<Hazard> {
+        requests.hazard().map(|(hazard, _)| hazard)
+    }
+
+    #[test]
+    fn only_a_retry_a_split_or_a_rejection_resolves_a_failure() {
+        for status in [0, 429, 500, 503] {
+            let failed = (1, 100, status);
+            let cases: [(&[Sent], bool); 7] = [
+                (&[failed], false),
+                (&[failed, failed], false),
+                (&[failed, (2, 100, 200), (3, 100, 200)], false),
+                (&[failed, (2, 99, 200)], false),
+                (&[failed, failed, (1, 100, 200)], true),
+                (&[failed, (1, 100, 404)], true),
+                (&[failed, (2, 60, 200), (3, 50, 200)], true),
+            ];
+            for (sent, is_resolved) in cases {
+                let requests = after(sent);
+                let expected = (!is_resolved).then_some(Hazard::RequestFailed);
+                assert_eq!(hazard(&requests), expected, "{sent:?}");
+                requests.resolve_all();
+                assert_eq!(hazard(&requests), None);
+            }
+        }
+        assert_eq!(hazard(&after(&[(1, 0, 404), (2, 0, 400)])), None);
+    }
+
+    #[test]
+    fn a_request_is_open_until_it_or_its_retry_is_finished() {
+        let requests = Requests::default();
+        let request = start(&requests, 1, 10);
+        assert_eq!(hazard(&requests), Some(Hazard::RequestOpen));
+        drop(request);
+        assert_eq!(hazard(&requests), Some(Hazard::RequestOpen));
+        start(&requests, 1, 10).finish(head(200));
+        assert_eq!(hazard(&requests), None);
+    }
+
+    fn classified(requests: &Requests, code: &str) -> String {
+        let error = SinkError::Retryable(Failure {
+            code: code.into(),
+            message: String::new(),
+            retry_after_ms: None,
+        });
+        match requests.classify(error) {
+            SinkError::Retryable(failure) => format!("unchanged {}", failure.code),
+            SinkError::Permanent(failure) => format!("permanent {}", failure.code),
+            SinkError::Unknown(failure) => format!("{} {:?}", failure.code, failure.retry_after_ms),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn an_exception_is_classified_by_the_responses_before_it() {
+        let cases: [(&[Sent], &str); 10] = [
+            (&[], "unchanged exception"),
+            (&[(1, 0, 400)], "permanent http-400"),
+            (&[(1, 0, 401)], "permanent http-401"),
+            (&[(1, 0, 412)], "unchanged exception"),
+            (&[(1, 0, 408)], "http-408 Some(7)"),
+            (&[(1, 0, 429)], "http-429 Some(7)"),
+            (&[(1, 0, 0)], "no-answer None"),
+            (&[(1, 0, 503), (2, 0, 400)], "http-503 Some(7)"),
+            (&[(1, 0, 503), (1, 0, 400)], "permanent http-400"),
+            (&[(1, 0, 404), (2, 0, 200)], "unchanged exception"),
+        ];
+        for (sent, expected) in cases {
+            assert_eq!(classified(&after(sent), "exception"), expected, "{sent:?}");
+            assert_eq!(classified(&after(sent), "own"), "unchanged own");
+        }
+    }
+
+    #[test]
+    fn concurrent_requests_do_not_hide_a_client_error() {
+        let requests = Requests::default();
+        let [refused, accepted, dropped] = [1, 2, 3].map(|content| start(&requests, content, 0));
+        refused.finish(head(400));
+        accepted.finish(head(200));
+        drop(dropped);
+        assert_eq!(classified(&requests, "exception"), "permanent http-400");
+    }
+}
