@@ -8,6 +8,7 @@ from pathlib import Path
 
 from mz_sink import build
 from mz_sink.dependencies import Dependencies
+from mz_sink.world import World
 
 WORLD = "world sink { export materialize:sink/sink@0.1.0; %s }"
 SINK = """\
@@ -91,6 +92,17 @@ class DependenciesTest(unittest.TestCase):
             self.check("mixed", SINK, export.replace("0.1.0", "0.1.1"))
         self.assertIn(f"add `{export}`", self.check("unexported", f"{SINK}    list = print", ""))
         self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
+
+    def test_without_a_world_the_sink_decides_what_is_imported_and_exported(self) -> None:
+        manifest = '[tool.mz-sink]\nsink = "derived:Sink"'
+        self.write("derived", {"pyproject.toml": manifest, "derived.py": f"{SINK}    list = print"})
+        project = build.read_project(self.root / "derived")
+        self.assertIsNone(project.world)
+        World.derive(build.check(project), {"redis", "http"}).write(self.root / "wit")
+        written = World.parse((self.root / "wit/world.wit").read_text())
+        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.2"))
+        contract = (self.root / "wit/deps/materialize-sink/sink.wit").read_text()
+        self.assertIn(f"package materialize:sink@{written.export_version};", contract)
 
     def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:
         warning = self.check(

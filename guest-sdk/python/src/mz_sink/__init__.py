@@ -1,9 +1,10 @@
 """Write a Materialize sink in Python.
 
 A sink is a subclass of `KeyedSink` or `EventSink`, or a class with `describe`, `open`, `checkpoint`
-and `write`. `python -m mz_sink.build` makes a component from it. The modules `mz_sink.http`, `mz_sink.postgres`, `mz_sink.redis`, `mz_sink.log`,
-`mz_sink.clock` and `mz_sink.random` provide HTTP, PostgreSQL, Redis, log lines, time and random numbers.
-Each needs an import in `wit/world.wit`.
+and `write`. `python -m mz_sink.build` makes a component from it. The modules `mz_sink.http`,
+`mz_sink.postgres`, `mz_sink.redis`, `mz_sink.log`, `mz_sink.clock` and `mz_sink.random` provide
+HTTP, PostgreSQL, Redis, log lines, time and random numbers. The component imports those that the
+sink uses.
 """
 
 from mz_sink.batch import Batch, Change

@@ -18,13 +18,7 @@ from pathlib import Path
 from mz_sink import host, transports
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
 from mz_sink.dependencies import Dependencies
-
-CONTRACT = "0.1.0"
-"""The oldest version of the contract that this SDK is for."""
-CONTRACTS = (CONTRACT, "0.1.1", "0.1.2")
-"""All these versions. A world may mix them."""
-ADDED_IN = {"redis": "0.1.1"}
-"""The first version of each interface that the oldest one does not have."""
+from mz_sink.world import Refusal, World, import_line
 
 APP = """\
 import os
@@ -48,24 +42,16 @@ TOOL = "import sys, componentize_py; sys.exit(componentize_py.script())"
 start after the project was moved."""
 
 
-class Refusal(Exception):
-    """An error that the author of a sink can fix."""
-
-
 @dataclass(frozen=True)
 class Project:
     folder: Path
     name: str
     module: str
     sink: str
-    world: str
-    capabilities: tuple[str, ...]
-    exports: tuple[str, ...] = ()
-    """The optional interfaces that the world exports."""
+    world: World | None
+    """The world in `wit/world.wit`. Without that file, the build derives one."""
     include: tuple[str, ...] = ()
     """Modules to bundle although no import statement names them."""
-    export_version: str = CONTRACT
-    """The version of the contract that all exports of the world have."""
 
 
 def main() -> None:
@@ -75,17 +61,19 @@ def main() -> None:
     arguments = parser.parse_args()
     try:
         project = read_project(arguments.folder.resolve())
-        check(project)
-        componentize(project, (arguments.out or Path(f"{project.name}.wasm")).resolve())
+        out = (arguments.out or Path(f"{project.name}.wasm")).resolve()
+        componentize(project, check(project), out)
     except Refusal as refusal:
         sys.exit(f"error: {refusal}")
 
 
 def read_project(folder: Path) -> Project:
     try:
-        manifest = tomllib.loads(
-            _read(folder, "pyproject.toml", "run this in a sink's project directory")
-        )
+        manifest = tomllib.loads((folder / "pyproject.toml").read_text())
+    except FileNotFoundError:
+        raise Refusal(
+            f"{folder} has no pyproject.toml: run this in a sink's project directory"
+        ) from None
     except tomllib.TOMLDecodeError as error:
         raise Refusal(f"pyproject.toml: {error}") from None
     settings = manifest.get("tool", {}).get("mz-sink", {})
@@ -93,50 +81,15 @@ def read_project(folder: Path) -> Project:
     if not found:
         raise Refusal('pyproject.toml must name the sink: [tool.mz-sink] sink = "module:Class"')
     name = manifest.get("project", {}).get("name", found[2])
-    world = _read(folder, "wit/world.wit", "it declares the capabilities that the sink may request")
     include = settings.get("include", [])
     if not isinstance(include, list) or not all(isinstance(module, str) for module in include):
         raise Refusal("pyproject.toml: [tool.mz-sink] include must be a list of module names")
-    world_name, capabilities, exports, version = _read_world(world)
-    return Project(
-        folder, name, found[1], found[2], world_name, capabilities, exports, tuple(include), version
-    )
+    wit = folder / "wit/world.wit"
+    world = World.parse(wit.read_text()) if wit.exists() else None
+    return Project(folder, name, found[1], found[2], world, tuple(include))
 
 
-def _read_world(text: str) -> tuple[str, tuple[str, ...], tuple[str, ...], str]:
-    """Returns the world's name, capabilities and optional exports, and the version it exports."""
-    code = re.sub(r"//.*", "", text)
-    world = re.search(r"\bworld\s+([\w-]+)", code)
-    if not world:
-        raise Refusal("wit/world.wit defines no world")
-    if re.search(r"\binclude\b", code):
-        raise Refusal(
-            "wit/world.wit includes another world: name each import, so that operators see what "
-            "the sink asks for"
-        )
-    for version in re.findall(r"materialize:sink/[\w-]+@([\w.+-]+)", code):
-        if version not in CONTRACTS:
-            raise Refusal(
-                f"wit/world.wit names version {version} of the contract, but this SDK is for "
-                f"{', '.join(CONTRACTS)}: change the version, or use the SDK for {version}"
-            )
-    imports = re.findall(r"\bimport\s+materialize:sink/([\w-]+)", code)
-    exports = dict(re.findall(r"\bexport\s+materialize:sink/([\w-]+)@([\w.+-]+)", code))
-    if len(set(exports.values())) > 1:
-        raise Refusal("wit/world.wit exports several versions of the contract: use one for all")
-    capabilities = tuple(name for name in host.CAPABILITIES if name in imports)
-    optional = tuple(name for name in OPTIONAL_EXPORTS if name in exports)
-    return world[1], capabilities, optional, exports.get("sink", CONTRACT)
-
-
-def _read(folder: Path, name: str, purpose: str) -> str:
-    try:
-        return (folder / name).read_text()
-    except FileNotFoundError:
-        raise Refusal(f"{folder} has no {name}: {purpose}") from None
-
-
-def check(project: Project) -> None:
+def check(project: Project) -> Calls:
     """Loads the sink in this process first, because mistakes have clear error texts here."""
     sys.path.insert(0, str(project.folder))
     try:
@@ -151,22 +104,28 @@ def check(project: Project) -> None:
     # A module that calls `sys.exit` would end the build without a word.
     except BaseException as error:
         raise Refusal(f"{_place(error, project.folder)}{_reason(error)}") from None
-    for name in sorted(host.needed - set(project.capabilities)):
+    if project.world:
+        _check_world(project.world, calls)
+    return calls
+
+
+def _check_world(world: World, calls: Calls) -> None:
+    for name in sorted(host.needed - set(world.capabilities)):
         raise Refusal(
-            f"the sink uses {name}, which its world does not have: add "
-            f"`import materialize:sink/{name}@{ADDED_IN.get(name, CONTRACT)};` to wit/world.wit"
+            f"the sink uses {name}, which its world does not have: add `{import_line(name)}` to "
+            "wit/world.wit"
         )
     for name in OPTIONAL_EXPORTS:
         missing = calls.missing(name)
-        if missing and name in project.exports:
+        if missing and name in world.exports:
             raise Refusal(
                 f"wit/world.wit exports {name}, but the sink has no method {missing[0]}: add the "
                 "method, or remove the export"
             )
-        if not missing and name not in project.exports:
+        if not missing and name not in world.exports:
             _warn(
                 f"the host will not use the sink's {name}: add "
-                f"`export materialize:sink/{name}@{project.export_version};` to wit/world.wit"
+                f"`export materialize:sink/{name}@{world.export_version};` to wit/world.wit"
             )
 
 
@@ -179,11 +138,8 @@ def _libraries(project: Project, dependencies: Dependencies) -> tuple[str, ...]:
     libraries = tuple(filter(dependencies.has, transports.LIBRARIES))
     if {"http.client", "urllib.request"} & {*dependencies.imports, *project.include}:
         libraries = ("http.client", *libraries)
-    if libraries and "http" not in project.capabilities:
-        _warn(
-            f"{libraries[-1]} cannot send requests: add "
-            f"`import materialize:sink/http@{CONTRACT};` to wit/world.wit"
-        )
+    if libraries and project.world and "http" not in project.world.capabilities:
+        _warn(f"{libraries[-1]} cannot send requests: add `{import_line('http')}` to wit/world.wit")
         return ()
     return libraries
 
@@ -207,7 +163,7 @@ def _reason(error: BaseException) -> str:
     return reason
 
 
-def componentize(project: Project, out: Path) -> None:
+def componentize(project: Project, calls: Calls, out: Path) -> None:
     if importlib.util.find_spec("componentize_py") is None:
         raise Refusal("componentize-py is missing: run `pip install componentize-py==0.25.1`")
     environment = dict(os.environ, RUST_BACKTRACE="0")
@@ -215,26 +171,31 @@ def componentize(project: Project, out: Path) -> None:
         # Packages come from the environment that runs this program, whether it is activated or not.
         environment["VIRTUAL_ENV"] = sys.prefix
     dependencies = Dependencies(project.folder, [project.module, *project.include])
+    libraries = _libraries(project, dependencies)
+    imported = [name for name in host.CAPABILITIES if f"mz_sink.{name}" in dependencies.imports]
+    # The SDK reports tracebacks through `log`.
+    used = {"log", *host.needed, *imported, *(["http"] if libraries else [])}
+    world = project.world or World.derive(calls, used)
     partial = out.with_suffix(".partial")
     with tempfile.TemporaryDirectory(prefix="mz-sink-build-") as work:
+        wit = (project.folder if project.world else Path(work)) / "wit"
+        if not project.world:
+            world.write(wit)
         dependencies.write(Path(work) / ARCHIVE)
         app = APP.format(
             module=project.module,
             name=project.sink,
-            capabilities=project.capabilities,
-            libraries=_libraries(project, dependencies),
+            capabilities=world.capabilities,
+            libraries=libraries,
             archive=ARCHIVE,
             # The archive does not have the SDK, and a function may import these later.
             sdk_imports="\n".join(
-                f"import mz_sink.{name}"
-                for name in project.capabilities
-                if f"mz_sink.{name}" in dependencies.imports
+                f"import mz_sink.{name}" for name in imported if name in world.capabilities
             ),
         )
         (Path(work) / "mz_sink_app.py").write_text(app)
         command = [sys.executable, "-P", "-c", TOOL, "--quiet"]
-        command += ["--wit-path", str(project.folder / "wit")]
-        command += ["--world", project.world, "componentize"]
+        command += ["--wit-path", str(wit), "--world", world.name, "componentize"]
         # The SDK may be outside the environment's packages, for example in an editable install.
         for path in (work, project.folder, Path(host.__file__).parents[1]):
             command += ["--python-path", str(path)]
