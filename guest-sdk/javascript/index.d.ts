@@ -295,6 +295,18 @@ export namespace http {
   function sendAll(requests: Iterable<HttpRequest>, inFlight?: number): Iterable<Answer>;
 }
 
+/** The part of an AWS SDK v3 client's configuration that `awsSigning` returns. */
+export interface AwsClientOptions {
+  credentials: { accessKeyId: string; secretAccessKey: string };
+  signer: { sign<Request extends { headers: Record<string, string> }>(request: Request): Promise<Request> };
+}
+
+/**
+ * Makes an AWS SDK v3 client ask the host to sign its requests with the rule `[signing.NAME]`:
+ * `new S3Client({ region, ...awsSigning('NAME') })`.
+ */
+export function awsSigning(rule: string): AwsClientOptions;
+
 /**
  * Compare-and-set over HTTP, for servers with `ETag` and `If-Match`. Each change names the version
  * that the last answer had. If somebody else has changed the target since then, nothing is changed

@@ -1,6 +1,7 @@
 // The SDK for Materialize sinks in JavaScript. index.d.ts documents everything.
 
 export { SinkError, conflict, permanent, retryable, unknown } from './src/error.js';
+export { awsSigning } from './src/aws.js';
 export { CheckpointTable } from './src/checkpoint_table.js';
 export { defineSink } from './src/define.js';
 export { VersionedStore } from './src/versioned_store.js';

@@ -78,10 +78,21 @@ fn archive(program: &Path, out: &Path) -> Result<String> {
 }
 
 fn npm_tarball(out: &Path) -> Result<String> {
+    // npm leaves out symbolic links, and `wit` is one.
+    let copy = out.join("npm-package");
+    fs::create_dir_all(&copy)?;
+    let sdk = process::root()?.join("guest-sdk/javascript");
+    for entry in fs::read_dir(sdk)? {
+        let path = entry?.path();
+        if !path.ends_with("node_modules") {
+            process::run(Command::new("cp").arg("-RL").arg(path).arg(&copy))?;
+        }
+    }
     let mut npm = Command::new("npm");
     npm.args(["pack", "--loglevel", "error", "--pack-destination"])
         .arg(out);
-    process::output(npm.current_dir(process::root()?.join("guest-sdk/javascript")))?;
+    process::output(npm.current_dir(&copy))?;
+    fs::remove_dir_all(copy)?;
     Ok(format!("mz-wasm-sink-sdk-{VERSION}.tgz"))
 }
 

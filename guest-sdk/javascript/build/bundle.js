@@ -1,5 +1,6 @@
 // Bundles the sink, its dependencies and the SDK into one module.
 
+import { readFile } from 'node:fs/promises';
 import { isBuiltin } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
@@ -7,8 +8,10 @@ import { build } from 'esbuild';
 
 import { withoutProperties } from './expressions.js';
 import { usageOf } from './features.js';
+import { withLineTable } from './lines.js';
 import { NodeOnlyImports } from './node_only.js';
 import { Refusal } from './refusal.js';
+import { CONTRACT as LATEST, worldText } from './world.js';
 
 const CONTRACT = /^materialize:sink\/([\w-]+)@/;
 const GLOBALS = 'mz-sink:globals';
@@ -17,18 +20,27 @@ const OUTPUT = 'sink.js';
 
 const sdk = (path) => JSON.stringify(fileURLToPath(new URL(`../src/${path}`, import.meta.url)));
 
-/** The code, the map from its lines to the author's, and the features of the engine that it needs. */
+/** The code, the map from its lines to the author's, the features of the engine that it needs, and its world. */
 export async function bundle(project) {
-  const { source, capabilities, exported = [] } = project;
+  const { source, capabilities, exported = [], isDerived = false } = project;
   const author = `import * as author from ${JSON.stringify(source)};`;
   // The SDK mentions every global, so this pass leaves it out.
   const own = await compile(project, `${author} export default author.default;`, {
     external: ['mz-wasm-sink-sdk'],
   });
   const usage = usageOf(own.code, capabilities);
+  if (usage.usesFetch && (usage.usesTimers || !capabilities.includes('http'))) {
+    // Only from this version on can timers run while a request is in flight.
+    const versions = new Map(project.versions).set('http', LATEST);
+    project = { ...project, versions, capabilities: [...capabilities, 'http'] };
+  }
+  const names = JSON.stringify(exported);
   const withOptional = `
-    import { optionalExports } from ${sdk('optional.js')};
-    const extend = (sink, call) => optionalExports(sink, call, ${JSON.stringify(exported)});
+    import { checkGuess, optionalExports } from ${sdk('optional.js')};
+    const extend = (sink, call) => {
+      ${isDerived ? `checkGuess(sink, ${names});` : ''}
+      return optionalExports(sink, call, ${names});
+    };
     export const sink = component(author.default, extend);
     export const { maintenance, readBack, retirement } = sink;
   `;
@@ -37,13 +49,20 @@ export async function bundle(project) {
     import '${GLOBALS}';
     ${author}
     import { component } from ${sdk('component.js')};
-    ${exported.length > 0 ? withOptional : 'export const sink = component(author.default);'}
+    ${isDerived || exported.length > 0 ? withOptional : 'export const sink = component(author.default);'}
   `;
   const { code, map, imports } = await compile(project, entry, {
     plugins: [globals(project, usage)],
   });
   checkCapabilities(project, imports);
-  return { code: withoutProperties(code), map: JSON.parse(map), features: usage.features };
+  const sourceMap = JSON.parse(map);
+  const paths = new Set(imports.map(({ path }) => path).filter((path) => CONTRACT.test(path)));
+  return {
+    code: withLineTable(withoutProperties(code), sourceMap, project.folder),
+    map: sourceMap,
+    features: usage.features,
+    wit: worldText({ ...project, exported }, [...paths]),
+  };
 }
 
 async function compile(project, entry, { external = [], plugins = [] }) {
@@ -66,7 +85,7 @@ async function compile(project, entry, { external = [], plugins = [] }) {
       logLevel: 'silent',
       absWorkingDir: folder,
       external,
-      plugins: [...plugins, contract(project), nodeOnly.plugin()],
+      plugins: [...plugins, contract(project), awsXml, nodeOnly.plugin()],
     });
   } catch (error) {
     if (!error.errors) throw error;
@@ -79,19 +98,18 @@ async function compile(project, entry, { external = [], plugins = [] }) {
 }
 
 /** Adapts the engine's global objects to the features that it keeps and the imports of the world. */
-function globals({ capabilities, folder }, { features, hasEventLoop, usesFetch }) {
-  const install = (name, options = {}) =>
-    `import { install as ${name} } from ${sdk(`globals/${name}.js`)}; ${name}(${JSON.stringify(options)});`;
+function globals({ capabilities, folder }, { features, hasEventLoop, usesTimers, usesFetch }) {
+  const install = (name) =>
+    `import { install as ${name} } from ${sdk(`globals/${name}.js`)}; ${name}();`;
   const lines = [
     `import { keepOnly } from ${sdk('globals/absent.js')};`,
-    `keepOnly(${JSON.stringify(hasEventLoop ? [...features, 'timers'] : features)});`,
+    `keepOnly(${JSON.stringify(usesTimers ? [...features, 'timers'] : features)});`,
   ];
   if (features.includes('random')) lines.push(install('random'));
-  if (hasEventLoop) lines.push(install('event_loop'));
+  if (hasEventLoop) lines.push(`import { enable } from ${sdk('event_loop.js')}; enable();`);
+  if (usesTimers) lines.push(install('timers'));
   if (capabilities.includes('log')) lines.push(install('log'));
-  if (capabilities.includes('http') && usesFetch) {
-    lines.push(install('http', { hasEngineFetch: features.includes('http') }));
-  }
+  if (usesFetch) lines.push(install('http'));
   return {
     name: 'globals',
     setup(build) {
@@ -127,6 +145,16 @@ function contract({ versions }) {
     },
   };
 }
+
+/** The AWS SDK parses XML with `DOMParser` in browsers. The engine has none, and can run Node's parser. */
+const awsXml = {
+  name: 'aws-xml',
+  setup(build) {
+    build.onLoad({ filter: /@aws-sdk.xml-builder.dist-es.xml-parser\.browser\.js$/ }, async ({ path }) => ({
+      contents: await readFile(path.replace('.browser', ''), 'utf8'),
+    }));
+  },
+};
 
 function checkCapabilities({ capabilities }, imports) {
   for (const { path } of imports) {

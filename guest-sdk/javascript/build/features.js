@@ -5,7 +5,8 @@ import { parse } from 'acorn';
 /**
  * @typedef {object} Usage
  * @property {string[]} features The features of componentize-js to enable.
- * @property {boolean} hasEventLoop Whether the code can wait for timers or the engine's `fetch`.
+ * @property {boolean} hasEventLoop Whether the code can wait for timers or `fetch`.
+ * @property {boolean} usesTimers
  * @property {boolean} usesFetch
  */
 
@@ -26,14 +27,12 @@ export function usageOf(code, capabilities) {
   });
   const uses = (/** @type {string[]} */ ...all) => all.every((name) => names.has(name));
   const timers = uses('setTimeout') || uses('setInterval') || uses('AbortSignal', 'timeout');
-  // The contract's `http` blocks while it waits, so a timer could not abort its requests.
-  const http = uses('fetch') && (!capabilities.includes('http') || (timers && uses('signal')));
+  const hasEventLoop = timers || uses('fetch');
   const isNeeded = {
-    http,
-    clocks: http || timers || uses('Date') || uses('performance'),
+    clocks: hasEventLoop || uses('Date') || uses('performance'),
     random: uses('Math', 'random') || uses('crypto'),
     stdio: uses('console') && !capabilities.includes('log'),
   };
   const features = Object.entries(isNeeded).flatMap(([name, needed]) => (needed ? [name] : []));
-  return { features, hasEventLoop: timers || http, usesFetch: uses('fetch') };
+  return { features, hasEventLoop, usesTimers: timers, usesFetch: uses('fetch') };
 }

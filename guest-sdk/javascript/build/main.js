@@ -4,10 +4,12 @@
 import { parseArgs } from 'node:util';
 import { resolve } from 'node:path';
 
+import { DEFINED_EXPORTS } from '../src/optional.js';
 import { Refusal } from './refusal.js';
 import { readProject } from './project.js';
 import { checkTypes } from './types.js';
 import { bundle } from './bundle.js';
+import { buildCache } from './cache.js';
 import { componentize } from './componentize.js';
 
 const USAGE = 'usage: mz-sink-build [--out FILE] [FOLDER]';
@@ -24,7 +26,18 @@ async function main() {
   const project = await readProject(resolve(parsed.positionals[0] ?? '.'));
   const out = resolve(parsed.values.out ?? `${project.name}.wasm`);
   await checkTypes(project);
-  await componentize(project, await bundle(project), out);
+  const bundled = await bundle(project);
+  const cache = await buildCache(project, bundled, out);
+  if (await cache.isCurrent()) return;
+  try {
+    await componentize(project, bundled, out);
+  } catch (error) {
+    const defined = error.message.split(DEFINED_EXPORTS)[1];
+    if (defined === undefined) throw error;
+    const exported = defined.split(']')[0].match(/[\w-]+/g) ?? [];
+    await componentize(project, await bundle({ ...project, exported }), out);
+  }
+  await cache.record();
 }
 
 try {

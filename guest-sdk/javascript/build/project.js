@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 import { OPTIONAL } from '../src/optional.js';
 import { Refusal } from './refusal.js';
+import { guessExports } from './world.js';
 
 /** The interfaces of the contract that a world may import, apart from the one for the rows. */
 const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
@@ -19,14 +20,22 @@ export async function readProject(folder) {
   const manifest = await read(folder, 'package.json', "run this in a sink's project directory");
   const source = SOURCES.find((name) => existsSync(join(folder, name)));
   if (!source) throw new Refusal(`${folder} has neither ${SOURCES.join(' nor ')}`);
-  const world = await read(folder, 'wit/world.wit', 'it declares the capabilities that the sink may request');
   let name;
   try {
     name = JSON.parse(manifest).name;
   } catch (error) {
     throw new Refusal(`package.json: ${error.message}`);
   }
-  return { folder, name, source: join(folder, source), ...readWorld(world) };
+  const world = existsSync(join(folder, 'wit/world.wit'))
+    ? readWorld(await read(folder, 'wit/world.wit'))
+    : derivedWorld(await read(folder, source));
+  return { folder, name, source: join(folder, source), ...world };
+}
+
+/** The code may use every capability, and the component imports those that it does use. */
+function derivedWorld(source) {
+  const versions = new Map(CAPABILITIES.map((name) => [name, CONTRACTS.at(-1)]));
+  return { world: 'sink', versions, capabilities: CAPABILITIES, exported: guessExports(source), isDerived: true };
 }
 
 /** Returns the name of the world, the version of each interface, the capabilities and the optional exports. */
@@ -52,10 +61,10 @@ function readWorld(text) {
     ([, name]) => name,
   );
   const capabilities = CAPABILITIES.filter((name) => imports.includes(name));
-  return { world, versions, capabilities, exported: Object.keys(OPTIONAL).filter((name) => versions.has(name)) };
+  return { text, world, versions, capabilities, exported: Object.keys(OPTIONAL).filter((name) => versions.has(name)) };
 }
 
-async function read(folder, name, purpose) {
+async function read(folder, name, purpose = 'it was just removed') {
   try {
     return await readFile(join(folder, name), 'utf8');
   } catch (error) {

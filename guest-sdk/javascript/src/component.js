@@ -1,10 +1,12 @@
 // Wraps an author's sink in the exports of a component.
 
 import { Batch } from './batch.js';
-import { contractError } from './error.js';
+import { SinkError, contractError } from './error.js';
 import { adapt, forget, free } from './passed.js';
+import { cancelOpen, finishOpen } from './requests.js';
 import { begin } from './running.js';
 import { settled } from './settled.js';
+import { reportException } from './traceback.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
 const GUARANTEES = ['transactional', 'convergent', 'at-least-once'];
@@ -30,8 +32,12 @@ export function component(author, extend) {
     begin();
     forget();
     try {
-      return await run();
+      const result = await run();
+      await finishOpen();
+      return result;
     } catch (thrown) {
+      await cancelOpen();
+      if (!(thrown instanceof SinkError)) reportException(thrown);
       throw contractError(thrown, name);
     } finally {
       free();

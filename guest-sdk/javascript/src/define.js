@@ -1,7 +1,9 @@
 // Makes a whole sink from `put` and `delete`, or from `send`. The host keeps the checkpoint.
 
-import { permanent, retryable } from './error.js';
+import { SinkError, exceptionError, permanent, retryable } from './error.js';
+import { guarded } from './requests.js';
 import { requestError, responseError } from './status.js';
+import { reportException } from './traceback.js';
 
 /** @typedef {import('../index.js').Batch} Batch */
 /** @typedef {import('../index.js').Change} Change */
@@ -83,7 +85,7 @@ function keyedSink(definition) {
         }
       }
       for (const changes of groupsOf(batch)) {
-        const context = { settings, view: changes[0].view };
+        const context = { settings, view: changes[0].view, reject: rejecter(batch) };
         const { put, delete: deleted } = rowsOf(batch, changes);
         // Deletes come first, because a new row may take a unique value from a deleted one.
         if (deleted.length > 0) await checked('delete', () => definition.delete(deleted, context));
@@ -127,7 +129,8 @@ function eventSink(definition) {
         const snapshot = batch.snapshotOf.includes(view);
         const resync = resyncOf.includes(view);
         const events = changes.map((change) => new SinkEvent(change, snapshot, resync));
-        await checked('send', () => definition.send(events, { settings, view }));
+        const context = { settings, view, reject: rejecter(batch) };
+        await checked('send', () => definition.send(events, context));
         batch.acknowledge?.(changes[0], changes.length);
       }
     },
@@ -251,6 +254,19 @@ function rowsOf(batch, changes) {
   return rows;
 }
 
+/**
+ * @param {Batch} batch
+ * @returns {import('../index.js').WriteContext<SettingTypes>['reject']}
+ */
+function rejecter(batch) {
+  return (row, category, message) => {
+    if (!(row instanceof ChangedRow) || typeof category !== 'string' || typeof message !== 'string') {
+      throw permanent('invalid-reject', 'reject needs a row of this call, a category and a message');
+    }
+    batch.reject(row._change, category, message);
+  };
+}
+
 /** @param {View} view */
 function checkView({ name, key, columns }) {
   if (key.length === 0 || columns.some((column) => column.name === 'mz_id')) {
@@ -271,25 +287,22 @@ function checkView({ name, key, columns }) {
  */
 async function checked(method, call) {
   try {
-    const result = await call();
-    // An array of requests that nobody awaited must not count as applied.
-    const responses = Array.isArray(result) ? await Promise.all(result) : [result];
-    // The host keeps a response until its body is consumed.
-    await Promise.all(responses.map(discardBody));
-    const error = responses.map((response) => responseError(response, method)).find(Boolean);
-    if (error) throw error;
-    return result;
+    return await guarded(method, async () => {
+      const result = await call();
+      // An array of requests that nobody awaited must not count as applied.
+      const responses = Array.isArray(result) ? await Promise.all(result) : [result];
+      const error = responses.map((response) => responseError(response, method)).find(Boolean);
+      if (error) throw error;
+      return result;
+    });
   } catch (thrown) {
+    if (!(thrown instanceof SinkError)) reportException(thrown);
     const error = requestError(thrown, method);
-    if (error?.kind !== 'unknown') throw error ?? thrown;
+    if (!error) throw exceptionError(thrown, method, method === 'list' ? 'readBack' : 'write');
+    if (error.kind !== 'unknown') throw error;
     // The host has the checkpoint, so there is nothing to read back.
     throw retryable(error.code, error.message, { retryAfterMs: error.retryAfterMs });
   }
-}
-
-/** @param {unknown} response */
-async function discardBody(response) {
-  if (response instanceof Response && !response.bodyUsed) await response.arrayBuffer();
 }
 
 /**

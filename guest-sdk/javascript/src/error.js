@@ -1,5 +1,7 @@
 // How a sink reports failures, and how other exceptions are converted.
 
+import { framesOf } from './traceback.js';
+
 /** The maximum length of a message for the host, in characters. The host cuts messages at 2 KiB. */
 const MESSAGE = 600;
 /** The maximum number of causes that are shown in addition to the error itself. */
@@ -55,6 +57,13 @@ export function contractError(thrown, call) {
   };
 }
 
+/** The error for an exception whose message may quote rows. It has only the type and the place. */
+export function exceptionError(thrown, method, call) {
+  const type = thrown instanceof Error ? cut(String(thrown.name), 64) : `a value of type ${typeof thrown}`;
+  const message = `${method} threw ${type}${place(thrown)}; \`mz-wasm-sink test\` and \`dev\` show its message`;
+  return new SinkError(kindOf(thrown, call), 'exception', message);
+}
+
 /** Before `write`, nothing can have been committed. During `write`, nobody knows. */
 function kindOf(thrown, call) {
   if (call === 'write') return 'unknown';
@@ -91,7 +100,10 @@ function describe(thrown, call) {
 
 /** The innermost functions of a stack trace, in the format of the component's engine or of Node. */
 function place(error) {
-  const names = String(error.stack ?? '')
+  const stack = String(error?.stack ?? '');
+  const frames = framesOf(stack).slice(0, FRAMES);
+  if (frames.length > 0) return ` (in ${cut(frames.join(' < '), 200)})`;
+  const names = stack
     .split('\n', 50)
     .map((line) => /^\s*at (?:async )?([\w$.#<>]+) \(|^([\w$.#<>/]+)@/.exec(line))
     .flatMap((match) => (match ? [match[1] ?? match[2]] : []))

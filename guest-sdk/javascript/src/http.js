@@ -3,6 +3,7 @@
 import { start as startAtHost } from '#host/http';
 import { asked } from './asked.js';
 import { permanent, retryable, unknown } from './error.js';
+import { admit, open, record } from './requests.js';
 import { retryAfterOf, statusError } from './status.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
@@ -29,10 +30,25 @@ export function start({ method = 'GET', url, headers = {}, body, json, timeoutMs
     }
   }
   const request = { method, url: String(url), headers: pairs, body: bytesOf(body), timeoutMs };
-  return new Exchange(
-    asked(REFUSALS, () => startAtHost(request)),
-    request,
-  );
+  admit();
+  for (;;) {
+    try {
+      return new Exchange(
+        asked(REFUSALS, () => startAtHost(request)),
+        request,
+      );
+    } catch (error) {
+      if (error.code === 'http-limit' && receiveOldest()) continue;
+      if (error.kind !== 'permanent') record(request, error);
+      throw error;
+    }
+  }
+}
+
+/** Makes room under the host's limits, and returns false if no exchange takes any. */
+function receiveOldest() {
+  for (const exchange of open) if (exchange instanceof Exchange && exchange.receive()) return true;
+  return false;
 }
 
 export function* sendAll(requests, inFlight = 8) {
@@ -47,21 +63,54 @@ export function* sendAll(requests, inFlight = 8) {
 export class Exchange {
   #host;
   #request;
+  #answer;
+  #error;
 
   constructor(host, request) {
     this.#host = host;
     this.#request = request;
+    open.add(this);
   }
 
-  wait() {
+  /** Whether `wait` would return at once. Before contract 0.1.2, the host cannot tell. */
+  ready(timeoutMs) {
+    return this.#host?.ready?.(timeoutMs) ?? true;
+  }
+
+  /** Takes the outcome from the host, and returns false if it was already taken. */
+  receive() {
+    if (!this.#host) return false;
     try {
-      return new Answer(
+      this.#answer = new Answer(
         asked(REFUSALS, () => this.#host.wait()),
         this.#request,
       );
-    } finally {
-      this.#host[DISPOSE]?.();
+    } catch (error) {
+      this.#error = error;
     }
+    this.#host[DISPOSE]?.();
+    this.#host = undefined;
+    return true;
+  }
+
+  wait() {
+    this.receive();
+    open.delete(this);
+    const answer = this.#answer;
+    if (!answer) {
+      if (this.#error.kind !== 'permanent') record(this.#request, this.#error);
+      throw this.#error;
+    }
+    const hasFailed = answer.status === 429 || answer.status >= 500;
+    record(this.#request, hasFailed ? errorOf(answer, this.#request) : undefined);
+    return answer;
+  }
+
+  cancel(reason) {
+    this.#host?.[DISPOSE]?.();
+    this.#host = undefined;
+    this.#error ??= reason;
+    open.delete(this);
   }
 }
 
@@ -98,17 +147,20 @@ export class Answer {
   expect(...others) {
     const { status } = this;
     if (this.ok || others.includes(status)) return this;
-    // Neither the path nor the body is shown, because both may contain row values.
-    const { method, url } = this.#request;
-    throw statusError(`${method} to ${originOf(url)}`, status, this.retryAfterMs);
+    throw errorOf(this, this.#request);
   }
+}
+
+/** Neither the path nor the body is shown, because both may contain row values. */
+function errorOf({ status, retryAfterMs }, { method, url }) {
+  return statusError(`${method} to ${originOf(url)}`, status, retryAfterMs);
 }
 
 function pairsOf(headers) {
   return typeof headers[Symbol.iterator] === 'function' ? headers : Object.entries(headers);
 }
 
-function bytesOf(body) {
+export function bytesOf(body) {
   if (body === undefined || body === null) return new Uint8Array();
   if (typeof body === 'string') return new TextEncoder().encode(body);
   if (body instanceof ArrayBuffer) return new Uint8Array(body);

@@ -34,6 +34,25 @@ function checkExports(sink, exported) {
   }
 }
 
+/** The build looks for this in the error, and starts again with the exports that follow it. */
+export const DEFINED_EXPORTS = 'the sink defines these optional exports: ';
+
+/**
+ * Throws unless these are exactly the interfaces of which the sink has a method.
+ *
+ * @param {Sink} sink
+ * @param {string[]} guessed
+ */
+export function checkGuess(sink, guessed) {
+  const has = (/** @type {string} */ method) => typeof Reflect.get(sink, method) === 'function';
+  const defined = Object.entries(OPTIONAL).filter(([, methods]) => methods.some(has));
+  for (const [name, methods] of defined) {
+    if (!methods.every(has)) throw new TypeError(`for ${name}, the sink needs ${methods.join(' and ')}`);
+  }
+  const names = defined.map(([name]) => name);
+  if (String(names) !== String(guessed)) throw new TypeError(`${DEFINED_EXPORTS}[${names}]`);
+}
+
 /**
  * @param {Required<Sink>} sink
  * @param {Call} call

@@ -1,6 +1,7 @@
 // Waits for a promise of the sink, and reports one that nothing can settle.
 
 import { mayHaveTasks } from '#host/event_loop';
+import { hasEventLoop, runUntil } from './event_loop.js';
 import { free } from './passed.js';
 
 /**
@@ -22,21 +23,25 @@ export function progress() {
  */
 export async function settled(value, call) {
   if (typeof value?.then !== 'function') return value;
-  let isSettled = false;
   const promise = Promise.resolve(value);
+  if (await (hasEventLoop() ? runUntil : spinUntil)(promise)) return promise;
+  throw new Error(
+    `the promise of ${call} never settles: a sink can wait only for timers, \`fetch\` and the host`,
+  );
+}
+
+/** Without an event loop, only microtasks can settle a promise. */
+async function spinUntil(promise) {
+  let isSettled = false;
   const settle = () => {
     isSettled = true;
   };
   promise.then(settle, settle);
   for (progress(); !isSettled; turns += 1) {
-    // Timers and requests make no progress while this loop keeps the queue busy.
+    // In Node, timers make no progress while this loop keeps the queue busy.
     if (turns % 16 === 0 && mayHaveTasks()) break;
-    if (turns > TURNS) {
-      throw new Error(
-        `the promise of ${call} never settles: a sink can wait only for timers, \`fetch\` and the host`,
-      );
-    }
+    if (turns > TURNS) return false;
     await undefined;
   }
-  return promise;
+  return true;
 }

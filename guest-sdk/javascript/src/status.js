@@ -74,6 +74,7 @@ export function requestError(thrown, method) {
   for (let error = thrown, depth = 0; error && depth < CAUSES; depth += 1) {
     if (error instanceof SinkError) return error;
     const { response, cause } = fieldsOf(error);
+    if (isAwsThrottling(error)) return retryable('throttled', `a request of ${method} was throttled`);
     const found = responseError(response, method) ?? responseError(error, method);
     if (found) return found;
     if (isNetworkError(error)) return retryable('network', `a request of ${method} got no response`);
@@ -83,12 +84,23 @@ export function requestError(thrown, method) {
 }
 
 /**
+ * Most AWS services throttle with the status 400.
+ *
+ * @param {unknown} error
+ * @returns {boolean}
+ */
+function isAwsThrottling(error) {
+  const { name, $metadata } = fieldsOf(error);
+  return Boolean($metadata) && /Throttl|ThroughputExceeded|RequestLimitExceeded/.test(String(name));
+}
+
+/**
  * @param {unknown} error
  * @returns {boolean}
  */
 function isNetworkError(error) {
   const { name, message, constructor } = fieldsOf(error);
-  // The messages of the engine's `fetch` and of Node's.
+  // The messages of the standard `fetch` in browsers and in Node.
   if (name === 'TypeError') return /^(NetworkError|fetch failed)/.test(String(message));
   // Some libraries keep the name `Error` for all their classes.
   return /(Abort|Time[oO]ut|Network)Error/.test(`${name} ${fieldsOf(constructor).name}`);

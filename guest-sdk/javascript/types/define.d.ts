@@ -25,6 +25,14 @@ export interface CallContext<Types> {
   view: View;
 }
 
+export interface WriteContext<Types> extends CallContext<Types> {
+  /**
+   * Makes a dead letter of one row of this call; the others are still committed. Neither text may
+   * contain a row value. Do not return the response that refused the row.
+   */
+  reject(row: RowKey | SinkEvent, category: string, message: string): void;
+}
+
 export interface RowKey {
   /** The SHA-256 of the key's JSON text, in hex. It is the same in every language's SDK. */
   readonly id: string;
@@ -76,16 +84,16 @@ interface SinkDefinition<Types> {
 /** A leased sink. Each method must be idempotent, and finish only when its change is applied. */
 export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
   /** Creates or replaces rows. */
-  put(rows: KeyedRow[], context: CallContext<Types>): unknown;
+  put(rows: KeyedRow[], context: WriteContext<Types>): unknown;
   /** Deletes rows, which may not exist. */
-  delete(keys: RowKey[], context: CallContext<Types>): unknown;
+  delete(keys: RowKey[], context: WriteContext<Types>): unknown;
   /**
    * Deletes all rows of a view, which may have none. Called before every snapshot, including the
-   * first, and by `retire` if the world exports `retirement`. Without it, any snapshot after the
-   * first attempt fails with `snapshot-needs-clear`, unless `overwrite_on_snapshot` is set.
+   * first, and by `retire`. Without it, any snapshot after the first attempt
+   * fails with `snapshot-needs-clear`, unless `overwrite_on_snapshot` is set.
    */
   clear?(view: View, context: CallContext<Types>): unknown;
-  /** Returns at most `max` stored rows, for `verify` and `test`. The world must export `read-back`. */
+  /** Returns at most `max` stored rows, for `verify` and `test`. */
   list?(
     view: View,
     context: CallContext<Types> & { after: string | undefined; max: number },
@@ -95,7 +103,7 @@ export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
 /** A sink that delivers every change at least once. */
 export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
   /** Sends events, in their order. */
-  send(events: SinkEvent[], context: CallContext<Types>): unknown;
+  send(events: SinkEvent[], context: WriteContext<Types>): unknown;
 }
 
 /**
@@ -105,6 +113,9 @@ export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
  * A method may be async, and may return an HTTP response or an array of them. The statuses 408, 425,
  * 429 and 5xx, and network failures, are retried; other statuses from 300 on stop the sink. The same
  * holds for a thrown error that has a `status` or a `response`.
+ *
+ * The write also fails if a method returns while a request is open, or after a 429, a 5xx or a lost
+ * response that was not followed by a successful retry.
  */
 export function defineSink<const Types extends SettingTypes = Record<never, never>>(
   definition: KeyedSinkDefinition<Types> | EventSinkDefinition<Types>,

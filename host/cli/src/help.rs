@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Development",
-        &["new", "build", "test", "dev", "record", "inspect"],
+        &["new", "build", "test", "dev", "emulate", "record", "inspect"],
     ),
     // Also takes every command that is not listed.
     ("Other", &[]),

@@ -101,6 +101,9 @@ enum Command {
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
     Dlq(commands::dlq::Arguments),
     /// Create a new sink project: source, test, configuration and SDK.
+    ///
+    /// In Rust, JavaScript, TypeScript and Python, the sink defines `put`, `delete` and `clear`,
+    /// and the host keeps its checkpoint. The other languages have only the full interface.
     #[cfg(not(server_only))]
     New(commands::new::Arguments),
     /// Build a sink project into a component, using its language's toolchain.
@@ -120,6 +123,9 @@ enum Command {
     /// real.
     #[cfg(not(server_only))]
     Dev(commands::dev::Arguments),
+    /// Run an in-memory target, to try a sink with `run` before it has a real one.
+    #[cfg(not(server_only))]
+    Emulate(commands::emulate::Arguments),
     /// Record an object's changes to a file that `test` can replay. Values are replaced with
     /// pseudonyms of the same format.
     #[cfg(not(server_only))]
@@ -184,6 +190,8 @@ fn main() -> ExitCode {
         Command::Build(arguments) => commands::build::run(&arguments),
         #[cfg(not(server_only))]
         Command::Dev(arguments) => commands::dev::run(&arguments),
+        #[cfg(not(server_only))]
+        Command::Emulate(arguments) => commands::emulate::run(&arguments),
         #[cfg(not(server_only))]
         Command::Record(arguments) => commands::record::run(&arguments),
         #[cfg(not(server_only))]

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use crate::compiled::{self, Programs, starts};
 use crate::create::install;
 use crate::error::Error;
+use crate::inputs::Inputs;
 use crate::language::Language;
 use crate::rust;
 
@@ -140,17 +141,25 @@ fn python(project: &Path, component: &Path) -> Result<(), Error> {
                      `apt-get install python3 python3-venv`",
         });
     }
-    let has_tools = "import componentize_py, mz_sink.build";
-    if !starts(
-        Command::new(python)
-            .args(["-c", has_tools])
-            .current_dir(project),
-    ) {
+    let mut probe = Command::new(python);
+    let print_path = "import componentize_py, mz_sink.build, sys; print(*sys.path, sep='\\n')";
+    let probe = probe.args(["-c", print_path]).current_dir(project).output();
+    let Some(probe) = probe.ok().filter(|probe| probe.status.success()) else {
         return Err(not_installed(project, Language::Python));
+    };
+    let path = String::from_utf8_lossy(&probe.stdout);
+    let path: Vec<_> = path.lines().map(|folder| project.join(folder)).collect();
+    let inputs = Inputs::scan(project, &path);
+    if (inputs.as_ref()).is_some_and(|inputs| inputs.are_built(project, component)) {
+        return Ok(());
     }
     let mut tool = Command::new(python);
     tool.args(["-m", "mz_sink.build"]);
-    run("componentize-py", tool, project, component)
+    run("componentize-py", tool, project, component)?;
+    if let Some(inputs) = inputs {
+        inputs.record(project, component);
+    }
+    Ok(())
 }
 
 fn not_installed(project: &Path, language: Language) -> Error {

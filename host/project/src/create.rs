@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::language::Language;
+use crate::language::{Form, Language};
 use crate::{name, template};
 
 /// A project that was just made.
@@ -17,12 +17,21 @@ pub struct Created {
     pub next: Vec<String>,
 }
 
-/// Makes a project in `folder`, whose name becomes that of the project.
+/// Makes a project with the full interface in `folder`, whose name becomes that of the project.
 ///
 /// # Errors
 /// When the name does not fit the language, or the folder is there and not empty: then nothing is
 /// written. [`Error::File`] when a file cannot be written.
 pub fn create(folder: &Path, language: Language) -> Result<Created, Error> {
+    create_with(folder, language, Form::Full)
+}
+
+/// Like [`create`], with a sink of this form.
+#[doc(hidden)]
+pub fn create_with(folder: &Path, language: Language, form: Form) -> Result<Created, Error> {
+    if !form.exists_in(language) {
+        return Err(Error::NoShortForm(language));
+    }
     // Paths like `.` do not contain the name of their folder.
     let named = match folder.file_name() {
         Some(_) => folder.to_owned(),
@@ -39,7 +48,7 @@ pub fn create(folder: &Path, language: Language) -> Result<Created, Error> {
         }
         Err(error) => return Err(Error::file(folder)(error)),
     }
-    for file in template::files(&name, language) {
+    for file in template::files(&name, language, form) {
         let path = folder.join(&file.path);
         let parent = path.parent().unwrap_or(folder);
         fs::create_dir_all(parent).map_err(Error::file(parent))?;
@@ -51,7 +60,6 @@ pub fn create(folder: &Path, language: Language) -> Result<Created, Error> {
     }
     next.extend(install(language).map(str::to_owned));
     next.push("mz-wasm-sink test".into());
-    next.push(format!("mz-wasm-sink run {name}.wasm"));
     Ok(Created {
         name: name.into_owned(),
         next,
@@ -116,9 +124,9 @@ mod tests {
         fs::create_dir_all(&folder).expect("a folder");
         let created = create(&folder, Language::Rust).expect("a project");
         assert_eq!(created.name, "my-sink");
-        let (first, last) = (&created.next[0], &created.next[2]);
+        let (first, last) = (&created.next[0], &created.next[1]);
         assert!(first.ends_with(r"/it'\''s/my-sink'"), "{first}");
-        assert_eq!(last, "mz-wasm-sink run my-sink.wasm");
+        assert_eq!(last, "mz-wasm-sink test");
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest");
         assert!(manifest.contains("name = \"my-sink\""), "{manifest}");
     }

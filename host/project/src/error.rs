@@ -19,6 +19,13 @@ pub enum Error {
         /// What is wrong with it.
         reason: &'static str,
     },
+    /// The language's SDK has only the full interface.
+    #[doc(hidden)]
+    #[error(
+        "the template for {0} has only the full interface; remove --events, or choose rust, \
+         javascript, typescript or python"
+    )]
+    NoShortForm(Language),
     /// The folder for a new project is in use.
     #[error("{folder} exists and is not empty; choose another name, or empty it", folder = folder.display())]
     NotEmpty {

@@ -49,6 +49,34 @@ impl Language {
     }
 }
 
+/// The interface that a new sink implements.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// `put`, `delete` and `clear`.
+    Keyed,
+    /// `send`.
+    Events,
+    /// The contract itself.
+    Full,
+}
+
+#[doc(hidden)]
+impl Form {
+    /// The short form, if the language's SDK has one.
+    #[must_use]
+    pub const fn default_for(language: Language) -> Self {
+        match language {
+            Language::C | Language::Go | Language::Wit => Self::Full,
+            _ => Self::Keyed,
+        }
+    }
+
+    pub(crate) fn exists_in(self, language: Language) -> bool {
+        self == Self::Full || Self::default_for(language) != Self::Full
+    }
+}
+
 impl fmt::Display for Language {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())

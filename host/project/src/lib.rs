@@ -14,12 +14,13 @@ mod compiled;
 mod component;
 mod create;
 mod error;
+mod inputs;
 mod language;
 mod name;
 mod rust;
 mod template;
 
 pub use build::{Built, build, build_with};
-pub use create::{Created, create, quoted};
+pub use create::{Created, create, create_with, quoted};
 pub use error::Error;
-pub use language::Language;
+pub use language::{Form, Language};

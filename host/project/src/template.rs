@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
-use crate::language::Language;
+use crate::create::install;
+use crate::language::{Form, Language};
 
 /// Path in the repository and content, in the order of paths.
 static FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// The beginning of a path in the repository, and what replaces it in a project. The first match
-/// counts. With `None`, the file is left out.
+/// counts. With `None`, the file is left out. `FORM` stands for the folder of the project's form.
 type Places = &'static [(&'static str, Option<&'static str>)];
 
 /// The page about the contract, for all languages.
@@ -17,7 +18,13 @@ const PAGE: (&str, Option<&str>) = ("guest-sdk/README.md", Some("sdk/CONTRACT.md
 /// The page about `mz-wasm-sink test`.
 const TESTING: (&str, Option<&str>) = ("guest-sdk/TESTING.md", Some("sdk/TESTING.md"));
 
-/// The version that the C and Go SDKs export, and that all but Rust's import most interfaces from.
+/// The configuration and the README of each form, for all languages.
+const STARTER: (&str, Option<&str>) = ("guest-sdk/starters/FORM/", Some(""));
+
+/// C, Go and other languages have a README of their own.
+const OWN_README: (&str, Option<&str>) = ("guest-sdk/starters/FORM/README.md", None);
+
+/// The version that the C and Go SDKs export, and import most interfaces from.
 const CONTRACT_0_1_0: (&str, Option<&str>) = ("wit/v0.1/", Some("wit/deps/materialize-sink/"));
 
 /// A world can name its additions beside the interfaces of 0.1.0.
@@ -32,40 +39,51 @@ const RUST: Places = &[
     PAGE,
     TESTING,
     ("guest-sdk/rust/template/", Some("")),
+    STARTER,
+    ("guest-sdk/rust/starters/FORM/", Some("")),
+    ("guest-sdk/rust/starters/", None),
     ("guest-sdk/rust/", Some("sdk/rust/")),
     ("guest-sdk/text/", Some("sdk/text/")),
-    ("sinks/examples/kv/rust/src/", Some("src/")),
     ("wit/v0.1.2/", Some("wit/v0.1.2/")),
     // The versions that this release was tested with; cargo removes those that a sink does not
     // need.
     ("Cargo.lock", Some("Cargo.lock")),
 ];
 
+/// The example is Rust's starter for the full interface.
+const RUST_FULL: (&str, Option<&str>) = ("sinks/examples/kv/rust/src/", Some("src/"));
+
 const JAVASCRIPT: Places = &[
     PAGE,
     TESTING,
+    STARTER,
+    ("guest-sdk/javascript/starters/FORM/src/sink.ts", None),
+    ("guest-sdk/javascript/starters/FORM/test/sink.test.ts", None),
+    ("guest-sdk/javascript/starters/FORM/", Some("")),
+    ("guest-sdk/javascript/starters/", None),
     ("guest-sdk/javascript/template/", Some("")),
     ("guest-sdk/javascript/template-typescript/", None),
     ("guest-sdk/javascript/", Some("sdk/")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
 ];
 
 const TYPESCRIPT: Places = &[
     PAGE,
     TESTING,
+    STARTER,
+    ("guest-sdk/javascript/starters/FORM/src/sink.js", None),
+    ("guest-sdk/javascript/starters/FORM/test/sink.test.js", None),
+    ("guest-sdk/javascript/starters/FORM/", Some("")),
+    ("guest-sdk/javascript/starters/", None),
     ("guest-sdk/javascript/template-typescript/", Some("")),
     ("guest-sdk/javascript/template/", None),
     ("guest-sdk/javascript/", Some("sdk/")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
 ];
 
 const C: Places = &[
     PAGE,
     TESTING,
+    OWN_README,
+    STARTER,
     ("guest-sdk/c/template/", Some("")),
     ("guest-sdk/c/", Some("sdk/")),
     ("sinks/examples/kv/c/src/", Some("src/")),
@@ -77,6 +95,8 @@ const C: Places = &[
 const GO: Places = &[
     PAGE,
     TESTING,
+    OWN_README,
+    STARTER,
     ("guest-sdk/go/template/", Some("")),
     ("guest-sdk/go/", Some("sdk/")),
     ("sinks/examples/kv/go/main", Some("main")),
@@ -89,6 +109,8 @@ const GO: Places = &[
 const WIT: Places = &[
     PAGE,
     TESTING,
+    OWN_README,
+    STARTER,
     ("guest-sdk/wit/template/", Some("")),
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
@@ -98,11 +120,11 @@ const WIT: Places = &[
 const PYTHON: Places = &[
     PAGE,
     TESTING,
+    STARTER,
+    ("guest-sdk/python/starters/FORM/", Some("")),
+    ("guest-sdk/python/starters/", None),
     ("guest-sdk/python/template/", Some("")),
     ("guest-sdk/python/", Some("sdk/")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
 ];
 
 /// A file of a new project.
@@ -114,7 +136,7 @@ pub(crate) struct File {
 }
 
 /// All files of a project with this name.
-pub(crate) fn files(name: &str, language: Language) -> Vec<File> {
+pub(crate) fn files(name: &str, language: Language, form: Form) -> Vec<File> {
     let places = match language {
         Language::Rust => RUST,
         Language::JavaScript => JAVASCRIPT,
@@ -124,6 +146,15 @@ pub(crate) fn files(name: &str, language: Language) -> Vec<File> {
         Language::Go => GO,
         Language::Wit => WIT,
     };
+    let folder = match form {
+        Form::Keyed => "keyed",
+        Form::Events => "events",
+        Form::Full => "full",
+    };
+    let example = (language == Language::Rust && form == Form::Full).then_some(&RUST_FULL);
+    let places: Vec<_> = (places.iter().chain(example))
+        .map(|(from, to)| (from.replace("FORM", folder), to))
+        .collect();
     let mut files = Vec::new();
     for (source, text) in FILES {
         let place = places.iter().find(|(from, _)| source.starts_with(from));
@@ -139,7 +170,7 @@ pub(crate) fn files(name: &str, language: Language) -> Vec<File> {
                 _ => path.clone(),
             },
             text: match is_template {
-                true => filled(text, name).into(),
+                true => filled(text, name, language).into(),
                 false if *source == PAGE.0 => without_links(text).into(),
                 // Where an SDK refers to the page.
                 false if path.ends_with(".md") => {
@@ -162,8 +193,24 @@ pub(crate) fn files(name: &str, language: Language) -> Vec<File> {
     files
 }
 
-fn filled(text: &str, name: &str) -> String {
-    text.replace("__name__", name)
+fn filled(text: &str, name: &str, language: Language) -> String {
+    let (source, unit_tests, sdk_guide) = match language {
+        Language::Rust => ("src/lib.rs", "cargo test", "sdk/rust/README.md"),
+        Language::JavaScript => ("src/sink.js", "npm test", "sdk/README.md"),
+        Language::TypeScript => ("src/sink.ts", "npm test", "sdk/README.md"),
+        Language::Python => (
+            "sink.py",
+            ".venv/bin/python -m unittest discover tests",
+            "sdk/README.md",
+        ),
+        Language::C | Language::Go | Language::Wit => Default::default(),
+    };
+    let install = install(language).map(|command| format!("{command}\n"));
+    text.replace("__install__", &install.unwrap_or_default())
+        .replace("__source__", source)
+        .replace("__unit_tests__", unit_tests)
+        .replace("__sdk_guide__", sdk_guide)
+        .replace("__name__", name)
         .replace("__crate_name__", &name.replace('-', "_"))
 }
 
@@ -234,28 +281,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_language_has_a_whole_template() {
-        for language in Language::ALL {
-            let manifest = match language {
-                Language::Rust => "Cargo.toml",
-                Language::JavaScript | Language::TypeScript => "package.json",
-                Language::Python => "pyproject.toml",
-                Language::C => "compile_flags.txt",
-                Language::Go => "go.mod",
-                Language::Wit => "build.sh",
+    fn every_language_has_a_whole_template_for_each_of_its_forms() {
+        let forms = [Form::Keyed, Form::Events, Form::Full];
+        let all = forms.map(|form| Language::ALL.map(|language| (language, form)));
+        let all = all.into_iter().flatten();
+        for (language, form) in all.filter(|(language, form)| form.exists_in(*language)) {
+            let own = match language {
+                Language::Rust => ["Cargo.toml", "src/lib.rs"],
+                Language::JavaScript => ["package.json", "src/sink.js"],
+                Language::TypeScript => ["package.json", "src/sink.ts"],
+                Language::Python => ["pyproject.toml", "sink.py"],
+                Language::C => ["compile_flags.txt", "src/sink.c"],
+                Language::Go => ["go.mod", "main.go"],
+                Language::Wit => ["build.sh", "wit/world.wit"],
             };
-            let files = files("my-sink", language);
-            for path in [manifest, ".gitignore", "README.md", "mz-wasm-sink.toml"] {
+            let files = files("my-sink", language, form);
+            let shared = [".gitignore", "README.md", "mz-wasm-sink.toml"];
+            for path in own.into_iter().chain(shared) {
                 let file = files.iter().find(|file| file.path == path);
                 let file = file.unwrap_or_else(|| panic!("{language} has no {path}"));
-                assert!(!file.text.contains("__name__"), "{language}: {path}");
+                let text = file.text.replace("__pycache__", "");
+                let is_filled = !text.contains("__name__") && !text.contains("`__");
+                assert!(is_filled, "{language}: {path}");
             }
             let page = files.iter().find(|file| file.path == "sdk/CONTRACT.md");
             let page = &page.expect("the page about the contract").text;
             assert!(page.contains("JavaScript (all of it):"), "{page}");
             assert!(!page.contains("]("), "{page}");
             let count = |name| files.iter().filter(|it| it.path.ends_with(name)).count();
-            let (versions, with_redis) = if language == Language::Rust {
+            let (versions, with_redis) = if Form::Keyed.exists_in(language) {
                 (1, 1)
             } else {
                 (3, 2)
@@ -272,11 +326,12 @@ mod tests {
     #[test]
     fn every_new_world_can_detect_resyncs() {
         for language in Language::ALL {
-            if language == Language::Rust {
+            // The others have no world file.
+            if Form::Keyed.exists_in(language) {
                 continue;
             }
             let folder = tempfile::tempdir().expect("a folder");
-            for file in files("my-sink", language) {
+            for file in files("my-sink", language, Form::Full) {
                 if file.path.starts_with("wit/") {
                     let path = folder.path().join(&file.path);
                     std::fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");

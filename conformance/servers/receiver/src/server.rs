@@ -67,7 +67,13 @@ impl Server {
     /// # Errors
     /// When there is no free port.
     pub async fn start() -> io::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        Self::start_at((Ipv4Addr::LOCALHOST, 0).into()).await
+    }
+
+    /// Like [`Self::start`], on this address.
+    #[doc(hidden)]
+    pub async fn start_at(address: SocketAddr) -> io::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let state = Arc::default();
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state)));
@@ -94,6 +100,13 @@ impl Server {
     #[must_use]
     pub fn received(&self) -> Vec<Received> {
         lock(&self.state).received.clone()
+    }
+
+    /// Like [`Self::received`], but removes them from the record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_received(&self) -> Vec<Received> {
+        std::mem::take(&mut lock(&self.state).received)
     }
 
     /// How many requests have arrived, with those that were not received because of a fault.

@@ -124,10 +124,11 @@ const SCRIPTS: [Script; 18] = [
 ];
 
 /// Files that the tools create in these folders, and files that are not part of the build.
-const NO_SOURCES: [&str; 6] = [
+const NO_SOURCES: [&str; 7] = [
     ".venv",
     "__pycache__",
     "node_modules",
+    "starters",
     "template",
     "test",
     "tests",

@@ -1,6 +1,7 @@
 // The global `console`. It writes to the sink's log.
 
 import * as log from '../log.js';
+import { setReporter } from '../traceback.js';
 
 const LEVELS = {
   trace: 'trace',
@@ -21,6 +22,7 @@ function shown(value) {
 }
 
 export function install() {
+  setReporter((text) => log.trace(text, { 'mz:traceback': '' }));
   for (const [method, level] of Object.entries(LEVELS)) {
     console[method] = (...values) => log[level](values.map(shown).join(' '));
   }

@@ -1,10 +1,18 @@
-// The engine does not say whether it has pending tasks, so any earlier one counts.
+// The engine's event loop, of which the SDK needs one timer at a time.
 
-let isUsed = false;
+const { setTimeout: setEngineTimeout, clearTimeout: clearEngineTimeout } = globalThis;
 
-export function markUsed() {
-  isUsed = true;
+/**
+ * Runs `task` after all microtasks, and not before `ms` have passed.
+ *
+ * @param {() => void} task
+ * @param {number} ms
+ * @returns {() => void} Cancels it.
+ */
+export function defer(task, ms) {
+  const id = setEngineTimeout(task, ms);
+  return () => clearEngineTimeout(id);
 }
 
-/** @returns {boolean} */
-export const mayHaveTasks = () => isUsed;
+/** Timers and requests are the SDK's own, so the engine has no others. */
+export const mayHaveTasks = () => false;

@@ -35,11 +35,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let built = mz_sink_project::build(&arguments.folder, arguments.out.as_deref())
         .map_err(|error| Failure::usage("build", error))?;
     let config = built.project.join("mz-wasm-sink.toml");
-    let config = match config.exists() {
-        // What is missing for a run, such as a secret, does not matter here.
-        true => Config::load(&config, |name| std::env::var(name).ok()).ok(),
-        false => None,
+    // What only a run needs, such as Materialize's URL or a secret, does not matter here.
+    let env = |name: &str| {
+        let unused = (name == "MATERIALIZE_URL").then(|| "postgres://build@localhost/build".into());
+        std::env::var(name).ok().or(unused)
     };
+    let config = Config::load(&config, env).ok();
     let component = load::component_only(&built.component, config.as_ref())?;
     let inspection = inspect::ask(&component)?;
     inspect::check_schema(&inspection)?;

@@ -13,6 +13,8 @@ pub mod demo;
 pub mod dev;
 pub mod dlq;
 #[cfg(not(server_only))]
+pub mod emulate;
+#[cfg(not(server_only))]
 mod emulated;
 pub mod endpoints;
 pub mod example_config;

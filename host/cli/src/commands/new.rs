@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use mz_sink_project::Language;
+use mz_sink_project::{Form, Language};
 use mz_sink_runtime::Failure;
 
 use crate::output::{self, one_line};
@@ -17,6 +17,12 @@ pub struct Arguments {
     /// The language of the new sink.
     #[arg(long, value_parser = languages())]
     lang: Language,
+    /// Create an event sink, which defines `send`.
+    #[arg(long, conflicts_with = "full")]
+    events: bool,
+    /// Create a sink with the full interface, which stores the checkpoint in its target.
+    #[arg(long)]
+    full: bool,
 }
 
 fn languages() -> impl TypedValueParser<Value = Language> {
@@ -27,13 +33,21 @@ fn languages() -> impl TypedValueParser<Value = Language> {
 /// Creates a project, and prints the commands to type next.
 ///
 /// # Errors
-/// When the name does not fit or the folder is in use.
+/// When the name or the form does not fit the language, or the folder is in use.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let created = mz_sink_project::create(&arguments.name, arguments.lang)
+    let form = if arguments.events {
+        Form::Events
+    } else if arguments.full {
+        Form::Full
+    } else {
+        Form::default_for(arguments.lang)
+    };
+    let created = mz_sink_project::create_with(&arguments.name, arguments.lang, form)
         .map_err(|error| Failure::usage("project", error))?;
     let next: Vec<_> = created.next.iter().map(|line| one_line(line)).collect();
     output::print(&format!(
-        "Created {}, a sink in {}. Next steps:\n\n  {}\n",
+        "Created {}, a sink in {}. Next steps:\n\n  {}\n\nIts README.md shows how to run and \
+         adapt it.\n",
         created.name,
         arguments.lang,
         next.join("\n  ")

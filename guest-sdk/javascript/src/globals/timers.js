@@ -1,0 +1,35 @@
+// The global timer functions, on the SDK's event loop.
+
+import { fail, timers, wake } from '../event_loop.js';
+import { running } from '../running.js';
+
+/**
+ * @param {boolean} repeats
+ * @returns {(callback: (...values: unknown[]) => void, ms?: number, ...values: unknown[]) => number}
+ */
+const starter =
+  (repeats) =>
+  (callback, ms, ...values) => {
+    if (!running()) throw new Error('a timer cannot start before `open`');
+    const run = () => {
+      try {
+        callback(...values);
+      } catch (thrown) {
+        fail(thrown);
+      }
+    };
+    wake();
+    return timers.add(run, Math.max(0, Math.ceil(Number(ms)) || 0), repeats);
+  };
+
+export function install() {
+  const setTimeout = starter(false);
+  const clear = (/** @type {number} */ id) => timers.remove(id);
+  const setInterval = starter(true);
+  Object.assign(globalThis, { setTimeout, setInterval, clearTimeout: clear, clearInterval: clear });
+  AbortSignal.timeout = (ms) => {
+    const controller = new AbortController();
+    setTimeout(() => controller.abort(new DOMException('The operation timed out.', 'TimeoutError')), ms);
+    return controller.signal;
+  };
+}

@@ -1,0 +1,90 @@
+// Pending timers. Sinks use few distinct delays, and timers with the same delay expire in the order
+// of their creation, so there is one FIFO queue for each delay, as in Node.
+
+/**
+ * @typedef {object} Timer
+ * @property {number} id
+ * @property {number} delay
+ * @property {number} due
+ * @property {boolean} repeats
+ * @property {() => void} callback
+ */
+
+export class TimerQueue {
+  #byId = /** @type {Map<number, Timer>} */ (new Map());
+  #byDelay = /** @type {Map<number, Set<Timer>>} */ (new Map());
+  #now;
+  lastId = 0;
+
+  /** @param {() => number} now A monotonic clock, in milliseconds. */
+  constructor(now = () => performance.now()) {
+    this.#now = now;
+  }
+
+  /**
+   * @param {() => void} callback
+   * @param {number} delay
+   * @param {boolean} repeats
+   * @returns {number} The timer's id.
+   */
+  add(callback, delay, repeats = false) {
+    this.lastId += 1;
+    this.#insert({ id: this.lastId, delay, due: 0, repeats, callback });
+    return this.lastId;
+  }
+
+  /** @param {number} id */
+  remove(id) {
+    const timer = this.#byId.get(id);
+    if (!timer) return;
+    this.#byId.delete(id);
+    const queue = this.#byDelay.get(timer.delay);
+    queue?.delete(timer);
+    if (queue?.size === 0) this.#byDelay.delete(timer.delay);
+  }
+
+  /**
+   * Removes the timeouts, but not the intervals, that were added after the timer `id`.
+   *
+   * @param {number} id
+   */
+  removeAfter(id) {
+    for (const timer of this.#byId.values()) {
+      if (timer.id > id && !timer.repeats) this.remove(timer.id);
+    }
+  }
+
+  /** @returns {number} `Infinity` without timers. */
+  msUntilNext() {
+    let due = Infinity;
+    for (const [first] of this.#byDelay.values()) due = Math.min(due, first.due);
+    return due === Infinity ? due : Math.max(0, Math.ceil(due - this.#now()));
+  }
+
+  /** @returns {boolean} Whether any timer has expired. */
+  runDue() {
+    if (this.#byId.size === 0) return false;
+    const now = this.#now();
+    const expired = [];
+    for (const queue of this.#byDelay.values()) {
+      for (const timer of queue) {
+        if (timer.due > now) break;
+        expired.push(timer);
+      }
+    }
+    for (const timer of expired.sort((a, b) => a.due - b.due || a.id - b.id)) {
+      if (!this.#byId.has(timer.id)) continue;
+      this.remove(timer.id);
+      if (timer.repeats) this.#insert(timer);
+      timer.callback();
+    }
+    return expired.length > 0;
+  }
+
+  /** @param {Timer} timer */
+  #insert(timer) {
+    timer.due = this.#now() + timer.delay;
+    this.#byId.set(timer.id, timer);
+    this.#byDelay.set(timer.delay, (this.#byDelay.get(timer.delay) ?? new Set()).add(timer));
+  }
+}

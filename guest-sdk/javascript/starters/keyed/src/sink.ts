@@ -1,0 +1,12 @@
+import { defineSink } from 'mz-wasm-sink-sdk';
+
+const post = (url: string, body: object) => fetch(url, { method: 'POST', body: JSON.stringify(body) });
+const set = (url: string, entries: [string, unknown][]) => post(url, { set: Object.fromEntries(entries) });
+
+export default defineSink({
+  name: '__name__',
+  settings: { url: 'string' },
+  put: (rows, { settings, view }) => set(settings.url, rows.map((row) => [`${view.name}/${row.id}`, row])),
+  delete: (keys, { settings, view }) => set(settings.url, keys.map(({ id }) => [`${view.name}/${id}`, null])),
+  clear: (view, { settings }) => post(settings.url, { delete_prefix: [`${view.name}/`] }),
+});

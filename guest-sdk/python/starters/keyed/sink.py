@@ -1,0 +1,20 @@
+"""Keeps views of Materialize in a key-value store over HTTP."""
+
+from mz_sink import Change, KeyedSink, View, http
+
+
+class Sink(KeyedSink):
+    name = "__name__"
+    settings = {"url": str}
+
+    def put(self, rows: list[Change]) -> http.Response:
+        return self.post(set={f"{self.view.name}/{row.id}": row.json_row for row in rows})
+
+    def delete(self, keys: list[Change]) -> http.Response:
+        return self.post(set={f"{self.view.name}/{key.id}": None for key in keys})
+
+    def clear(self, view: View) -> http.Response:
+        return self.post(delete_prefix=[f"{view.name}/"])
+
+    def post(self, **change: object) -> http.Response:
+        return http.post(self.config["url"], json=change)

@@ -1,0 +1,82 @@
+//! `mz-wasm-sink emulate`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use clap::Args;
+use mz_sink_runtime::Failure;
+use simulators::{kv, receiver, turbopuffer};
+
+use crate::commands::emulated;
+use crate::commands::runtime::block_on;
+use crate::config::Emulator;
+use crate::output::{self, one_line};
+
+/// How often the receiver's requests are printed.
+const PRINT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `emulate`.
+#[derive(Args)]
+pub struct Arguments {
+    /// The server: a key-value store, turbopuffer, or a receiver that prints every request.
+    #[arg(value_name = "NAME", value_parser = emulated::argument())]
+    emulator: Emulator,
+    /// The address to listen on. New projects write to the default.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7070")]
+    listen: SocketAddr,
+}
+
+/// Serves until the process is ended.
+///
+/// # Errors
+/// Returns an error if the address cannot be bound.
+pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let address = arguments.listen;
+    let failed = |error: io::Error| {
+        let text = format!("cannot listen on {address}: {error}; choose another with --listen");
+        Failure::failed("emulator", text)
+    };
+    block_on(async {
+        match arguments.emulator {
+            Emulator::Kv => {
+                let options = kv::Options {
+                    address,
+                    ..Default::default()
+                };
+                let server = kv::Server::start(options).await.map_err(failed)?;
+                announce(&server.url())?;
+                std::future::pending().await
+            }
+            Emulator::Turbopuffer => {
+                let options = turbopuffer::Options {
+                    address,
+                    ..Default::default()
+                };
+                let server = turbopuffer::Server::start(options).await.map_err(failed)?;
+                announce(&server.url())?;
+                std::future::pending().await
+            }
+            Emulator::Receiver => {
+                let server = receiver::Server::start_at(address).await.map_err(failed)?;
+                announce(&server.url())?;
+                print_requests(&server).await
+            }
+        }
+    })
+}
+
+fn announce(url: &str) -> Result<(), Failure> {
+    output::print(&format!("listening on {url} (data is kept in memory)\n"))
+}
+
+async fn print_requests(server: &receiver::Server) -> Result<(), Failure> {
+    loop {
+        for request in server.take_received() {
+            let body = String::from_utf8_lossy(&request.body);
+            let line = format!("{} {} {body}", request.method, request.path);
+            output::print(&format!("{}\n", one_line(&line)))?;
+        }
+        tokio::time::sleep(PRINT_INTERVAL).await;
+    }
+}
