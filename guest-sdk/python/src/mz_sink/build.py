@@ -15,23 +15,25 @@ import traceback
 from dataclasses import dataclass
 from pathlib import Path
 
-from mz_sink import host, transports
+from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
-from mz_sink.dependencies import Dependencies
+from mz_sink.dependencies import HTTP_CLIENTS, NO_SOCKETS, Dependencies
 from mz_sink.world import Refusal, World, import_line
 
 APP = """\
 import os
 from mz_sink import imports, runtime, transports
 imports.connect({capabilities!r})
-runtime.prepare()
-transports.install({libraries!r})
+runtime.prepare({own_modules!r})
+if "http" in {capabilities!r}:
+    transports.install()
 {sdk_imports}
 
 from mz_sink.component import component
 from {module} import {name} as author
 
 globals().update(component(author))
+runtime.probe({required_imports!r})
 runtime.seal(os.path.join(os.path.dirname(__file__), {archive!r}))
 """
 ARCHIVE = "mz_sink_bundle.zip"
@@ -52,6 +54,8 @@ class Project:
     """The world in `wit/world.wit`. Without that file, the build derives one."""
     include: tuple[str, ...] = ()
     """Modules to bundle although no import statement names them."""
+    unchecked: tuple[str, ...] = ()
+    """Packages to accept although they seem to need sockets."""
 
 
 def main() -> None:
@@ -81,12 +85,17 @@ def read_project(folder: Path) -> Project:
     if not found:
         raise Refusal('pyproject.toml must name the sink: [tool.mz-sink] sink = "module:Class"')
     name = manifest.get("project", {}).get("name", found[2])
-    include = settings.get("include", [])
-    if not isinstance(include, list) or not all(isinstance(module, str) for module in include):
-        raise Refusal("pyproject.toml: [tool.mz-sink] include must be a list of module names")
+    include, unchecked = (_names(settings, key) for key in ("include", "unchecked"))
     wit = folder / "wit/world.wit"
     world = World.parse(wit.read_text()) if wit.exists() else None
-    return Project(folder, name, found[1], found[2], world, tuple(include))
+    return Project(folder, name, found[1], found[2], world, include, unchecked)
+
+
+def _names(settings: dict[str, object], key: str) -> tuple[str, ...]:
+    names = settings.get(key, [])
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+        raise Refusal(f"pyproject.toml: [tool.mz-sink] {key} must be a list of names")
+    return tuple(names)
 
 
 def check(project: Project) -> Calls:
@@ -133,15 +142,30 @@ def _warn(message: str) -> None:
     print(f"warning: {message}", file=sys.stderr)
 
 
-def _libraries(project: Project, dependencies: Dependencies) -> tuple[str, ...]:
-    """The HTTP libraries whose transports the sink needs."""
-    libraries = tuple(filter(dependencies.has, transports.LIBRARIES))
-    if {"http.client", "urllib.request"} & {*dependencies.imports, *project.include}:
-        libraries = ("http.client", *libraries)
-    if libraries and project.world and "http" not in project.world.capabilities:
-        _warn(f"{libraries[-1]} cannot send requests: add `{import_line('http')}` to wit/world.wit")
-        return ()
-    return libraries
+def check_dependencies(project: Project, dependencies: Dependencies) -> None:
+    for package in dependencies.socket_clients():
+        if package.name not in project.unchecked:
+            raise Refusal(
+                f"the package `{package.name}` {NO_SOCKETS}. If the sink needs only other parts of "
+                f'it, add `unchecked = ["{package.name}"]` to [tool.mz-sink] in pyproject.toml'
+            )
+
+
+def _world(project: Project, calls: Calls, dependencies: Dependencies) -> World:
+    uses_http = any(package.uses_http for package in dependencies.packages)
+    uses_http |= bool(HTTP_CLIENTS & set(project.include))
+    if not project.world:
+        # The SDK reports tracebacks through `log`.
+        used = {"log", *host.needed, *_sdk_imports(dependencies), *(["http"] if uses_http else [])}
+        return World.derive(calls, used)
+    if uses_http and "http" not in project.world.capabilities:
+        _warn(f"libraries cannot send requests: add `{import_line('http')}` to wit/world.wit")
+    return project.world
+
+
+def _sdk_imports(dependencies: Dependencies) -> list[str]:
+    """The capabilities whose modules are imported anywhere, including in functions."""
+    return [name for name in host.CAPABILITIES if f"mz_sink.{name}" in dependencies.imports]
 
 
 def _place(error: BaseException, folder: Path) -> str:
@@ -171,11 +195,8 @@ def componentize(project: Project, calls: Calls, out: Path) -> None:
         # Packages come from the environment that runs this program, whether it is activated or not.
         environment["VIRTUAL_ENV"] = sys.prefix
     dependencies = Dependencies(project.folder, [project.module, *project.include])
-    libraries = _libraries(project, dependencies)
-    imported = [name for name in host.CAPABILITIES if f"mz_sink.{name}" in dependencies.imports]
-    # The SDK reports tracebacks through `log`.
-    used = {"log", *host.needed, *imported, *(["http"] if libraries else [])}
-    world = project.world or World.derive(calls, used)
+    check_dependencies(project, dependencies)
+    world = _world(project, calls, dependencies)
     partial = out.with_suffix(".partial")
     with tempfile.TemporaryDirectory(prefix="mz-sink-build-") as work:
         wit = (project.folder if project.world else Path(work)) / "wit"
@@ -186,11 +207,14 @@ def componentize(project: Project, calls: Calls, out: Path) -> None:
             module=project.module,
             name=project.sink,
             capabilities=world.capabilities,
-            libraries=libraries,
+            own_modules=[package.name for package in dependencies.own],
+            required_imports=dependencies.required_imports,
             archive=ARCHIVE,
             # The archive does not have the SDK, and a function may import these later.
             sdk_imports="\n".join(
-                f"import mz_sink.{name}" for name in imported if name in world.capabilities
+                f"import mz_sink.{name}"
+                for name in _sdk_imports(dependencies)
+                if name in world.capabilities
             ),
         )
         (Path(work) / "mz_sink_app.py").write_text(app)

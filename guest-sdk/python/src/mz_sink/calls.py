@@ -6,9 +6,9 @@ import json
 from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
-from mz_sink import host
+from mz_sink import exchanges, host
 from mz_sink.batch import Batch, HostBatch
-from mz_sink.errors import SinkError, sink_error
+from mz_sink.errors import Permanent, SinkError, report_traceback, sink_error
 from mz_sink.http_errors import library_error
 from mz_sink.sink import Context, Description, Envelope, Guarantee, Page, Sink
 
@@ -80,11 +80,16 @@ class Calls:
                 host.get("log").emit("warn", f"the sink could not be closed: {error.message}", [])
 
     def _call(self, name: str, run: Callable[[], T]) -> T:
-        try:
-            return run()
-        # A SystemExit or a KeyboardInterrupt would end the component without a message.
-        except BaseException as raised:
-            raise sink_error(library_error(raised) or raised, name) from raised
+        with exchanges.tracked() as outcomes:
+            try:
+                return run()
+            # A SystemExit or a KeyboardInterrupt would end the component without a message.
+            except BaseException as raised:
+                report_traceback(raised)
+                cause = None if isinstance(raised, SinkError) else outcomes.refusal
+                raise sink_error(library_error(raised) or cause or raised, name) from raised
+            finally:
+                exchanges.abandon()
 
 
 def _checked(description: object) -> Description:
@@ -104,10 +109,12 @@ def _checked(description: object) -> Description:
 
 
 def _page(page: object) -> tuple[str, bytes | None]:
+    # Not `TypeError`, whose message would be withheld in case it quotes rows.
     if not isinstance(page, Page):
-        raise TypeError(f"read-back must return a Page, not a {type(page).__name__}")
+        raise Permanent("exception", f"read-back must return a Page, not a {type(page).__name__}")
     if not isinstance(page.next, bytes | str | None):
-        raise TypeError(f"Page.next must be bytes, a str or None, not a {type(page.next).__name__}")
+        found = type(page.next).__name__
+        raise Permanent("exception", f"Page.next must be bytes, a str or None, not a {found}")
     rows = page.rows if isinstance(page.rows, str) else json.dumps(list(page.rows))
     return rows, page.next.encode() if isinstance(page.next, str) else page.next
 

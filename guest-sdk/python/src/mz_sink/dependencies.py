@@ -12,27 +12,37 @@ import warnings
 import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 
+from mz_sink import transports
+from mz_sink.compat import missing
+
 SDK = ("mz_sink", "componentize_py", "componentize_py_types", "wit_world")
 NATIVE_SUFFIXES = (".so", ".pyd", ".dylib")
-MISSING_MODULES = {
-    "_ssl": "ssl",
-    "_ctypes": "ctypes",
-    "_bz2": "bz2",
-    "_lzma": "lzma",
-    "_zstd": "compression.zstd",
-    "mmap": "mmap",
-    "fcntl": "fcntl",
-}
-"""Extension modules that Python for WebAssembly lacks, with the modules that need them."""
-SOCKET_CALLS = ("socket.socket", "socket.create_connection", "asyncio.open_connection")
-SOCKETS_REPLACED = ("urllib3", "httpcore", "httpcore2", "anyio", "truststore", "requests")
+UNUSED_FILES = re.compile(r"\.(so(\.[\d.]+)?|pyd|dylib|pyx|pxd|pxi|c|cc|cpp|h)$")
+"""Native code and its source."""
+HTTP_CLIENTS = frozenset(["urllib.request", *transports.LIBRARIES])
+SOCKET_CLIENTS = ("aiohttp", "pymongo", "redis", "valkey", "websockets")
+"""Packages that need sockets for their main purpose, although they also import an HTTP client."""
+SOCKETS_REPLACED = ("httpcore", "httpcore2", "anyio", "truststore")
 """Packages whose sockets are not used when the SDK's transports are installed."""
+NO_SOCKETS = (
+    "opens sockets, which a sink cannot do; use a synchronous HTTP client, `mz_sink.postgres` or "
+    "`mz_sink.redis`"
+)
+AWS_MODELS = re.compile(r"boto(?:3|core)/data/([^/]+)/")
+
+# Parsing the source of a large client library would take longer than the rest of the build.
+IMPORT = re.compile(
+    r"(?:^|[:;])[ \t]*(?:from +([\w.]+) +)?import +(\([^)]*\)|(?:\\\n|[^\n;#])+)", re.MULTILINE
+)
+SOCKET_CALL = re.compile(r"(?:socket\.socket|socket\.create_connection|asyncio\.open_connection)\(")
+WORD_LITERAL = re.compile(r"""["']([a-z][a-z0-9-]+)(?=["'])""")
 
 
-@dataclass
+@dataclass(eq=False)
 class Package:
     """An installed distribution, or a module of the project."""
 
@@ -42,28 +52,43 @@ class Package:
     imports: set[str] = field(default_factory=set)
     """What its source imports anywhere, including in functions."""
     opens_sockets: bool = False
+    requires: list[Package] = field(default_factory=list)
+    aws_services: set[str] = field(default_factory=set)
+    """String literals that may be the names of AWS services."""
 
     def __post_init__(self) -> None:
-        for path in self.files.values():
-            if path.suffix == ".py":
-                self._scan(path)
+        sources = [path.read_text("latin-1") for path in self.files.values() if path.suffix == ".py"]
+        for source in sources:
+            self.opens_sockets |= bool(SOCKET_CALL.search(source))
+            for module, names in IMPORT.findall(source):
+                listed = re.findall(r"(?:^|,)[\s(\\]*([\w.]+)", re.sub("#.*", "", names))
+                if not module:
+                    self.imports.update(listed)
+                elif not module.startswith("."):
+                    self.imports.update([module, *(f"{module}.{name}" for name in listed)])
+        if self.name not in ("boto3", "botocore") and {"boto3", "botocore"} & self.top_imports:
+            self.aws_services = {word for source in sources for word in WORD_LITERAL.findall(source)}
 
-    def _scan(self, path: Path) -> None:
-        try:
-            with warnings.catch_warnings(action="ignore"):
-                tree = ast.parse(path.read_bytes())
-        # The component's Python may be newer than this one, and reports real errors itself.
-        except (SyntaxError, ValueError):
-            return
-        for node in ast.walk(tree):
-            if isinstance(node, ast.Import):
-                self.imports.update(alias.name for alias in node.names)
-            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-                self.imports.add(node.module)
-                self.imports.update(f"{node.module}.{alias.name}" for alias in node.names)
-            elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-                owner = getattr(node.func.value, "id", "")
-                self.opens_sockets |= f"{owner}.{node.func.attr}" in SOCKET_CALLS
+    @cached_property
+    def top_imports(self) -> set[str]:
+        return set(map(_top, self.imports))
+
+    @cached_property
+    def top_modules(self) -> set[str]:
+        modules = (name for name in self.files if name.endswith((".py", *NATIVE_SUFFIXES)))
+        return {_top(name.partition("/")[0]) for name in modules}
+
+    @property
+    def uses_http(self) -> bool:
+        return bool(HTTP_CLIENTS & (self.imports | self.top_imports))
+
+    @property
+    def needs_sockets(self) -> bool:
+        """HTTP clients open sockets only for side features, such as metrics."""
+        if self.name in SOCKET_CLIENTS:
+            return True
+        is_http_client = any(package.uses_http for package in (self, *self.requires))
+        return self.opens_sockets and not is_http_client and self.name not in SOCKETS_REPLACED
 
     @property
     def native_modules(self) -> list[str]:
@@ -80,7 +105,7 @@ class Dependencies:
     def __init__(self, folder: Path, roots: Iterable[str]) -> None:
         self.own: list[Package] = []
         self.installed: dict[str, Package] = {}
-        providers = metadata.packages_distributions()
+        self._providers = metadata.packages_distributions()
         pending, seen = [_top(root) for root in roots], set(SDK)
         while pending:
             name = pending.pop()
@@ -89,31 +114,47 @@ class Dependencies:
             seen.add(name)
             if files := _project_files(folder, name):
                 self.own.append(Package(name, files))
-                pending += map(_top, self.own[-1].imports)
+                pending += self.own[-1].top_imports
             elif name not in sys.stdlib_module_names:
-                for distribution in providers.get(name, ()):
+                for distribution in self._providers.get(name, ()):
                     self._add(distribution)
         if "zoneinfo" in self.imports:
             self._add("tzdata")
 
-    def _add(self, name: str) -> None:
-        key = re.sub(r"[-_.]+", "-", name).lower()
+    def _add(self, name: str) -> Package | None:
+        key = _normalized(name)
         if key in self.installed:
-            return
+            return self.installed[key]
         try:
             distribution = metadata.distribution(name)
         # Requirements for other platforms are not installed.
         except metadata.PackageNotFoundError:
-            return
+            return None
         files = {
             file.as_posix(): Path(str(file.locate()))
             for file in distribution.files or ()
             if not {"..", "__pycache__"} & set(file.parts) and Path(str(file.locate())).is_file()
         }
-        self.installed[key] = Package(key, files)
+        package = self.installed[key] = Package(key, files)
+        required, optional = set[str](), set(transports.LIBRARIES)
         for requirement in distribution.requires or ():
-            if not re.search(r";.*\bextra\b", requirement):
-                self._add(re.split(r"[^\w.-]", requirement)[0])
+            group = optional if re.search(r";.*\bextra\b", requirement) else required
+            group.add(_normalized(re.split(r"[^\w.-]", requirement)[0]))
+        # An optional dependency is bundled if the package imports it, and it is pure Python.
+        optional &= {
+            _normalized(provider)
+            for module in package.top_imports
+            for provider in self._providers.get(module, ())
+        }
+        for other in sorted(required | optional):
+            before = dict(self.installed)
+            added = self._add(other)
+            new = self.installed.keys() - before.keys()
+            if other not in required and any(self.installed[each].native_modules for each in new):
+                self.installed = before
+            elif added:
+                package.requires.append(added)
+        return package
 
     @property
     def packages(self) -> list[Package]:
@@ -123,6 +164,23 @@ class Dependencies:
     def imports(self) -> set[str]:
         return set().union(*(package.imports for package in self.packages))
 
+    @cached_property
+    def required_imports(self) -> list[str]:
+        """The installed modules that the project imports unconditionally, also in functions."""
+        paths = [path for own in self.own for path in own.files.values() if path.suffix == ".py"]
+        provided = {module for each in self.installed.values() for module in each.top_modules}
+        provided -= {own.name for own in self.own}
+        # Other files of a project's package, such as its tests, may never be imported.
+        loaded = {getattr(module, "__file__", None) for module in list(sys.modules.values())}
+        found = {name for path in paths if str(path) in loaded for name in _required_imports(path)}
+        return sorted(name for name in found if _top(name) in provided)
+
+    def socket_clients(self) -> list[Package]:
+        """The packages that the project needs, and that cannot work without sockets."""
+        needed = set(map(_top, self.required_imports))
+        packages = self.installed.values()
+        return [each for each in packages if each.needs_sockets and each.top_modules & needed]
+
     def has(self, module: str) -> bool:
         """Whether the archive has this top-level package."""
         return any(f"{module}/__init__.py" in package.files for package in self.packages)
@@ -131,45 +189,66 @@ class Dependencies:
         """Writes the archive that `mz_sink.bundle` loads."""
         # As on the import path, a module of the project hides an installed one.
         files = {name: file for each in self.packages[::-1] for name, file in each.files.items()}
+        unused = self._unused_aws_services(files)
         with zipfile.ZipFile(path, "w") as archive:
             for name, file in sorted(files.items()):
-                if not name.endswith(NATIVE_SUFFIXES):
+                model = AWS_MODELS.match(name)
+                if not UNUSED_FILES.search(name) and not (model and model[1] in unused):
                     archive.writestr(zipfile.ZipInfo(name), file.read_bytes(), zipfile.ZIP_DEFLATED)
+
+    def _unused_aws_services(self, files: Iterable[str]) -> set[str]:
+        """The models of all services take 20 MB. If the source names some, the rest are unused."""
+        services = {model[1] for model in map(AWS_MODELS.match, files) if model}
+        if not services:
+            return set()
+        own = [path for each in self.own for path in each.files.values() if path.suffix == ".py"]
+        named = {word for path in own for word in WORD_LITERAL.findall(path.read_text("latin-1"))}
+        if not named & services:
+            return set()
+        return services - named.union(*(each.aws_services for each in self.installed.values()))
+
+    def _imported(self) -> list[Package]:
+        """The packages that import statements lead to. Some requirements are never imported."""
+        found = list(self.own)
+        for importer in found:
+            others = (each for each in self.installed.values() if each not in found)
+            found += [each for each in others if each.top_modules & importer.top_imports]
+        return found
 
     def warnings(self) -> Iterator[str]:
         """What will fail if the sink reaches it at run time."""
-        for package in self.packages:
+        for package in self._imported():
             if modules := package.native_modules:
                 yield (
                     f"{self._label(package)} has native code ({modules[0]}), which a sink cannot "
                     "load; it works only if it falls back to pure Python"
                 )
-            if package.opens_sockets and package.name not in SOCKETS_REPLACED:
-                yield (
-                    f"{self._label(package)} opens sockets, which a sink cannot do; use HTTP, "
-                    "`mz_sink.postgres` or `mz_sink.redis`"
-                )
+            if package.needs_sockets or (package in self.own and package.opens_sockets):
+                yield f"{self._label(package)} {NO_SOCKETS}"
         if "zoneinfo" in self.imports and "tzdata" not in self.installed:
             yield "zoneinfo has no time zones in a sink without the package `tzdata`: install it"
 
     def explain(self, traceback: str) -> str | None:
         """Names the package behind a failed import in the component, if that can be known."""
-        missing = re.findall(r"No module named '([\w.]+)'", traceback)
+        absent = re.findall(r"No module named '([\w.]+)'", traceback)
         paths = re.findall(r'File "/\d+/([^"]+)"', traceback)
         importers = [each for path in paths for each in self.packages if path in each.files]
-        if missing and missing[-1] in MISSING_MODULES and importers:
+        if absent and importers and (module := absent[-1].lstrip("_")) in missing.MODULES:
             return (
-                f"{self._label(importers[-1])} needs `{MISSING_MODULES[missing[-1]]}`, which Python "
-                "for WebAssembly does not have"
+                f"{self._label(importers[-1])} needs `{module}`, which Python for WebAssembly does "
+                "not have"
             )
-        culprits = [each for each in self.packages if set(missing) & set(each.native_modules)]
+        culprits = [each for each in self.packages if set(absent) & set(each.native_modules)]
         # `from . import native`, and packages that replace the error with their own.
         if not culprits and "ImportError" in traceback:
             culprits = [each for each in importers[-1:] if each.native_modules]
         if culprits:
+            culprit = culprits[0]
+            first = next((each for each in importers if each not in self.own), culprit)
+            through = "" if first is culprit else f", which `{first.name}` imports,"
             return (
-                f"{self._label(culprits[0])} needs native code ({culprits[0].native_modules[0]}), "
-                "which a sink cannot load: use a pure Python package instead"
+                f"{self._label(culprit)}{through} needs native code ({culprit.native_modules[0]}), "
+                "which a sink cannot load: use a pure Python package, or call the HTTP API directly"
             )
         return None
 
@@ -179,6 +258,24 @@ class Dependencies:
 
 def _top(module: str) -> str:
     return module.partition(".")[0]
+
+
+def _normalized(distribution: str) -> str:
+    return re.sub(r"[-_.]+", "-", distribution).lower()
+
+
+def _required_imports(path: Path) -> Iterator[str]:
+    """The absolute imports of a file that are not inside `if`, `try` or `with`."""
+    with warnings.catch_warnings(action="ignore"):
+        nodes: list[ast.AST] = [ast.parse(path.read_bytes())]
+    while nodes:
+        node = nodes.pop()
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            yield node.module
+        elif not isinstance(node, ast.If | ast.Try | ast.With):
+            nodes += ast.iter_child_nodes(node)
 
 
 def _project_files(folder: Path, name: str) -> dict[str, Path]:

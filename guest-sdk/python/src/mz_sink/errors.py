@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import math
 import traceback
+from contextlib import suppress
+from typing import Any, NoReturn
+
+from mz_sink import host
 
 MESSAGE = 600
 """The maximum length of a message for the host, in characters. The host cuts messages at 2 KiB."""
@@ -11,6 +15,11 @@ CAUSES = 3
 """The maximum number of causes that are shown in addition to the exception itself."""
 FRAMES = 3
 """The maximum number of functions that are shown for an unexpected exception."""
+TRACEBACK_BYTES = 8000
+"""The host accepts 8 KiB."""
+TRACEBACK_FRAMES = 30
+CALLS_WITH_ROWS = ("write", "rows", "put", "delete", "clear", "send", "list")
+"""The messages of exceptions in these calls can quote row values."""
 
 MISTAKES = (TypeError, AttributeError, NameError, LookupError, ImportError, SyntaxError)
 """What Python raises for bugs in the code. A retry does not help."""
@@ -59,6 +68,15 @@ class Conflict(SinkError):
         self.found = found
 
 
+def no_sockets(*_: Any, **__: Any) -> NoReturn:
+    """The host denies sockets too, but its error does not say what to use instead."""
+    raise Permanent(
+        "not-there",
+        "a sink has no sockets, so event loops and some libraries do not work: use `mz_sink.http`, "
+        "urllib, requests or httpx",
+    )
+
+
 def sink_error(raised: BaseException, call: str) -> SinkError:
     """Converts anything that was raised in `call` into the error that the host gets."""
     if isinstance(raised, Conflict):
@@ -79,7 +97,12 @@ def type_of(kind: str) -> type[SinkError]:
 
 
 def describe(raised: BaseException, call: str) -> str:
-    """Returns a short text for anything that was raised."""
+    """Returns a short text for anything that was raised, without row values."""
+    if call in CALLS_WITH_ROWS:
+        return (
+            f"{call} raised {cut(type(raised).__name__, 100)}{place(raised)}; its message may "
+            "quote rows, so only `mz-wasm-sink test` and `dev` show it"
+        )
     try:
         told: list[BaseException] = []
         error: BaseException | None = raised
@@ -92,12 +115,27 @@ def describe(raised: BaseException, call: str) -> str:
         return f"{call} raised something that cannot be read"
 
 
+def report_traceback(raised: BaseException) -> None:
+    """Sends the message and traceback in a line that the host shows only for invented rows."""
+    if "log" not in host.present or isinstance(raised, SinkError):
+        return
+    # For example, `__str__` may raise, or memory may have run out.
+    with suppress(Exception):
+        head = f"{type(raised).__name__}: {cut(str(raised), MESSAGE)}\n"
+        parts = traceback.format_exception(raised, limit=-TRACEBACK_FRAMES)
+        text = "".join(cut(part.rstrip(), MESSAGE) + "\n" for part in parts).rstrip()
+        tail = text.encode()[len(head.encode()) - TRACEBACK_BYTES :].decode(errors="ignore")
+        host.get("log").emit("trace", head + tail, [("mz:traceback", "")])
+
+
 def place(raised: BaseException) -> str:
-    """The innermost functions of the sink, with their lines."""
+    """The innermost functions and the sink's own method, with their lines."""
     frames = [
         f"{frame.f_code.co_name}, line {line}"
         for frame, line in traceback.walk_tb(raised.__traceback__)
-    ][-FRAMES:]
+        if not frame.f_globals.get("__name__", "").startswith("mz_sink.")
+    ]
+    del frames[1 : 1 - FRAMES]
     return f" (in {cut(' < '.join(reversed(frames)), 200)})" if frames else ""
 
 

@@ -8,24 +8,18 @@ from __future__ import annotations
 
 import json as _json
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 from urllib.parse import urlencode
 
 from mz_sink import host
-from mz_sink.errors import Permanent, Retryable, SinkError, Unknown
+from mz_sink.errors import Permanent, Unknown
+from mz_sink.exchanges import REFUSALS as REFUSALS
+from mz_sink.exchanges import Pending, origin
 from mz_sink.http_errors import HINTS as HINTS
 from mz_sink.http_errors import retry_after_ms, status_error
 
 host.need("http")
-
-REFUSALS: dict[str, Callable[[str], SinkError]] = {
-    "denied": lambda text: Permanent("http-denied", text),
-    "not-sent": lambda text: Retryable("not-sent", text),
-    "maybe-sent": lambda text: Unknown("maybe-sent", text),
-    "limit": lambda text: Retryable("http-limit", text),
-    "invalid": lambda text: Permanent("invalid-request", text),
-}
 
 
 class Headers(Mapping[str, str]):
@@ -79,21 +73,20 @@ class Response:
         if self.ok or status in accepted:
             return self
         # Neither the path nor the body is shown, because both may contain row values.
-        origin = "/".join(self._url.split("/", 3)[:3])
-        raise status_error(status, f"{self._method} to {origin}", self.retry_after_ms)
+        raise status_error(status, f"{self._method} to {origin(self._url)}", self.retry_after_ms)
 
 
 class Exchange:
     """A request in flight."""
 
-    def __init__(self, method: str, url: str, exchange: Any) -> None:
+    def __init__(self, method: str, url: str, exchange: Pending) -> None:
         self._method = method
         self._url = url
         self._exchange = exchange
 
     def wait(self) -> Response:
-        """Waits for the response. Call it only once."""
-        status, headers, body = _asked(self._exchange.wait)
+        """Waits for the response."""
+        status, headers, body = self._exchange.wait()
         return Response(self._method, self._url, status, headers, body)
 
 
@@ -107,7 +100,8 @@ def start(
     json: Any = None,
     timeout: float | None = None,
 ) -> Exchange:
-    """Starts a request. Several may be in flight. `timeout` is in seconds.
+    """Starts a request. Any number may be started: when the host's limit of requests in flight
+    is reached, this first waits for the oldest. `timeout` is in seconds.
 
     The header `authorization: Bearer {{secret:NAME}}`, or the one that the operator has set for this
     secret, gets its value when the host sends the request. `{{sign:NAME}}` stands for the signature
@@ -124,9 +118,7 @@ def start(
         if not isinstance(text, str):
             raise TypeError(f"the {what} must be a str, not a {type(text).__name__}")
     body = data.encode() if isinstance(data, str) else bytes(data)
-    milliseconds = None if timeout is None else max(1, round(timeout * 1000))
-    request = (method, url, list(sent.items()), body, milliseconds)
-    return Exchange(method, url, _asked(lambda: host.get("http").start(*request)))
+    return Exchange(method, url, Pending(method, url, list(sent.items()), body, timeout))
 
 
 def request(method: str, url: str, **options: Any) -> Response:
@@ -206,10 +198,3 @@ def _version_of(response: Response) -> str | None:
             "no-version", "the server sends no strong ETag, so compare-and-set is not possible"
         )
     return version
-
-
-def _asked(ask: Callable[[], Any]) -> Any:
-    try:
-        return ask()
-    except host.Refused as refused:
-        raise REFUSALS[refused.tag](refused.text) from None

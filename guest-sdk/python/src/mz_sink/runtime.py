@@ -5,10 +5,12 @@ from __future__ import annotations
 import gc
 import random
 import sys
-from typing import Any, NoReturn
+from collections.abc import Collection
+from typing import Any
 
-from mz_sink import bundle
-from mz_sink.errors import Permanent
+from mz_sink import bundle, compat
+from mz_sink.errors import no_sockets
+from mz_sink.import_hooks import when_imported
 
 _generators: list[random.Random] = []
 """Generators that got their seed from the system while the component was built."""
@@ -16,8 +18,9 @@ _seed = random.Random.seed
 _is_running = False
 
 
-def prepare() -> None:
+def prepare(own_modules: Collection[str]) -> None:
     """Called while the component is built, before any module of the author is loaded."""
+    compat.install(own_modules)
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         if self in _generators:
@@ -29,13 +32,35 @@ def prepare() -> None:
     random.Random.seed = seed  # type: ignore[method-assign]
 
 
+def probe(modules: Collection[str]) -> None:
+    """Imports the packages that the sink imports later, so that one that cannot load fails the
+    build. Then unloads them, because the sink may set something up before it imports them."""
+    loaded = {*sys.modules, *sys.stdlib_module_names}
+    for module in modules:
+        __import__(module)
+    for name in list(sys.modules):
+        if name.partition(".")[0] not in loaded:
+            del sys.modules[name]
+
+
 def seal(archive: str) -> None:
     """Called last while the component is built. `archive` is the path of the bundled packages."""
     random.Random.seed = _seed  # type: ignore[method-assign]
     bundle.load(archive)
     gc.collect()
+    _zero_free_memory()
     # A collection would otherwise write to every object, and so copy the pages that instances share.
     gc.freeze()
+
+
+def _zero_free_memory() -> None:
+    """The component stores all memory that is not zero, including what the compiler has freed."""
+    # `id` is the address. Once a block lands above all objects, the gaps between them are filled.
+    top = max(map(id, gc.get_objects()))
+    blocks = []
+    for size in (1 << 16, 1 << 12):
+        while id(block := bytes(size)) < top:
+            blocks.append(block)
 
 
 def begin() -> None:
@@ -47,19 +72,8 @@ def begin() -> None:
     random.seed()
     for generator in _generators:
         generator.seed()
-    _refuse_sockets()
+    when_imported("socket", _refuse_sockets)
 
 
-def _refuse_sockets() -> None:
-    """The host denies sockets too, but its error does not say what to use instead."""
-    if module := sys.modules.get("socket"):
-        vars(module).update(getaddrinfo=_no_socket, socketpair=_no_socket)
-        module.socket.__init__ = _no_socket
-
-
-def _no_socket(*_: Any, **__: Any) -> NoReturn:
-    raise Permanent(
-        "not-there",
-        "a sink has no sockets, so event loops and some libraries do not work: use `mz_sink.http`, "
-        "urllib, requests or httpx",
-    )
+def _refuse_sockets(socket: Any) -> None:
+    socket.getaddrinfo = socket.socketpair = socket.socket.__init__ = no_sockets

@@ -10,8 +10,9 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar
 
+from mz_sink import exchanges
 from mz_sink.batch import Batch, Change
-from mz_sink.errors import MISTAKES, Permanent, Retryable, SinkError, Unknown, describe, place
+from mz_sink.errors import Permanent, Retryable, SinkError, Unknown, describe, report_traceback
 from mz_sink.http_errors import library_error, response_error
 from mz_sink.sink import Context, Description, Page, View
 
@@ -26,8 +27,6 @@ JSON_TYPES = {
     list: "array",
     dict: "object",
 }
-QUOTE_NO_VALUES = (TypeError, AttributeError, NameError, ImportError)
-"""Exceptions whose messages name types and identifiers. Those of others can quote row values."""
 
 
 class _SimpleSink:
@@ -50,6 +49,18 @@ class _SimpleSink:
     def checkpoint(self) -> None:
         """The host keeps it."""
 
+    def reject(self, change: Change, category: str, message: str) -> None:
+        """Makes one change of the current call a dead letter; the others are still committed.
+        Neither text may contain a row value."""
+        self.__batch.reject(change, category, message)
+
+    def _deliver(self, method: str, batch: Batch, changes: list[Change]) -> None:
+        self.__batch = batch
+        try:
+            self._call(method, changes[0].view, changes)
+        finally:
+            del self.__batch
+
     def _properties(self) -> dict[str, Mapping[str, Any]]:
         properties: dict[str, Mapping[str, Any]] = {}
         for name, kind in self.settings.items():
@@ -71,7 +82,8 @@ class _SimpleSink:
                 raise TypeError(f"the sink {type(self).__name__} has no method {method}")
         for method in (*methods, "clear", "list"):
             # Calling it would do nothing, and its rows would count as written.
-            if inspect.iscoroutinefunction(getattr(self, method, None)):
+            function = getattr(self, method, None)
+            if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
                 raise TypeError(f"{method} must not be async: a sink has no event loop")
         properties = self._properties()
         return {
@@ -84,11 +96,15 @@ class _SimpleSink:
     def _call(self, method: str, view: View, *arguments: object) -> Any:
         """Calls a method of the author. Raises the error for what it raises or returns."""
         self.view = view
-        try:
-            result = getattr(self, method)(*arguments)
-            _check(result)
-        except Exception as raised:  # noqa: BLE001
-            raise _error(raised, method) from None
+        with exchanges.tracked() as outcomes:
+            try:
+                result = getattr(self, method)(*arguments)
+                _check(result, method)
+            # A `sys.exit` in the sink is a bug like any other.
+            except (Exception, SystemExit) as raised:
+                report_traceback(raised)
+                raise _error(raised, method, outcomes) from raised
+        _check_requests(outcomes, method)
         return result
 
 
@@ -144,7 +160,7 @@ class KeyedSink(_SimpleSink):
             # Deletes come first, because a new row may take a unique value from a deleted one.
             for op in ("delete", "put"):
                 if selected := [change for change in changes if change.op == op]:
-                    self._call(op, selected[0].view, selected)
+                    self._deliver(op, batch, selected)
 
     def rows(self, view: View, after: bytes | None, limit: int) -> Page:
         return self._call("list", view, view, after, limit)
@@ -178,7 +194,7 @@ class EventSink(_SimpleSink):
 
     def write(self, batch: Batch, expected: str | None, next: str) -> None:
         for events in _groups(batch):
-            self._call("send", events[0].view, events)
+            self._deliver("send", batch, events)
             batch.acknowledge(events[0], len(events))
 
 
@@ -188,28 +204,57 @@ def _groups(batch: Batch) -> Iterator[list[Change]]:
             yield changes[start : start + MAX_ROWS]
 
 
-def _check(result: Any) -> None:
-    """Raises the error for the first failed response in what a method has returned."""
+def _check(result: Any, method: str) -> None:
+    """Finishes the work that a method has returned, and raises for the first failed response."""
+    if inspect.isawaitable(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise Retryable(
+            "request-open",
+            f"{method} returned a coroutine that nothing awaits, so its rows were not written: a "
+            "sink has no event loop, so use the library's synchronous client",
+        )
     # Some responses are also iterators over their bodies.
     if hasattr(result, "headers"):
         if error := response_error(result):
             raise error
-    # Neither of these has finished its requests yet.
+    elif hasattr(type(result), "add_done_callback"):
+        _check(result.result(), method)
+    elif hasattr(type(result), "successful"):
+        _check(result.get(), method)
     elif callable(getattr(result, "wait", None)):
-        _check(result.wait())
+        _check(result.wait(), method)
     elif isinstance(result, Iterator | list | tuple | set):
         for item in result:
-            _check(item)
+            _check(item, method)
 
 
-def _error(raised: Exception, method: str) -> SinkError:
-    error = raised if isinstance(raised, SinkError) else library_error(raised)
+def _check_requests(outcomes: exchanges.Outcomes, method: str) -> None:
+    """Fails a call that has returned although its rows may not have arrived."""
+    if outcomes.open:
+        raise Retryable(
+            "request-open",
+            f"{method} returned while {outcomes.open} of its requests were still open: call "
+            "`wait()` on each result of `http.start`, or return them",
+        )
+    if failure := outcomes.failure:
+        raise Retryable(
+            "request-failed",
+            f"{method} returned although a request had failed and was not repeated successfully "
+            f"({failure.message}): return the response, or let the exception propagate",
+            retry_after_ms=failure.retry_after_ms,
+        )
+
+
+def _error(raised: BaseException, method: str, outcomes: exchanges.Outcomes) -> SinkError:
+    """Clients have exceptions of their own, so the outcomes of the requests decide. The host gives
+    an `exception` after a 4xx response the code of that status."""
+    error = raised if isinstance(raised, SinkError) else None
+    error = error or outcomes.refusal or outcomes.failure
+    # A connection failure among the causes has been made good, or it would be in `outcomes`.
+    if not error and (found := library_error(raised)) and not found.code.endswith("-sent"):
+        error = found
     # The checkpoint is with the host and has not moved, so there is nothing to read back.
     if isinstance(error, Unknown):
         return Retryable(error.code, error.message, retry_after_ms=error.retry_after_ms)
-    if error:
-        return error
-    if isinstance(raised, QUOTE_NO_VALUES) and raised.__cause__ is None:
-        return Permanent("exception", describe(raised, method))
-    kind = Permanent if isinstance(raised, MISTAKES) else Retryable
-    return kind("exception", f"{method} raised {type(raised).__name__}{place(raised)}")
+    return error or Permanent("exception", describe(raised, method))

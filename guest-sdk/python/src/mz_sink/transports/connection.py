@@ -5,22 +5,25 @@ Only the socket is replaced. So redirects, retries, cookies and errors remain th
 
 from __future__ import annotations
 
-import http.client
-import importlib
 import io
 from collections.abc import Callable
+from types import ModuleType
 from typing import Any
 
 from mz_sink.errors import SinkError
+from mz_sink.transports import tls
 from mz_sink.transports.exchange import is_timeout, send
+from mz_sink.transports.framing import Headers, read_chunks, read_headers
 
 
 class HostSocket:
     """Collects one HTTP/1.1 request, and returns the host's response to it."""
 
-    def __init__(self, connection: Any) -> None:
-        name = f"[{connection.host}]" if ":" in connection.host else connection.host
-        self._origin = f"{connection.scheme}://{name}:{connection.port}"
+    def __init__(self, connection: Any, scheme: str) -> None:
+        # With a proxy, the connection's own address is the proxy's.
+        host = (connection._tunnel_host or connection.host).strip("[]")
+        port = connection._tunnel_port if connection._tunnel_host else connection.port
+        self._origin = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
         self._request = io.BytesIO()
         self._response: bytes | None = None
         self.settimeout(connection.timeout)
@@ -34,14 +37,18 @@ class HostSocket:
 
     def exchange(self) -> bytes:
         """Sends the request, once. Raises an `OSError` whose cause is a `SinkError`."""
+        # Not at the top, because it adds a megabyte to components that do not use it.
+        from http.client import responses
+
         if self._response is None:
             method, target, headers, body = _parse(self._request)
+            url = self._origin + target if target.startswith("/") else target
             try:
-                reply = send(method, self._origin + target, headers, body, self._timeout)
+                reply = send(method, url, headers, body, self._timeout)
             except SinkError as error:
                 kind = TimeoutError if is_timeout(error) else ConnectionError
                 raise kind(error.message) from error
-            lines = [f"HTTP/1.1 {reply.status} {http.client.responses.get(reply.status, '')}"]
+            lines = [f"HTTP/1.1 {reply.status} {responses.get(reply.status, '')}"]
             # The library must not try to reuse this socket. The host keeps connections open.
             lines += ["connection: close", *(f"{name}: {value}" for name, value in reply.headers)]
             self._response = "\r\n".join([*lines, "", ""]).encode() + reply.body
@@ -54,93 +61,67 @@ class HostSocket:
         self._request.close()
 
 
-def _parse(request: io.BytesIO) -> tuple[str, str, list[tuple[str, str]], bytes]:
+def _parse(request: io.BytesIO) -> tuple[str, str, Headers, bytes]:
     request.seek(0)
     method, target, _ = request.readline().decode("latin-1").split(" ")
-    headers = []
-    while line := request.readline().decode("latin-1").rstrip("\r\n"):
-        name, _, value = line.partition(":")
-        headers.append((name, value.strip()))
-    if not any(name.lower() == "transfer-encoding" for name, _ in headers):
-        return method, target, headers, request.read()
-    chunks = []
-    while size := int(request.readline(), 16):
-        chunks.append(request.read(size))
-        request.readline()
-    return method, target, headers, b"".join(chunks)
+    headers = read_headers(request)
+    is_chunked = any(name.lower() == "transfer-encoding" for name, _ in headers)
+    return method, target, headers, read_chunks(request) if is_chunked else request.read()
 
 
-class HTTPConnection(http.client.HTTPConnection):
-    scheme = "http"
-    sock: Any
+def _connect(connection: Any) -> None:
+    connection.sock = HostSocket(connection, "http")
 
-    def connect(self) -> None:
-        self.sock = HostSocket(self)
 
-    def request(self, *arguments: Any, **options: Any) -> None:
-        super().request(*arguments, **options)
+def patch_http_client(client: ModuleType) -> None:
+    """Like the other patches, changes the classes in place, because libraries subclass them."""
+    real_request: Callable[..., None] = client.HTTPConnection.request
+
+    def request(connection: Any, *arguments: Any, **options: Any) -> None:
+        real_request(connection, *arguments, **options)
         # `urllib` turns failures into `URLError` only while it sends.
         try:
-            self.sock.exchange()
+            connection.sock.exchange()
         except OSError:
-            self.close()
+            connection.close()
             raise
 
+    def connect_securely(connection: Any) -> None:
+        tls.check(connection._context)
+        connection.sock = HostSocket(connection, "https")
 
-class HTTPSConnection(HTTPConnection):
-    scheme = "https"
-    default_port = 443
-
-    def __init__(
-        self, host: str, port: int | None = None, *, timeout: float | None = None, **_tls: Any
-    ) -> None:
-        super().__init__(host, port, timeout)
+    client.HTTPConnection.request = request
+    client.HTTPConnection.connect = _connect
+    client.HTTPSConnection.connect = connect_securely
 
 
-def patch_http_client() -> None:
-    # Without `ssl` the last two do not exist, and `urllib` then does not know the scheme.
-    vars(http.client).update(
-        HTTPConnection=HTTPConnection,
-        HTTPSConnection=HTTPSConnection,
-        _create_https_context=lambda version: None,
-    )
+def patch_urllib3(urllib3: ModuleType) -> None:
+    def connect_securely(connection: Any) -> None:
+        option = vars(connection).get
+        names = {option("assert_hostname"), option("server_hostname")}
+        other_names = names - {None, True, False, connection.host, connection._tunnel_host}
+        tls.check(
+            option("ssl_context"),
+            ca_locations=map(option, ("ca_certs", "ca_cert_dir", "ca_cert_data")),
+            client_certificate=option("cert_file"),
+            pins_identity=option("assert_fingerprint") or other_names,
+            minimum_version=option("ssl_minimum_version"),
+        )
+        connection.sock = HostSocket(connection, "https")
+        # The host verifies certificates.
+        connection.is_verified = True
+
+    urllib3.connection.HTTPConnection.connect = _connect
+    urllib3.connection.HTTPSConnection.connect = connect_securely
+    # After `Expect: 100-continue`, botocore polls for an early response. There never is one.
+    urllib3.util.wait_for_read = lambda *_, **__: False
 
 
-def patch_urllib3() -> None:
-    import urllib3
+def patch_requests(requests: ModuleType) -> None:
+    # The original fails with a less helpful error if it cannot find the files.
+    def cert_verify(_: object, conn: object, url: str, verify: object, cert: object) -> None:
+        if url.lower().startswith("https"):
+            custom = [] if isinstance(verify, bool) else [verify]
+            tls.check(ca_locations=custom, client_certificate=cert)
 
-    class Connection(urllib3.connection.HTTPConnection):
-        scheme = "http"
-
-        def connect(self) -> None:
-            self.sock: Any = HostSocket(self)
-
-    class SecureConnection(Connection):
-        scheme = "https"
-        default_port = 443
-
-        def __init__(self, host: str, port: int, *, timeout: Any = None, **_tls: Any) -> None:
-            super().__init__(host, port, timeout=timeout)
-
-        def connect(self) -> None:
-            super().connect()
-            # The host verifies certificates.
-            self.is_verified = True
-
-    urllib3.HTTPConnectionPool.ConnectionCls = Connection
-    urllib3.HTTPSConnectionPool.ConnectionCls = SecureConnection
-
-
-def patch_requests() -> None:
-    patch_urllib3()
-    # Not an import statement, so that type checkers need no stubs for it.
-    adapters = importlib.import_module("requests.adapters")
-    # It would look for the file of CA certificates.
-    adapters.HTTPAdapter.cert_verify = lambda *_, **__: None
-
-
-PATCHES: dict[str, Callable[[], None]] = {
-    "http.client": patch_http_client,
-    "urllib3": patch_urllib3,
-    "requests": patch_requests,
-}
+    requests.adapters.HTTPAdapter.cert_verify = cert_verify

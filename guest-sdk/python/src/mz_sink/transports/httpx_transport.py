@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import os
 from types import ModuleType
 from typing import Any
 
 from mz_sink.errors import SinkError
+from mz_sink.transports import tls
 from mz_sink.transports.exchange import is_timeout, send
 
 
 def patch_httpx(httpx: ModuleType) -> None:
     """Changes `HTTPTransport` in place, because clients and libraries have imported it by name."""
 
-    def handle_request(_: object, request: Any) -> Any:
+    def initialize(self: Any, verify: Any = True, cert: Any = None, *_: Any, **__: Any) -> None:
+        paths = [verify] if isinstance(verify, str | os.PathLike) else []
+        self._tls = {"context": verify, "ca_locations": paths, "client_certificate": cert}
+
+    def handle_request(self: Any, request: Any) -> Any:
+        if request.url.scheme == "https":
+            tls.check(**self._tls)
         timeout = request.extensions.get("timeout", {}).get("read")
         url = str(request.url.copy_with(userinfo=b"", fragment=None))
         try:
@@ -30,4 +38,5 @@ def patch_httpx(httpx: ModuleType) -> None:
     transport = httpx.HTTPTransport
     transport.handle_request = handle_request
     transport.__enter__ = lambda self: self
-    transport.__init__ = transport.__exit__ = transport.close = lambda *_, **__: None
+    transport.__init__ = initialize
+    transport.__exit__ = transport.close = lambda *_, **__: None

@@ -1,0 +1,163 @@
+"""Starts every HTTP request of a sink, and tracks the outcomes of those in the current call.
+
+A request has failed if it got status 429 or 5xx, or no response. A later request with the same
+method, path, query and body that gets another status makes that good, whichever host it goes to.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from mz_sink import host
+from mz_sink.errors import Permanent, Retryable, SinkError, Unknown
+from mz_sink.http_errors import retry_after_ms, status_error
+
+REFUSALS: dict[str, Callable[[str], SinkError]] = {
+    "denied": lambda text: Permanent("http-denied", text),
+    "not-sent": lambda text: Retryable("not-sent", text),
+    "maybe-sent": lambda text: Unknown("maybe-sent", text),
+    "limit": lambda text: Retryable("http-limit", text),
+    "invalid": lambda text: Permanent("invalid-request", text),
+}
+MAX_TIMEOUT_MS = 0xFFFF_FFFF
+
+
+class Reply(NamedTuple):
+    status: int
+    headers: list[tuple[str, str]]
+    body: bytes
+
+
+class Outcomes:
+    """What has become of the requests of one call."""
+
+    def __init__(self) -> None:
+        self.open = 0
+        """The number of requests that the sink has not waited for."""
+        self.refusal: SinkError | None = None
+        """Why the latest request can never be sent, if that is so."""
+        self._failures: dict[tuple[str, str, bytes], SinkError] = {}
+
+    @property
+    def failure(self) -> SinkError | None:
+        """The latest failure that no retry has made good."""
+        return next(reversed(self._failures.values()), None)
+
+    def record(self, method: str, url: str, body: bytes, outcome: Reply | SinkError) -> None:
+        self.refusal = outcome if isinstance(outcome, Permanent) else None
+        failure = _failure(method, url, outcome)
+        if self.refusal or not (failure or self._failures):
+            return
+        key = (method, url.removeprefix(origin(url)), hashlib.sha256(body).digest())
+        self._failures.pop(key, None)
+        if failure:
+            self._failures[key] = failure
+
+
+_outcomes = Outcomes()
+_in_flight: dict[Pending, None] = {}
+"""Oldest first."""
+_max_in_flight = 256
+"""The default of `limits.http_exchanges`, until the host reports a lower limit."""
+
+
+@contextmanager
+def tracked() -> Iterator[Outcomes]:
+    """Tracks the requests that are started in the block."""
+    global _outcomes
+    outer, _outcomes = _outcomes, Outcomes()
+    try:
+        yield _outcomes
+    finally:
+        _outcomes = outer
+
+
+def abandon() -> None:
+    """Forgets the requests in flight, which the host cancels at the end of each of its calls."""
+    _in_flight.clear()
+
+
+def refuse(error: Permanent) -> Permanent:
+    """Records an error of the SDK's own for a request, because a library may discard it."""
+    _outcomes.refusal = error
+    return error
+
+
+class Pending:
+    """A started request. If too many are in flight, starting one first waits for the oldest."""
+
+    def __init__(
+        self,
+        method: str,
+        url: str,
+        headers: list[tuple[str, str]],
+        body: bytes,
+        timeout: float | None,
+    ) -> None:
+        self._request = (method, url, body)
+        self._outcomes = _outcomes
+        self._outcome: Reply | SinkError | None = None
+        self._is_awaited = False
+        timeout_ms = None if timeout is None else round(min(max(1, timeout * 1000), MAX_TIMEOUT_MS))
+        try:
+            self._exchange = _start(method, url, headers, body, timeout_ms)
+        except host.Refused as refused:
+            error = REFUSALS[refused.tag](refused.text)
+            self._outcomes.record(*self._request, error)
+            raise error from None
+        _in_flight[self] = None
+        self._outcomes.open += 1
+
+    def wait(self) -> Reply:
+        """Raises a `SinkError` if there is no response."""
+        if not self._is_awaited:
+            self._is_awaited = True
+            self._outcomes.open -= 1
+        outcome = self.finish()
+        if isinstance(outcome, SinkError):
+            raise outcome
+        return outcome
+
+    def finish(self) -> Reply | SinkError:
+        """Frees the host's exchange, and keeps its outcome for `wait`."""
+        if self._outcome is None:
+            _in_flight.pop(self, None)
+            try:
+                self._outcome = Reply(*self._exchange.wait())
+            except host.Refused as refused:
+                self._outcome = REFUSALS[refused.tag](refused.text)
+            self._outcomes.record(*self._request, self._outcome)
+            del self._request, self._exchange
+        return self._outcome
+
+
+def _start(*request: Any) -> Any:
+    global _max_in_flight
+    while True:
+        while len(_in_flight) >= _max_in_flight:
+            next(iter(_in_flight)).finish()
+        try:
+            return host.get("http").start(*request)
+        except host.Refused as refused:
+            # The contract has one case for all limits, so only the text tells them apart.
+            if refused.tag != "limit" or "http_exchanges" not in refused.text or not _in_flight:
+                raise
+            _max_in_flight = len(_in_flight)
+
+
+def origin(url: str) -> str:
+    """The part of a URL that a message may show. The rest may contain row values."""
+    return "/".join(url.partition("?")[0].split("/", 3)[:3])
+
+
+def _failure(method: str, url: str, outcome: Reply | SinkError) -> SinkError | None:
+    if isinstance(outcome, SinkError):
+        return outcome
+    if outcome.status != 429 and outcome.status < 500:
+        return None
+    pause = retry_after_ms({name.lower(): value for name, value in outcome.headers})
+    server = origin(url).rpartition("@")[2]
+    return status_error(outcome.status, f"{method} to {server}", pause)
