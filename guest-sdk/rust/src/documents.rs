@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 
 use crate::convergent::digest;
 use crate::guard::{Rejected, guarded, unknown_row};
+use crate::panics::report_panics;
 use crate::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, JsonRow, Log, Op, Page, ReadBack,
     Result, Retire, Sink, View, json_rows,
@@ -177,6 +178,7 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
     }
 
     fn open(host: H, context: Context<Settings<S>>) -> Result<(Self, Option<String>)> {
+        report_panics();
         let Context { config, views, .. } = context;
         for view in &views {
             if view.key.is_empty() || view.columns.iter().any(|column| column.name == "mz_id") {

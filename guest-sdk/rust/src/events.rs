@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::documents::{Host, for_each_call};
 use crate::guard::guarded;
+use crate::panics::report_panics;
 use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
 
 /// A change of a row. It serializes as an object with these fields.
@@ -75,6 +76,7 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
     }
 
     fn open(host: H, context: Context<T>) -> Result<(Self, Option<String>)> {
+        report_panics();
         Ok((Self { host, context }, None))
     }
 

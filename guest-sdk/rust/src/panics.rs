@@ -15,3 +15,15 @@ pub fn log_panics() {
         crate::component::Imports.log(Level::Error, &panic.to_string(), &[]);
     }));
 }
+
+/// Like [`log_panics`], but the text, which may quote a row, is shown only by `test` and `dev`.
+pub(crate) fn report_panics() {
+    #[cfg(target_arch = "wasm32")]
+    std::panic::set_hook(Box::new(|panic| {
+        let host = crate::component::Imports;
+        host.log(Level::Trace, &panic.to_string(), &[("mz:traceback", "")]);
+        if let Some(location) = panic.location() {
+            host.log(Level::Error, &format!("panicked at {location}"), &[]);
+        }
+    }));
+}
