@@ -40,7 +40,8 @@ async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     let first = start(1).await;
     until(&first, || rows() == 1).await;
     first.terminate().unwrap();
-    first.end(PATIENCE).await.unwrap().assert(0, &[]);
+    let stopped = first.end(PATIENCE).await.unwrap();
+    assert_eq!(stopped.code, Some(0), "{}", stopped.output);
 
     let second = start(2).await;
     until(&second, || rows() == 2).await;
