@@ -71,6 +71,7 @@ impl PreparedRequest {
             route,
             content: xxh3_64_with_seed(&self.body, query),
             bytes: self.body.len(),
+            is_read: matches!(self.method, Method::GET | Method::HEAD),
         }
     }
 

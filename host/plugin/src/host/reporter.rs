@@ -75,7 +75,7 @@ impl Reporter {
         self.report().requests.open()
     }
 
-    pub(crate) fn row_rejected(&self) {
+    pub(crate) fn resolve_requests(&self) {
         self.report().requests.resolve_all();
     }
 

@@ -9,6 +9,9 @@
 //! | the same method, path, query and body get another status | a retry, perhaps on another host |
 //! | smaller requests with the same method and path add up to about its size | it was split |
 //! | the sink rejects a row | it was dead-lettered |
+//! | the sink pulls the first rows of a snapshot | it was optional cleanup, and had no rows |
+//!
+//! A failed `GET` or `HEAD` can explain an error, but does not make a commit suspect.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -51,6 +54,8 @@ pub struct RequestId {
     pub content: u64,
     /// The size of the body.
     pub bytes: usize,
+    /// Whether the method only reads.
+    pub is_read: bool,
 }
 
 /// What a server responded.
@@ -140,7 +145,7 @@ impl Requests {
         }
     }
 
-    /// The sink has rejected a row, so it has handled the responses so far.
+    /// Presumes that the sink has handled the responses so far.
     pub(crate) fn resolve_all(&self) {
         let mut audit = self.audit();
         audit.failures.clear();
@@ -151,7 +156,7 @@ impl Requests {
     pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
         let audit = self.audit();
         let cause = match audit.open {
-            0 => audit.failures.last()?.cause,
+            0 => audit.failures.iter().rfind(|it| !it.id.is_read)?.cause,
             _ => Cause::Dropped,
         };
         let outcome = match cause {
@@ -252,6 +257,9 @@ mod tests {
     /// A request to one route: its content, its size, and its status or 0 for no response.
     type Sent = (u64, usize, u16);
 
+    /// The content of a `GET`.
+    const READ: u64 = 9;
+
     fn start(requests: &Requests, content: u64, bytes: usize) -> OpenRequest {
         let mut request = requests.open();
         let route = 1;
@@ -259,6 +267,7 @@ mod tests {
             route,
             content,
             bytes,
+            is_read: content == READ,
         });
         request
     }
@@ -304,6 +313,7 @@ mod tests {
             }
         }
         assert_eq!(hazard(&after(&[(1, 0, 404), (2, 0, 400)])), None);
+        assert_eq!(hazard(&after(&[(READ, 0, 503)])), None);
     }
 
     #[test]
@@ -339,7 +349,7 @@ mod tests {
             (&[(1, 0, 401)], "permanent http-401"),
             (&[(1, 0, 412)], "unchanged exception"),
             (&[(1, 0, 408)], "http-408 Some(7)"),
-            (&[(1, 0, 429)], "http-429 Some(7)"),
+            (&[(READ, 0, 429)], "http-429 Some(7)"),
             (&[(1, 0, 0)], "no-answer None"),
             (&[(1, 0, 503), (2, 0, 400)], "http-503 Some(7)"),
             (&[(1, 0, 503), (1, 0, 400)], "permanent http-400"),

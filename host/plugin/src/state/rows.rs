@@ -132,8 +132,12 @@ impl State {
         // ever.
         let end = first_row + chunk.rows() as u64;
         let is_further = end > lent.furthest || lent.rewinds <= REWINDS;
+        let is_first = lent.furthest == 0;
         lent.furthest = lent.furthest.max(end);
         if is_further && !lent.rows.info().snapshot_of.is_empty() {
+            if is_first {
+                self.host.reporter.resolve_requests();
+            }
             self.clocks.renew();
             // Likewise for a sink that makes a UUID for each row.
             if self.host.limits().random >= Limits::default().random {
@@ -219,7 +223,7 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
-        self.host.reporter.row_rejected();
+        self.host.reporter.resolve_requests();
         let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(handle).map_err(RefuseError::Told)?;
