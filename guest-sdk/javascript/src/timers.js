@@ -8,11 +8,19 @@
  * @property {number} due
  * @property {boolean} repeats
  * @property {() => void} callback
+ * @property {Timer} [previous]
+ * @property {Timer} [next]
+ */
+
+/**
+ * A linked list, because finding the first element of a `Set` takes longer with each removal.
+ *
+ * @typedef {{ first: Timer, last: Timer }} Queue
  */
 
 export class TimerQueue {
   #byId = /** @type {Map<number, Timer>} */ (new Map());
-  #byDelay = /** @type {Map<number, Set<Timer>>} */ (new Map());
+  #byDelay = /** @type {Map<number, Queue>} */ (new Map());
   #now;
   lastId = 0;
 
@@ -38,9 +46,14 @@ export class TimerQueue {
     const timer = this.#byId.get(id);
     if (!timer) return;
     this.#byId.delete(id);
-    const queue = this.#byDelay.get(timer.delay);
-    queue?.delete(timer);
-    if (queue?.size === 0) this.#byDelay.delete(timer.delay);
+    const queue = /** @type {Queue} */ (this.#byDelay.get(timer.delay));
+    const { previous, next } = timer;
+    if (previous) previous.next = next;
+    else if (next) queue.first = next;
+    if (next) next.previous = previous;
+    else if (previous) queue.last = previous;
+    if (!previous && !next) this.#byDelay.delete(timer.delay);
+    timer.previous = timer.next = undefined;
   }
 
   /**
@@ -57,7 +70,7 @@ export class TimerQueue {
   /** @returns {number} `Infinity` without timers. */
   msUntilNext() {
     let due = Infinity;
-    for (const [first] of this.#byDelay.values()) due = Math.min(due, first.due);
+    for (const { first } of this.#byDelay.values()) due = Math.min(due, first.due);
     return due === Infinity ? due : Math.max(0, Math.ceil(due - this.#now()));
   }
 
@@ -66,11 +79,10 @@ export class TimerQueue {
     if (this.#byId.size === 0) return false;
     const now = this.#now();
     const expired = [];
-    for (const queue of this.#byDelay.values()) {
-      for (const timer of queue) {
-        if (timer.due > now) break;
-        expired.push(timer);
-      }
+    for (const { first } of this.#byDelay.values()) {
+      /** @type {Timer | undefined} */
+      let timer = first;
+      for (; timer && timer.due <= now; timer = timer.next) expired.push(timer);
     }
     for (const timer of expired.sort((a, b) => a.due - b.due || a.id - b.id)) {
       if (!this.#byId.has(timer.id)) continue;
@@ -85,6 +97,13 @@ export class TimerQueue {
   #insert(timer) {
     timer.due = this.#now() + timer.delay;
     this.#byId.set(timer.id, timer);
-    this.#byDelay.set(timer.delay, (this.#byDelay.get(timer.delay) ?? new Set()).add(timer));
+    const queue = this.#byDelay.get(timer.delay);
+    if (queue) {
+      timer.previous = queue.last;
+      queue.last.next = timer;
+      queue.last = timer;
+    } else {
+      this.#byDelay.set(timer.delay, { first: timer, last: timer });
+    }
   }
 }
