@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use e2e::{Ended, Kv, PATIENCE};
+use e2e::{Ended, Kv, PATIENCE, edited};
 use serde_json::{Value, json};
 
 /// Runs a fixture until its first write ends it.
@@ -11,7 +11,10 @@ async fn run(kv: &Kv, settings: &str) -> Ended {
     let url = kv.server.url();
     let sink = format!("in = \"write\"\nurl = \"{url}\"\n{settings}\n");
     let config = kv.world.config_for(kv.component(), &table, &url, &sink);
-    let host = kv.host_with(&config.unwrap()).unwrap();
+    // A sink that leaked handles, or did not queue its requests, would exceed these.
+    let limits = "[limits]\nhandles = 100\nhttp_exchanges = 16\n";
+    let config = edited(&config.unwrap(), "[limits]\n", limits);
+    let host = kv.host_with(&config).unwrap();
     host.end(PATIENCE).await.unwrap()
 }
 
@@ -75,6 +78,8 @@ async fn python_has_its_standard_library_and_http_clients() {
         "sqlite": 42,
         "metadata": true,
         "data": true,
+        "files": ["cacert.pem"],
+        "pools": [1, 2],
     });
     assert_eq!(stored(&kv, "standard", "report"), expected);
     for library in ["urllib", "requests", "httpx"] {

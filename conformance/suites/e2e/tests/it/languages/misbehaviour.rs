@@ -25,20 +25,23 @@ const JAVASCRIPT: &[Case] = &[
     ("write", "memory", "memory"),
 ];
 
+/// In `write`, the message of an exception may quote rows, so the error has only its type and place.
 const PYTHON: &[Case] = &[
     ("open", "error", "something went wrong"),
     ("checkpoint", "error", "something went wrong"),
-    ("write", "error", "something went wrong"),
-    ("write", "mistake", "NoneType"),
-    ("write", "circular", "first"),
-    ("write", "megabyte", "mmmm"),
-    ("write", "placeholder", "{{secret:api_key}}"),
+    ("write", "quote", "ValueError (in run, line"),
+    ("open", "mistake", "NoneType"),
+    ("open", "circular", "first"),
+    ("open", "megabyte", "mmmm"),
+    ("open", "placeholder", "{{secret:api_key}}"),
     ("write", "recursion", "recursion"),
     ("write", "exit", "SystemExit"),
-    ("write", "file", "file"),
-    ("write", "folder", "No such file"),
+    ("write", "file", "FileNotFoundError"),
+    ("open", "folder", "No such file"),
     ("write", "socket", "a sink has no sockets"),
     ("write", "event-loop", "a sink has no sockets"),
+    ("write", "thread", "a sink has no background threads"),
+    ("write", "pinned", "set `ca_file`"),
     ("write", "loop", "idle_timeout"),
     ("write", "memory", "memory"),
 ];
@@ -163,5 +166,6 @@ fn check(((call, trouble, says), ended): (&Case, Ended)) {
         ended.output
     );
     ended.assert(code, &[says, call]);
+    assert!(!ended.output.contains("canary-row"), "{}", ended.output);
     assert!(ended.output.len() < 8 << 10, "{}", ended.output.len());
 }

@@ -12,6 +12,7 @@ mod optional_exports;
 mod postgres;
 mod projects;
 mod python;
+mod python_vendors;
 mod redis;
 
 /// Makes a test of each function for each language. The function gets the name of the component.
