@@ -4,7 +4,9 @@ import tempfile
 import unittest
 import zipfile
 from contextlib import redirect_stderr
+from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 from mz_sink import build
 from mz_sink.dependencies import Dependencies
@@ -54,6 +56,40 @@ class DependenciesTest(unittest.TestCase):
             names, ["a/__init__.py", "a/data.json", "b.py", "own/__init__.py", "sink.py"]
         )
 
+    def archived(self, source: str) -> list[str]:
+        self.found(source).write(self.root / "bundle.zip")
+        with zipfile.ZipFile(self.root / "bundle.zip") as archive:
+            return [name for name in archive.namelist() if ".dist-info" not in name]
+
+    def test_an_optional_dependency_is_bundled_if_it_is_imported_and_pure(self) -> None:
+        extras = [f"{name}; extra == 'x'" for name in "bcd"]
+        self.install(
+            "a", {"a.py": "def f():\n    try: import b as x, c\n    finally: pass"}, *extras
+        )
+        self.install("b", {"b.py": ""})
+        self.install("c", {"c.py": "", "_c.so": ""})
+        self.install("d", {"d.py": ""})
+        self.assertEqual(self.archived("import a"), ["a.py", "b.py", "sink.py"])
+
+    def test_only_the_models_of_named_aws_services_are_bundled(self) -> None:
+        models = ["botocore/data/s3/1/service.json", "botocore/data/sqs/1/service.json"]
+        self.install("botocore", dict.fromkeys(["botocore/__init__.py", *models], ""))
+        self.assertEqual(self.archived("import botocore\nclient('sqs')")[1:-1], models[1:])
+        self.assertEqual(self.archived("import botocore\nclient(name)")[1:-1], models)
+
+    def test_a_package_that_needs_sockets_fails_the_build(self) -> None:
+        connects = "import socket\nsocket.socket()"
+        self.install("driver", {"driver.py": connects})
+        self.install("client", {"client.py": f"from urllib import (  # c\n request)\n{connects}"})
+        found = self.found("import client\ndef later():\n    import driver")
+        loaded = mock.Mock(__file__=str(self.root / "project/sink.py"))
+        self.enterContext(mock.patch.dict(sys.modules, sink=loaded))
+        self.assertEqual(found.required_imports, ["client", "driver"])
+        project = build.Project(self.root, "a", "sink", "Sink", None)
+        with self.assertRaisesRegex(build.Refusal, "`driver` opens sockets.*unchecked"):
+            build.check_dependencies(project, found)
+        build.check_dependencies(replace(project, unchecked=("driver",)), found)
+
     def test_time_zones_are_bundled_only_for_zoneinfo(self) -> None:
         self.assertTrue(self.found("from zoneinfo import ZoneInfo").has("tzdata"))
         self.assertFalse(self.found("import datetime").has("tzdata"))
@@ -69,7 +105,7 @@ class DependenciesTest(unittest.TestCase):
         for traceback, says in (
             ("No module named 'fast._core'", "`fast-lib` needs native code"),
             ('File "/3/fast/__init__.py"\nImportError: cannot', "`fast-lib` needs native code"),
-            ("File \"/3/raw.py\"\nNo module named '_ssl'", "`raw-lib` needs `ssl`"),
+            ("File \"/3/raw.py\"\nNo module named '_ctypes'", "`raw-lib` needs `ctypes`"),
         ):
             self.assertIn(says, found.explain(traceback) or "")
         self.assertIsNone(found.explain('File "/3/raw.py"\nValueError'))

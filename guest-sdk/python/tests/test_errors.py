@@ -4,7 +4,7 @@ from typing import Any
 
 from mz_sink import Batch, Conflict, Context, Description, Permanent, Retryable, Unknown
 from mz_sink.errors import sink_error
-from mz_sink.testing import OpenSink, view
+from mz_sink.testing import OpenSink, log, view
 
 VIEWS = [view("v", {"a": "text"})]
 
@@ -70,15 +70,15 @@ class ErrorsTest(unittest.TestCase):
         circular.__cause__ = KeyError("second")
         circular.__cause__.__cause__ = circular
         cases = [
-            (circular, "write raised ValueError: first, because of KeyError: 'second'"),
-            (ValueError("m" * (1 << 20)), "write raised ValueError: mmm"),
-            (ValueError("\ud83e"), "write raised ValueError: ?"),
-            (Unreadable(), "write raised something that cannot be read"),
-            (SystemExit(3), "write raised SystemExit: 3"),
-            (RecursionError(), "write raised RecursionError"),
+            (circular, "retire raised ValueError: first, because of KeyError: 'second'"),
+            (ValueError("m" * (1 << 20)), "retire raised ValueError: mmm"),
+            (ValueError("\ud83e"), "retire raised ValueError: ?"),
+            (Unreadable(), "retire raised something that cannot be read"),
+            (SystemExit(3), "retire raised SystemExit: 3"),
+            (RecursionError(), "retire raised RecursionError"),
         ]
         for raised, text in cases:
-            error = sink_error(raised, "write")
+            error = sink_error(raised, "retire")
             self.assertIsInstance(error, Unknown)
             self.assertTrue(error.message.startswith(text), error.message)
             self.assertLess(len(error.message), 900)
@@ -95,6 +95,13 @@ class ErrorsTest(unittest.TestCase):
         sink = OpenSink(failing(lambda: None, raising(TypeError("x"))), VIEWS)
         with self.assertRaises(Unknown):
             sink.write()
+
+    def test_in_a_write_the_message_is_withheld_and_the_traceback_is_bounded(self) -> None:
+        sink = OpenSink(failing(lambda: None, raising(ValueError("é" * 9000))), VIEWS)
+        with self.assertRaisesRegex(Unknown, r"^write raised ValueError \(in run[^é]*$"):
+            sink.write()
+        self.assertTrue(log.lines[-1][1].startswith("ValueError: éé"))
+        self.assertLess(len(log.lines[-1][1].encode()), 8192)
 
 
 if __name__ == "__main__":

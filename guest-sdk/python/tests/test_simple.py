@@ -149,11 +149,12 @@ class SimpleSinkTest(unittest.TestCase):
         with self.assertRaises(Retryable):
             failing_with(lambda _: http.post("http://127.0.0.1:1")).write([put({"id": 1})])
 
-    def test_exceptions_do_not_show_row_values(self) -> None:
+    def test_exceptions_stop_the_sink_and_do_not_show_row_values(self) -> None:
         for action, kind, says in (
-            (lambda rows: int(rows[0].json), Retryable, "put raised ValueError"),
+            (lambda rows: int(rows[0].json), Permanent, "put raised ValueError"),
             (lambda rows: {}[rows[0].key_text], Permanent, "put raised KeyError"),
-            (lambda rows: rows[0].nope, Permanent, "no attribute 'nope'"),
+            (lambda rows: rows[0].nope, Permanent, "put raised AttributeError"),
+            (lambda rows: getattr(rows, rows[0].json), Permanent, "put raised AttributeError"),
         ):
             with self.assertRaisesRegex(kind, says) as caught:
                 failing_with(action).write([put({"id": 7654321})])

@@ -1,21 +1,20 @@
-import importlib
 import unittest
 import urllib.error
 import urllib.request
 from collections.abc import Callable
 from typing import Any
 
+import certifi
 import httpx
 import requests
 import urllib3
 
 from mz_sink import Permanent, Retryable, SinkError, Unknown, transports
+from mz_sink.compat import ssl
 from mz_sink.http_errors import library_error
 from mz_sink.testing import FakeHttp, Reply, Request, maybe_sent, not_sent
 
 transports.install()
-# It decides whether it knows HTTPS when it is loaded.
-importlib.reload(urllib.request)
 
 URL = "https://127.0.0.1:1/canary?a=1"
 
@@ -123,6 +122,62 @@ class TransportTest(unittest.TestCase):
         self.assertEqual(session.get(URL).json(), {"a": 1})
         self.assertEqual(http.requests[-1].url, "https://127.0.0.1:1/moved")
         self.assertIsInstance(self.mapped(lambda _: session.get(URL)), Retryable)
+
+    def test_a_proxy_option_is_ignored(self) -> None:
+        for url in (URL, URL.replace("https", "http")):
+            http = FakeHttp(lambda _: Reply(200))
+            requests.get(url, proxies={"all": "http://127.0.0.1:2"})
+            self.assertEqual(http.requests[0].url, url)
+
+    def test_stricter_tls_options_are_refused(self) -> None:
+        def context(**settings: Any) -> Any:
+            made = ssl.SSLContext()
+            vars(made).update(settings)
+            return made
+
+        def pool(**options: Any) -> Callable[[], object]:
+            return lambda: urllib3.PoolManager(**options).request("GET", URL)
+
+        pinned: Any = ssl.create_default_context(cadata="-----BEGIN CERTIFICATE-----")
+        http = FakeHttp(lambda _: Reply(200))
+        for send, says in (
+            (lambda: requests.get(URL, verify="ca.pem"), "`ca_file`"),
+            (lambda: requests.get(URL, cert="client.pem"), "`client_cert_file`"),
+            (lambda: httpx.get(URL, verify=pinned), "`ca_file`"),
+            (lambda: urllib.request.urlopen(URL, context=pinned), "`ca_file`"),
+            (pool(assert_fingerprint="00"), "pinned"),
+            (pool(assert_hostname="other"), "pinned"),
+            (pool(ssl_minimum_version=ssl.TLSVersion.TLSv1_3), "TLS 1.3"),
+            (pool(ssl_context=context(minimum_version=ssl.TLSVersion.TLSv1_3)), "TLS 1.3"),
+            (pool(ssl_context=context(verify_flags=0xC)), "revocation"),
+        ):
+            self.assertRaisesRegex(Permanent, says, send)
+        self.assertEqual(http.requests, [])
+        for verify in (True, False, certifi.where()):
+            self.assertTrue(requests.get(URL, verify=verify).ok)
+
+    def test_an_aws_signature_with_a_placeholder_is_left_to_the_host(self) -> None:
+        http = FakeHttp(lambda _: Reply(200))
+        headers = {
+            "Authorization": "AWS4-HMAC-SHA256 Credential={{sign:aws}}/20260101/a, Signature=0",
+            "X-Amz-Date": "20260101T000000Z",
+            "X-Amz-Content-SHA256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+            "X-Amz-Trailer": "x-amz-checksum-crc32",
+            "Content-Encoding": "gzip,aws-chunked",
+        }
+        body = b"3\r\nrow\r\n0\r\nx-amz-checksum-crc32:AA==\r\n\r\n"
+        httpx.put(URL, headers=headers, content=body)
+        headers["Authorization"] = headers["Authorization"].replace("{{sign:aws}}", "KEY")
+        httpx.put(URL, headers=headers, content=body)
+        delegated, unchanged = http.requests
+        del delegated.headers["accept"], delegated.headers["user-agent"]
+        expected = {
+            "authorization": "{{sign:aws}}",
+            "content-encoding": "gzip",
+            "x-amz-checksum-crc32": "AA==",
+        }
+        self.assertEqual((delegated.headers, delegated.content), (expected, b"row"))
+        self.assertEqual((unchanged.content, len(unchanged.headers)), (body, 7))
 
     def test_an_unknown_library_is_refused(self) -> None:
         self.assertRaisesRegex(

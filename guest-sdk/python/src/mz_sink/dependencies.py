@@ -57,7 +57,9 @@ class Package:
     """String literals that may be the names of AWS services."""
 
     def __post_init__(self) -> None:
-        sources = [path.read_text("latin-1") for path in self.files.values() if path.suffix == ".py"]
+        sources = [
+            path.read_text("latin-1") for path in self.files.values() if path.suffix == ".py"
+        ]
         for source in sources:
             self.opens_sockets |= bool(SOCKET_CALL.search(source))
             for module, names in IMPORT.findall(source):
@@ -67,7 +69,9 @@ class Package:
                 elif not module.startswith("."):
                     self.imports.update([module, *(f"{module}.{name}" for name in listed)])
         if self.name not in ("boto3", "botocore") and {"boto3", "botocore"} & self.top_imports:
-            self.aws_services = {word for source in sources for word in WORD_LITERAL.findall(source)}
+            self.aws_services = {
+                word for source in sources for word in WORD_LITERAL.findall(source)
+            }
 
     @cached_property
     def top_imports(self) -> set[str]:

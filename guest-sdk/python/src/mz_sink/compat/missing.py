@@ -82,7 +82,9 @@ class _Member(type):
     missing_module: str
 
     def __call__(cls, *_: Any, **__: Any) -> NoReturn:
-        raise ModuleNotFoundError(f"No module named '{cls.missing_module}'", name=cls.missing_module)
+        raise ModuleNotFoundError(
+            f"No module named '{cls.missing_module}'", name=cls.missing_module
+        )
 
     def __getattr__(cls, name: str) -> NoReturn:
         if name.startswith("_"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
-from typing import Any
+from typing import Any, NoReturn
 
 from mz_sink.compat.ssl import Options, TLSVersion, VerifyFlags
 from mz_sink.errors import Permanent
@@ -32,22 +32,23 @@ def check(
     locations = [*filter(None, ca_locations), *getattr(context, "ca_locations", ())]
     versions = (minimum_version, getattr(context, "minimum_version", None))
     if client_certificate or getattr(context, "has_client_certificate", False):
-        problem = f"a client certificate: set `client_cert_file` and `client_key_file` {GRANT}"
-    elif not all(map(_is_public_bundle, locations)):
-        problem = f"a custom certificate authority: set `ca_file` {GRANT}"
-    elif pins_identity:
-        problem = f"a pinned fingerprint or host name: set `ca_file` {GRANT}"
-    elif (
+        _refuse("a client certificate", f"set `client_cert_file` and `client_key_file` {GRANT}")
+    if not all(map(_is_public_bundle, locations)):
+        _refuse("a custom certificate authority", f"set `ca_file` {GRANT}")
+    if pins_identity:
+        _refuse("a pinned fingerprint or host name", f"set `ca_file` {GRANT}")
+    if (
         TLSVersion.TLSv1_3 in versions
         or TLSVersion.MAXIMUM_SUPPORTED in versions
         or getattr(context, "options", 0) & Options.OP_NO_TLSv1_2
     ):
-        problem = "TLS 1.3 as the minimum: require it on the server"
-    elif getattr(context, "verify_flags", 0) & VerifyFlags.VERIFY_CRL_CHECK_LEAF:
-        problem = "revocation lists: use short-lived certificates"
-    else:
-        return
-    message = f"the host does TLS, and cannot apply the sink's option for {problem}, and remove it"
+        _refuse("TLS 1.3 or later", "require that version on the server")
+    if getattr(context, "verify_flags", 0) & VerifyFlags.VERIFY_CRL_CHECK_LEAF:
+        _refuse("revocation checks", "use short-lived certificates")
+
+
+def _refuse(option: str, remedy: str) -> NoReturn:
+    message = f"the sink asks for {option}, but the host does TLS: remove the option, and {remedy}"
     raise refuse(Permanent("tls-option", message))
 
 
