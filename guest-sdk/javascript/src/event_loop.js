@@ -84,6 +84,8 @@ export async function runUntil(promise) {
  * @param {unknown} thrown
  */
 export function fail(thrown) {
+  // The abandoned call must not resume during a later one.
+  timers.removeAfter(0);
   onError?.(thrown);
 }
 

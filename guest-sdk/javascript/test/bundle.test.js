@@ -6,7 +6,10 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
 import { bundle } from '../build/bundle.js';
+import { readProject } from '../build/project.js';
+import { framesOf } from '../src/traceback.js';
 
+/** If `capabilities` is null, the project is read from its files. */
 async function bundled(files, capabilities = []) {
   const folder = await mkdtemp(join(tmpdir(), 'mz-sink-test-'));
   try {
@@ -17,6 +20,7 @@ async function bundled(files, capabilities = []) {
       await mkdir(dirname(join(folder, name)), { recursive: true });
       await writeFile(join(folder, name), text);
     }
+    if (!capabilities) return await bundle(await readProject(folder));
     const source = join(folder, 'sink.js');
     return await bundle({ folder, source, capabilities, versions: new Map() });
   } finally {
@@ -27,9 +31,9 @@ async function bundled(files, capabilities = []) {
 test('a component keeps only the parts of WASI that its code mentions', async () => {
   for (const [code, capabilities, expected] of [
     ['sdk.http.send({}) /* setTimeout */', ['http'], []],
-    ['fetch(url)', ['http'], []],
-    ['fetch(url)', [], ['http', 'clocks']],
-    ['fetch(url, { signal: AbortSignal.timeout(1) })', ['http'], ['http', 'clocks']],
+    ['fetch(url)', ['http'], ['clocks']],
+    ['fetch(url)', [], ['clocks']],
+    ['fetch(url, { signal: AbortSignal.timeout(1) })', ['http'], ['clocks']],
     ['globalThis["setTimeout"](f)', [], ['clocks']],
     ['new Date()', [], ['clocks']],
     ['Math.random()', [], ['random']],
@@ -79,4 +83,47 @@ test('a package that can do without Node is accepted', async () => {
     'node_modules/portable/index.js': `require('fs'); try { require('os'); } catch {} exports.found = 1;`,
   });
   assert.match(code, /exports\.found = 1/);
+});
+
+/** The imports and exports of the world that the build uses. */
+async function worldOf(code, world) {
+  const files = { 'package.json': '{}', 'src/sink.js': code, ...(world && { 'wit/world.wit': world }) };
+  const { wit } = await bundled(files, null);
+  return Array.from(wit.matchAll(/(\w+) materialize:sink\/(.*?);/g), ([, how, name]) => `${how} ${name}`).sort();
+}
+
+test('without a world file, the component has the interfaces that the code uses', async () => {
+  const keyed = `import { defineSink } from 'mz-wasm-sink-sdk';
+    export default defineSink({ name: 'a', put: () => fetch(''), delete() {}, clear() {} });`;
+  assert.deepEqual(await worldOf(keyed), [
+    'export retirement@0.1.2',
+    'export sink@0.1.2',
+    'import http@0.1.2',
+    'import log@0.1.2',
+  ]);
+  const full = `import { redis } from 'mz-wasm-sink-sdk'; export default { write: () => redis.command() };`;
+  assert.deepEqual(await worldOf(full), ['export sink@0.1.2', 'import log@0.1.2', 'import redis@0.1.2']);
+});
+
+test('a world file is kept, except for the http that fetch needs', async () => {
+  const world = (imports) => `world w { ${imports} export materialize:sink/sink@0.1.0; }`;
+  const old = 'import materialize:sink/http@0.1.0;';
+  for (const [code, imports, expected] of [
+    ['fetch()', old, 'import http@0.1.0'],
+    ['fetch()', '', 'import http@0.1.2'],
+    ['setTimeout(fetch)', old, 'import http@0.1.2'],
+  ]) {
+    const found = await worldOf(`export default () => ${code};`, world(imports));
+    assert.deepEqual(found, ['export sink@0.1.0', expected]);
+  }
+  const logs = `import { log } from 'mz-wasm-sink-sdk'; export default () => log.info();`;
+  await assert.rejects(worldOf(logs, world('')), /add `import materialize:sink\/log@0.1.0;`/);
+  await assert.rejects(worldOf(logs, world(old.replace('0.1.0', '9.9.9'))), /version 9.9.9/);
+});
+
+test('a frame of the bundle is shown with its line in the source', async () => {
+  const { code } = await bundled({ 'sink.js': '// One.\n\nexport default function encode() {\n\n  return marker();\n}' });
+  const line = code.split('\n').findIndex((text) => text.includes('marker()')) + 1;
+  (0, eval)(code.trimEnd().split('\n').at(-1));
+  assert.deepEqual(framesOf(`encode@sink.js:${line}:10\nother@initializer.js:1:1`), ['encode (sink.js:5)']);
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { retryable } from '../index.js';
-import { optionalExports } from '../src/optional.js';
+import { checkGuess, optionalExports } from '../src/optional.js';
 import { open } from '../testing/index.js';
 import { seeing } from './support.js';
 
@@ -42,4 +42,11 @@ test('an export without its method is refused', () => {
     () => optionalExports({ belongings() {} }, undefined, ['retirement']),
     /exports retirement, but the sink has no method retire: add the method or remove the export/,
   );
+});
+
+test('a wrong guess of the exports is refused with the right ones', () => {
+  const sink = { maintain() {}, readBack() {} };
+  checkGuess(sink, ['maintenance', 'read-back']);
+  assert.throws(() => checkGuess(sink, ['retirement']), /exports: \[maintenance,read-back\]$/);
+  assert.throws(() => checkGuess({ retire() {} }, []), /needs belongings and retire/);
 });

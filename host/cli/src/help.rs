@@ -24,7 +24,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Development",
-        &["new", "build", "test", "dev", "emulate", "record", "inspect"],
+        &[
+            "new", "build", "test", "dev", "emulate", "record", "inspect",
+        ],
     ),
     // Also takes every command that is not listed.
     ("Other", &[]),

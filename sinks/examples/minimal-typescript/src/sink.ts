@@ -4,7 +4,7 @@ const post = (url: string, body: object) => fetch(url, { method: 'POST', body: J
 const set = (url: string, entries: [string, unknown][]) => post(url, { set: Object.fromEntries(entries) });
 
 export default defineSink({
-  name: 'minimal',
+  name: 'my-sink',
   settings: { url: 'string' },
   put: (rows, { settings, view }) => set(settings.url, rows.map((row) => [`${view.name}/${row.id}`, row])),
   delete: (keys, { settings, view }) => set(settings.url, keys.map(({ id }) => [`${view.name}/${id}`, null])),

@@ -136,25 +136,102 @@ async fn the_official_turbopuffer_client_writes_reads_and_retires() {
     assert_eq!(count().await, None);
 }
 
+/// Starts the fixture with one of the clients in its `plain.js`, on a table with this many rows.
+async fn plain(kv: &Kv, client: &str, rows: usize, limits: &str) -> Host {
+    let table = kv.world.table(&[("k", "int")]).await.unwrap();
+    let values: Vec<_> = (0..rows).map(|k| format!("({})", 77_000 + k)).collect();
+    let insert = format!("INSERT INTO {} VALUES {}", table.name, values.join(", "));
+    kv.world.sql(&[&insert]).await.unwrap();
+    let url = kv.server.url();
+    let sink = format!("client = \"{client}\"\nurl = \"{url}/stores/s\"\n");
+    let config = config(&kv.world, kv.component(), &table, &url, &sink);
+    let config = edited(&config, "[limits]\n", &format!("[limits]\n{limits}\n"));
+    kv.host_with(&config).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_minimal_sink_passes_the_kit() {
-    let (folder, component) = (e2e::folder().unwrap(), guest(MINIMAL).unwrap());
-    let example =
-        include_str!("../../../../../../sinks/examples/minimal-typescript/mz-wasm-sink.toml");
-    let cache = json!(e2e::cache(&component).unwrap());
-    let file = folder.path().join("kit.toml");
-    std::fs::write(&file, format!("component.cache_dir = {cache}\n{example}")).unwrap();
-    let options = if e2e::is_full() {
-        "--random 5"
-    } else {
-        "--calls 2 --only changes --only all-types"
+async fn a_request_for_each_row_stays_within_the_limits_and_leaks_no_handles() {
+    let kv = Kv::start(LIBRARIES).await.unwrap();
+    // More than one full call. A handle for each request, timer or turn would exceed the limit.
+    let rows = if e2e::is_full() { 60_000 } else { 1200 };
+    let mut host = plain(&kv, "each", rows, "handles = 100\nhttp_exchanges = 50").await;
+    for step in 1..=10 {
+        until(&mut host, async |_| stored(&kv).len() >= step * rows / 10).await;
+    }
+    host.terminate().unwrap();
+    let output = host.end(PATIENCE).await.unwrap().assert_clean();
+    let expected = [format!("rows={rows} "), "retries=0 ".to_owned()];
+    assert!(expected.iter().all(|it| output.contains(it)), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
+    let unavailable = Fault::Status {
+        code: 503,
+        retry_after_s: None,
     };
-    let mut arguments = vec!["test".as_ref(), component.as_os_str()];
-    arguments.extend(["--config".as_ref(), file.as_os_str()]);
-    arguments.extend(options.split(' ').map(std::ffi::OsStr::new));
-    let host = Host::start_with(&arguments, folder.path()).unwrap();
-    let output = host.end(5 * PATIENCE).await.unwrap().assert_clean();
-    assert!(output.contains("leased"), "{output}");
+    for (client, says) in [
+        ("unawaited", "put returned while a request was still open"),
+        ("unchecked", "failed with status 503"),
+        ("throws", "put threw RangeError (in throws (src/plain.js:"),
+    ] {
+        let kv = Kv::start(LIBRARIES).await.unwrap();
+        kv.server.add_faults([rule("/stores", unavailable.clone())]);
+        let mut host = plain(&kv, client, 2, "").await;
+        until(&mut host, async |host| host.output().contains(says)).await;
+        let output = host.output();
+        assert!(output.contains("trying again"), "{output}");
+        assert!(!output.contains("\"k\":77"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_short_form_rejects_a_single_row() {
+    let kv = Kv::start(LIBRARIES).await.unwrap();
+    let mut host = plain(&kv, "rejects", 3, "").await;
+    until(&mut host, async |_| stored(&kv).len() == 2).await;
+    host.terminate().unwrap();
+    let output = host.end(PATIENCE).await.unwrap().assert_clean();
+    assert!(output.contains("dead_letters=1"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_host_signs_the_requests_of_aws_clients() {
+    let world = World::start().await.unwrap();
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let list = "<ListBucketResult><Contents><Key>old</Key></Contents></ListBucketResult>";
+    receiver.order([event_receiver::Fault::Refuse {
+        status: 200,
+        header: ("content-type", "application/xml"),
+        body: list,
+    }]);
+    let (component, table) = (guest(LIBRARIES).unwrap(), table(&world).await);
+    let url = receiver.url();
+    std::fs::write(world.file("key"), "an-invented-key").unwrap();
+    let key = json!(world.file("key"));
+    let sink = format!(
+        "client = 'aws'\nurl = '{url}'\n[secrets.aws]\nfile = {key}\n[signing.aws]\n\
+         type = 'aws-v4'\nsecret = 'aws'\naccess_key_secret = 'aws'\nregion = 'eu-west-1'\n\
+         service = 's3'\nhosts = ['{url}']\n"
+    );
+    let config = edited(
+        &config(&world, &component, &table, &url, &sink),
+        &format!("http = [\"{url}\"]"),
+        &format!("http = [{{ url = \"{url}\", headers = [\"x-amz-*\"] }}]"),
+    );
+    let mut host = spawn(&world, &component, &config, "run");
+    until(&mut host, async |_| receiver.received().len() >= 7).await;
+    host.terminate().unwrap();
+    let output = host.end(PATIENCE).await.unwrap().assert_clean();
+    assert!(output.contains("retries=0 "), "{output}");
+    let received = receiver.received();
+    let deleted = format!("/{}/old", table.name);
+    assert!(received[0].path.starts_with(&deleted), "{received:?}");
+    for request in received {
+        let signature = "AWS4-HMAC-SHA256 Credential=an-invented-key/";
+        let is_signed = request.header("authorization").starts_with(signature);
+        assert!(is_signed, "{request:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,7 +243,7 @@ async fn the_failures_of_fetch_become_errors_of_the_contract() {
     for (fault, granted_path, code, is_permanent) in [
         (status(400), "", "http-400", true),
         (status(429), "", "http-429", false),
-        (Fault::Cut, "", "got no response", false),
+        (Fault::Cut, "", "maybe-sent", false),
         (Fault::Cut, "/other", "http-denied", true),
     ] {
         let kv = Kv::start(MINIMAL).await.unwrap();

@@ -4,6 +4,7 @@
 mod crashes;
 mod doors;
 mod exactness;
+mod first_sink;
 mod javascript;
 mod libraries;
 mod memory;

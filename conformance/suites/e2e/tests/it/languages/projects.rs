@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 use e2e::{Ended, Host, PATIENCE, World, edited, projects};
 
 /// The first build compiles the SDK and all its dependencies.
-const BUILD: Duration = Duration::from_secs(600);
+pub(super) const BUILD: Duration = Duration::from_secs(600);
+
+/// Options of `test` for a few scenarios and faults.
+pub(super) const SHORT_TEST: &[&str] = &["--calls=5", "--only=changes", "--only=all-types"];
 
 async fn run(arguments: &[&OsStr], folder: &Path) -> Ended {
     let host = Host::start_with(arguments, folder).unwrap();
@@ -17,9 +20,25 @@ async fn run(arguments: &[&OsStr], folder: &Path) -> Ended {
 /// The folders for the packages of a project.
 const PACKAGES: [&str; 2] = ["node_modules", ".venv"];
 
-/// Creates a new project for one test. It reuses the packages of the last one.
-async fn new(name: &str, language: &str) -> PathBuf {
-    let parent = projects(language).unwrap();
+/// Creates a project, and installs its packages with the commands that `new` prints.
+async fn new(name: &str, starter: &str) -> PathBuf {
+    let (project, output) = create(name, starter).await;
+    let lines = output.lines().map(str::trim);
+    let lines = lines.skip_while(|line| !line.starts_with("cd ")).skip(1);
+    for line in lines.take_while(|line| !line.starts_with("mz-wasm-sink ")) {
+        shell(&project, line);
+    }
+    project
+}
+
+/// `starter` is a language, and optionally a flag. Also returns the output of `new`.
+pub(super) async fn create(name: &str, starter: &str) -> (PathBuf, String) {
+    let parent = projects(starter.split(' ').next().unwrap()).unwrap();
+    (parent.join(name), create_in(&parent, name, starter).await)
+}
+
+/// Reuses the packages of the last project with this name.
+pub(super) async fn create_in(parent: &Path, name: &str, starter: &str) -> String {
     let project = parent.join(name);
     let kept = |packages: &str| parent.join(format!("{name}-{packages}"));
     if project.exists() {
@@ -29,30 +48,22 @@ async fn new(name: &str, language: &str) -> PathBuf {
         }
         std::fs::remove_dir_all(&project).unwrap();
     }
-    let arguments = ["new".as_ref(), project.as_ref(), "--lang".as_ref()];
-    let arguments = [&arguments[..], &[language.as_ref()]].concat();
-    let ended = run(&arguments, &parent).await;
-    assert_eq!(ended.code, Some(0), "{}", ended.output);
-    let next = format!("mz-wasm-sink run {name}.wasm");
-    assert!(ended.output.contains(&next), "{}", ended.output);
+    let mut arguments = vec!["new".as_ref(), project.as_ref(), "--lang".as_ref()];
+    arguments.extend(starter.split(' ').map(OsStr::new));
+    let output = run(&arguments, parent).await.assert_clean();
+    assert!(output.contains("mz-wasm-sink test"), "{output}");
     for packages in PACKAGES {
         let _ = std::fs::rename(kept(packages), project.join(packages));
     }
-    install(&project, &ended.output);
-    project
+    output
 }
 
-/// Runs the commands that the output shows between `cd` and `mz-wasm-sink build`, as a user would.
-fn install(project: &Path, output: &str) {
-    let lines = output.lines().map(str::trim);
-    let lines = lines.skip_while(|line| !line.starts_with("cd ")).skip(1);
-    for line in lines.take_while(|line| !line.starts_with("mz-wasm-sink ")) {
-        let mut shell = std::process::Command::new("sh");
-        let done = shell.args(["-c", line]).current_dir(project).output();
-        let done = done.unwrap();
-        let told = String::from_utf8_lossy(&done.stderr);
-        assert!(done.status.success(), "{line}: {told}");
-    }
+pub(super) fn shell(project: &Path, line: &str) {
+    let mut shell = std::process::Command::new("sh");
+    let done = shell.args(["-c", line]).current_dir(project).output();
+    let done = done.unwrap();
+    let told = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{line}: {told}");
 }
 
 async fn build(project: &Path) -> Ended {
@@ -64,7 +75,6 @@ async fn build(project: &Path) -> Ended {
 type Mistake = (&'static str, (&'static str, &'static str), &'static str);
 
 const WORLD: &str = "wit/world.wit";
-const LOG: &str = "import materialize:sink/log@0.1.0;";
 
 const IN_JAVASCRIPT: &[Mistake] = &[
     (
@@ -87,8 +97,6 @@ const IN_JAVASCRIPT: &[Mistake] = &[
         ("write(batch", "writes(batch"),
         "the default export has no method write",
     ),
-    (WORLD, (LOG, ""), LOG),
-    (WORLD, ("http@0.1.0", "http@9.9.9"), "9.9.9"),
 ];
 
 const IN_TYPESCRIPT: &[Mistake] = &[
@@ -98,7 +106,6 @@ const IN_TYPESCRIPT: &[Mistake] = &[
         ("'convergent'", "'certain'"),
         "the type check failed",
     ),
-    (WORLD, (LOG, ""), LOG),
 ];
 
 const IN_PYTHON: &[Mistake] = &[
@@ -122,8 +129,6 @@ const IN_PYTHON: &[Mistake] = &[
         ("def write(", "def writes("),
         "has no method write",
     ),
-    (WORLD, (LOG, ""), LOG),
-    (WORLD, ("http@0.1.0", "http@9.9.9"), "9.9.9"),
 ];
 
 const HTTP: &str = "import materialize:sink/http@0.1.0;";
@@ -150,32 +155,35 @@ const IN_GO: &[Mistake] = &[
     (WORLD, ("http@0.1.0", "http@9.9.9"), "9.9.9"),
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_rust_sink_builds_and_runs_and_a_panic_in_it_is_told() {
-    let project = builds_and_runs("rust").await;
+/// Tests the optional exports and the error messages of a project that was created with `--full`.
+pub(super) async fn check_full_interface(project: &Path, language: &str) {
+    let mistakes = match language {
+        "javascript" => IN_JAVASCRIPT,
+        "typescript" => IN_TYPESCRIPT,
+        "python" => IN_PYTHON,
+        _ => return a_panic_is_logged(project).await,
+    };
+    verifies_and_retires(project).await;
+    are_told(project, mistakes).await;
+}
+
+async fn a_panic_is_logged(project: &Path) {
     let source = project.join("src/lib.rs");
     let good = std::fs::read_to_string(&source).unwrap();
     let start = "let (http, store) = ";
     let panics = format!("assert!(next.is_empty(), \"no text\");\n{start}");
     std::fs::write(&source, edited(&good, start, &panics)).unwrap();
-    let built = build(&project).await;
+    let built = build(project).await;
     assert_eq!(built.code, Some(0), "{}", built.output);
-    let mut run = Run::start(&project, "my-sink").await;
+    let mut run = Run::start(project, "my-sink").await;
     run.until(|_, output| output.contains("src/lib.rs:") && output.contains("no text"))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_javascript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
-    let project = builds_and_runs("javascript").await;
-    verifies_and_retires(&project).await;
-    are_told(&project, IN_JAVASCRIPT).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes a minute: cargo xtask test --only slow"]
 async fn slow_a_mistake_that_shows_only_at_run_time_is_found_by_test() {
-    let project = new("unsafe-sink", "javascript").await;
+    let project = new("unsafe-sink", "javascript --full").await;
     let source = project.join("src/sink.js");
     let good = std::fs::read_to_string(&source).unwrap();
     let compare = "if (found !== expected) throw conflict(found);";
@@ -190,21 +198,6 @@ async fn slow_a_mistake_that_shows_only_at_run_time_is_found_by_test() {
         "{}",
         tested.output
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute: cargo xtask test --only slow"]
-async fn slow_a_new_typescript_sink_builds_and_runs_and_mistakes_in_it_are_told() {
-    let project = builds_and_runs("typescript").await;
-    verifies_and_retires(&project).await;
-    are_told(&project, IN_TYPESCRIPT).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_python_sink_builds_and_runs_and_mistakes_in_it_are_told() {
-    let project = builds_and_runs("python").await;
-    verifies_and_retires(&project).await;
-    are_told(&project, IN_PYTHON).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,8 +343,8 @@ impl Run {
         let store = store.await.unwrap();
 
         let config = std::fs::read_to_string(project.join("mz-wasm-sink.toml")).unwrap();
-        let materialize = "postgres://materialize@localhost:6875/materialize";
-        let config = edited(&config, materialize, world.url());
+        let config = format!("{config}[materialize]\nurl = \"{}\"\n", world.url());
+        let config = edited(&config, "file = ", "# file = ");
         let config = config.replace("http://127.0.0.1:7070", &store.url());
         let file = world.config_file(&config).unwrap();
         let component = project.join(format!("{name}.wasm"));
@@ -372,7 +365,7 @@ impl Run {
 
 #[tokio::test]
 async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
-    let project = new("broken-sink", "rust").await;
+    let project = new("broken-sink", "rust --full").await;
     let source = project.join("src/lib.rs");
     let good = std::fs::read_to_string(&source).unwrap();
     for (from, to, says) in [
@@ -394,7 +387,7 @@ async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
 #[tokio::test]
 #[ignore = "takes a minute: cargo xtask test --only slow"]
 async fn slow_a_component_that_no_host_would_load_is_told_when_it_is_built() {
-    let project = new("large-sink", "rust").await;
+    let project = new("large-sink", "rust --full").await;
     std::fs::write(project.join("data"), vec![1; 70 << 20]).unwrap();
     let source = project.join("src/lib.rs");
     let good = std::fs::read_to_string(&source).unwrap();
@@ -416,10 +409,15 @@ async fn what_cannot_become_a_project_or_a_component_is_told() {
     let folder = folder.path();
     std::fs::write(folder.join("notes"), "mine").unwrap();
     let used = folder.to_string_lossy();
-    let cases: [(&[&str], &str); 5] = [
+    let cases: [(&[&str], &str); 7] = [
         (&["new", &used, "--lang", "rust"], "not empty"),
         (&["new", "a b", "--lang", "rust"], "\"a b\" is not a valid"),
         (&["new", "a", "--lang", "cobol"], "possible values: rust"),
+        (&["new", "a", "--lang", "go", "--events"], "remove --events"),
+        (
+            &["new", "a", "--lang=rust", "--events", "--full"],
+            "cannot be used with",
+        ),
         (&["build", &used], "mz-wasm-sink new"),
         (&["build", "missing-folder"], "missing-folder"),
     ];

@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { awsSigning, defineSink, http } from '../index.js';
+import { TimerQueue } from '../src/timers.js';
+import { setReporter } from '../src/traceback.js';
+import { fakeHttp, maybeSent, notSent, open, put } from '../testing/index.js';
+
+const views = [{ name: 'items', key: ['id'], columns: { id: 'int32' } }];
+const url = 'http://example.com/secret-key';
+const post = (body = 'a', to = url) => fetch(to, { method: 'POST', body });
+const ignore = () => {};
+
+async function write(method, rows = 1) {
+  const sink = await open(defineSink({ name: 'test', put: method, delete() {} }), { views });
+  return sink.write(Array.from({ length: rows }, (_, id) => put({ id })));
+}
+
+/** Responds with these statuses, or throws these failures, and then responds with 200. */
+const respond = (...outcomes) =>
+  fakeHttp(() => {
+    const outcome = outcomes.shift() ?? 200;
+    if (typeof outcome !== 'number') throw outcome;
+    return { status: outcome, headers: { 'retry-after': 2 }, body: '{}' };
+  });
+
+test('a write fails if a request is still open', async () => {
+  const client = async () => {
+    for (let step = 0; step < 20; step += 1) await undefined;
+    await post();
+  };
+  for (const method of [
+    () => void post().catch(ignore),
+    () => void client().catch(ignore),
+    () => void fetch(new Request(url, { method: 'POST', body: 'a' })).catch(ignore),
+    () => void http.start({ url }),
+  ]) {
+    respond();
+    await assert.rejects(write(method), { kind: 'retryable', code: 'request-open', message: /missing await/ });
+  }
+});
+
+test('a write fails after a failure that the sink has ignored', async () => {
+  for (const outcome of [429, 500, 503, notSent(), maybeSent()]) {
+    respond(outcome);
+    await assert.rejects(
+      write(() => post().then((response) => response.json(), ignore)),
+      ({ kind, code, message, retryAfterMs }) => {
+        assert.deepEqual([kind, code], ['retryable', 'request-failed']);
+        assert.equal(retryAfterMs, typeof outcome === 'number' ? 2000 : undefined);
+        return !message.includes('secret-key');
+      },
+    );
+  }
+  respond(503);
+  await assert.rejects(write(() => void http.send({ url })), { code: 'request-failed' });
+  for (const status of [400, 404, 409]) {
+    respond(status);
+    await write(async () => void (await post()));
+  }
+});
+
+test('only the same request makes a failure good, on any host', async () => {
+  for (const [retry, isGood] of [
+    [() => post(), true],
+    [() => post('a', 'https://other.example.com/secret-key'), true],
+    [() => post('b'), false],
+    [() => post('a', `${url}?x`), false],
+    [() => fetch(url, { method: 'PUT', body: 'a' }), false],
+  ]) {
+    respond(503);
+    const written = write(() => post().then(retry));
+    await (isGood ? written : assert.rejects(written, { code: 'request-failed' }));
+  }
+});
+
+test('requests are queued, and a failed call sends no more of them', async () => {
+  const { requests } = respond();
+  await write(async (rows) => {
+    const responses = rows.map((row) => post(row.id));
+    assert.equal(requests.length, 64);
+    await Promise.all(responses);
+  }, 1000);
+  assert.equal(new Set(requests.map(({ text }) => text)).size, 1000);
+
+  const failing = respond(notSent());
+  await assert.rejects(write((rows) => Promise.all(rows.map((row) => post(row.id))), 1000), { code: 'not-sent' });
+  const sent = failing.requests.length;
+  await write(() => post());
+  assert.ok(sent <= 128, `${sent} requests`);
+  assert.equal(failing.requests.length, sent + 1);
+});
+
+test('an aborted request leaves the queue, and counts as failed', async () => {
+  const { requests } = respond();
+  const written = write(async (rows) => {
+    const controller = new AbortController();
+    const responses = rows.map((row) => fetch(`${url}/${row.id}`, { signal: controller.signal }));
+    controller.abort();
+    for (const { reason } of await Promise.allSettled(responses)) assert.equal(reason.name, 'AbortError');
+  }, 100);
+  await assert.rejects(written, { code: 'request-failed', message: /aborted/ });
+  assert.equal(requests.length, 64);
+});
+
+test('one row can be rejected', async () => {
+  const { rejected } = await write((rows, { reject }) => reject(rows[1], 'too-long', 'no room'), 3);
+  assert.deepEqual(rejected.map(({ category, message }) => [category, message]), [['too-long', 'no room']]);
+  await assert.rejects(write((rows, { reject }) => reject(rows[0].id, 'a', 'b')), { code: 'invalid-reject' });
+});
+
+test('the message of an exception goes only into its traceback', async () => {
+  const tracebacks = [];
+  setReporter((text) => tracebacks.push(text));
+  const thrown = new RangeError('row value', { cause: new Error('its cause') });
+  await assert.rejects(write(() => Promise.reject(thrown)), ({ code, message }) => {
+    assert.match(message, /^put threw RangeError/);
+    return code === 'exception' && !message.includes('row value');
+  });
+  assert.deepEqual(tracebacks, ['RangeError: row value\ncaused by Error: its cause']);
+});
+
+test('an AWS client asks for a signature, and its throttling is retried', async () => {
+  const headers = { host: 'h', 'X-Amz-Date': 'd', 'amz-sdk-request': 'r', 'x-amz-target': 't' };
+  const signed = await awsSigning('archive').signer.sign({ headers });
+  assert.deepEqual(signed.headers, { 'x-amz-target': 't', authorization: '{{sign:archive}}' });
+  const throttled = Object.assign(new Error(), { name: 'ThrottlingException', $metadata: {} });
+  await assert.rejects(write(() => Promise.reject(throttled)), { kind: 'retryable', code: 'throttled' });
+});
+
+test('timers expire in order, repeat, and can be removed', () => {
+  let now = 0;
+  const [timers, fired] = [new TimerQueue(() => now), []];
+  const add = (name, delay, repeats) => timers.add(() => fired.push(name), delay, repeats);
+  const ids = ['first', 'middle', 'last'].map((name) => add(name, 10));
+  add('interval', 4, true);
+  add('abandoned', 1);
+  timers.remove(ids[1]);
+  timers.removeAfter(ids[2]);
+  assert.deepEqual([timers.runDue(), timers.msUntilNext()], [false, 4]);
+  now = 10;
+  assert.deepEqual([timers.runDue(), timers.msUntilNext()], [true, 4]);
+  assert.deepEqual(fired, ['interval', 'first', 'last']);
+});
