@@ -15,7 +15,8 @@ pub const TOOLS: &str = "conformance/xtask/linters";
 const EXEMPT: &str = include_str!("../linters/exempt.txt");
 
 const TSC: &str = "--noEmit --strict --allowJs --checkJs --skipLibCheck --allowImportingTsExtensions \
-                   --target es2022 --module esnext --moduleResolution bundler --pretty false";
+                   --target es2022 --module esnext --moduleResolution bundler --pretty false \
+                   --typeRoots conformance/xtask/linters/node_modules/@types --types node";
 
 /// Runs every linter that has files to check.
 pub fn run() -> Result<()> {

@@ -6,7 +6,7 @@ import { start } from './http.js';
 import { admit, open, record } from './requests.js';
 
 /** @typedef {import('./http.js').Answer} Answer */
-/** @typedef {import('./requests.js').SentRequest & { headers: string[][] }} QueuedRequest */
+/** @typedef {import('./requests.js').SentRequest & { headers: [string, string][] }} QueuedRequest */
 
 /** Above the default of `limits.http_in_flight`, and well below that of `limits.http_exchanges`. */
 const WINDOW = 64;
@@ -99,7 +99,7 @@ class Job {
   start() {
     waiting.delete(this);
     try {
-      this.exchange = start(/** @type {import('../index.js').HttpRequest} */ (this.request));
+      this.exchange = start(/** @type {QueuedRequest} */ (this.request));
       started.add(this);
     } catch (thrown) {
       this.cancel(thrown);

@@ -21,6 +21,7 @@ export function send(request) {
   return start(request).wait();
 }
 
+/** @param {import('../index.js').HttpRequest} request */
 export function start({ method = 'GET', url, headers = {}, body, json, timeoutMs }) {
   const pairs = Array.from(pairsOf(headers), ([name, value]) => [String(name), String(value)]);
   if (json !== undefined) {

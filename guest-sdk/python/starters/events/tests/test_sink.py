@@ -1,7 +1,6 @@
 import unittest
 
 from mz_sink.testing import FakeHttp, OpenSink, Reply, Request, put, view
-
 from sink import Sink
 
 ITEMS = view("items", {"id": "int32", "name": "text"}, key=["id"])
