@@ -4,6 +4,7 @@
 mod crashes;
 mod doors;
 mod exactness;
+mod first_sink;
 mod javascript;
 mod libraries;
 mod memory;
@@ -12,6 +13,7 @@ mod optional_exports;
 mod postgres;
 mod projects;
 mod python;
+mod python_vendors;
 mod redis;
 
 /// Makes a test of each function for each language. The function gets the name of the component.
