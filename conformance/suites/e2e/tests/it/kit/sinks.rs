@@ -100,6 +100,24 @@ async fn the_sink_for_postgresql_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_sink_for_opensearch_resends_failed_items_and_requests() {
+    let server = opensearch_sim::Server::start(opensearch_sim::Options::default());
+    let server = server.await.unwrap();
+    let url = server.url();
+    let config = format!(
+        "sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\ngrants.http = ['{url}']\n\
+         sink = {{ url = '{url}', index = 'kit-{{{{run}}}}' }}\n"
+    );
+    let only = [
+        "--only",
+        "changes/item-error",
+        "--only",
+        "changes/bad-gateway",
+    ];
+    is_right("opensearch", &config, &only).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_goes_on_late_can_be_killed() {
     is_right("kv-rust", KV, &["--only", "random-1996"]).await;
     // Here it is killed at another of its calls while it stands still.
