@@ -153,13 +153,15 @@ impl PluginSink {
         self.renew(expected.as_deref()).await?;
         let (mut instance, clocks) = self.begin_call()?;
         instance.store.data_mut().set_next_checkpoint(&next);
+        let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         let batch = instance.store.data_mut().lend(rows);
         let batch = batch.map_err(|exceeded| stopped(exceeded.into()))?;
         let expected = expected.as_deref();
         let store = &mut instance.store;
         let call = instance.sink.call_write(store, batch, expected, &next);
         let result = clocks.run(call).await;
-        if matches!(result, Ok(Ok(())))
+        if has_effects
+            && matches!(result, Ok(Ok(())))
             && let Some((hazard, warning)) = instance.store.data().host.reporter.hazard()
         {
             self.account.usage.traffic.record_unconfirmed_commit();
