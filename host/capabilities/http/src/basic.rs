@@ -100,7 +100,7 @@ mod tests {
         let secrets = [
             ("a", "canary-a", &bearer),
             ("b", "canary:b", &bearer),
-            ("pinned", "canary-c", &pinned),
+            ("pinned", "third-canary", &pinned),
         ];
         let secrets = secrets
             .map(|(name, value, binding)| Secret::new(name.into(), value.into(), binding).unwrap());

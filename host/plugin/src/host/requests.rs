@@ -24,6 +24,7 @@ const MAX_FAILURES: usize = 1024;
 const UNCLASSIFIED: [&str; 3] = ["exception", "error", "unexpected-json"];
 
 /// A sign that a sink is wrong, which the host reports without stopping it.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
     /// It committed without waiting for a response.
@@ -34,6 +35,7 @@ pub enum Hazard {
     PlaceholderSent,
 }
 
+#[doc(hidden)]
 impl Hazard {
     /// The name in the log. The SDKs use the same codes when they fail a write.
     pub fn code(self) -> &'static str {
@@ -46,6 +48,7 @@ impl Hazard {
 }
 
 /// Identifies a request without keeping its contents.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId {
     /// A hash of the method and path.
@@ -59,6 +62,7 @@ pub struct RequestId {
 }
 
 /// What a server responded.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead {
     /// The HTTP status.
@@ -217,12 +221,14 @@ impl Requests {
 }
 
 /// A request whose result the sink has not received. Dropping it after [`Self::sent`] is a failure.
+#[doc(hidden)]
 pub struct OpenRequest {
     requests: Requests,
     number: u64,
     id: Option<RequestId>,
 }
 
+#[doc(hidden)]
 impl OpenRequest {
     /// Records that the request is on its way.
     pub fn sent(&mut self, id: RequestId) {
