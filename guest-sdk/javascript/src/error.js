@@ -60,8 +60,7 @@ export function contractError(thrown, call) {
 /** The error for an exception whose message may quote rows. It has only the type and the place. */
 export function exceptionError(thrown, method, call) {
   const type = thrown instanceof Error ? cut(String(thrown.name), 64) : `a value of type ${typeof thrown}`;
-  const message = `${method} threw ${type}${place(thrown)}; \`mz-wasm-sink test\` and \`dev\` show its message`;
-  return new SinkError(kindOf(thrown, call), 'exception', message);
+  return new SinkError(kindOf(thrown, call), 'exception', `${method} threw ${type}${place(thrown)}`);
 }
 
 /** Before `write`, nothing can have been committed. During `write`, nobody knows. */
