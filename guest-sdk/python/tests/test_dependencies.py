@@ -70,6 +70,9 @@ class DependenciesTest(unittest.TestCase):
         self.install("c", {"c.py": "", "_c.so": ""})
         self.install("d", {"d.py": ""})
         self.assertEqual(self.archived("import a"), ["a.py", "b.py", "sink.py"])
+        traceback = "cannot import name 'x' from '_c'\nTraceback (\nFile \"/3/a.py\"\nImportError"
+        reason = self.found("import a").explain(traceback) or ""
+        self.assertIn("the package `c`, which `a` imports, needs native code", reason)
 
     def test_only_the_models_of_named_aws_services_are_bundled(self) -> None:
         models = ["botocore/data/s3/1/service.json", "botocore/data/sqs/1/service.json"]

@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 from mz_sink import Change, EventSink, Permanent, Retryable, SinkError, exchanges, host, http
+from mz_sink.compat import threads
 from mz_sink.testing import (
     FakeHttp,
     OpenSink,
@@ -107,6 +108,15 @@ class GuardTest(unittest.TestCase):
         ):
             error = self.assert_fails(Retryable, "request-open", send)
             self.assertIn("returned a coroutine", error.message)
+
+    def test_a_swallowed_wait_for_a_background_thread_fails_the_write(self) -> None:
+        def flush(*_: object) -> None:
+            with suppress(Exception):
+                lock = threads.Lock()
+                self.assertEqual([lock.acquire(), lock.acquire(timeout=0)], [True, False])
+                lock.acquire()
+
+        self.assert_fails(Permanent, "not-there", flush)
 
     def test_a_returned_future_is_checked(self) -> None:
         future: Future[None] = Future()

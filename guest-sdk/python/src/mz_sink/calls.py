@@ -82,7 +82,10 @@ class Calls:
     def _call(self, name: str, run: Callable[[], T]) -> T:
         with exchanges.tracked() as outcomes:
             try:
-                return run()
+                result = run()
+                if outcomes.fatal:
+                    raise outcomes.fatal
+                return result
             # A SystemExit or a KeyboardInterrupt would end the component without a message.
             except BaseException as raised:
                 report_traceback(raised)

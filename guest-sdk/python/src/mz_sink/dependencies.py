@@ -109,6 +109,8 @@ class Dependencies:
     def __init__(self, folder: Path, roots: Iterable[str]) -> None:
         self.own: list[Package] = []
         self.installed: dict[str, Package] = {}
+        self._omitted: list[Package] = []
+        """Optional dependencies that are not bundled, because they need native code."""
         self._providers = metadata.packages_distributions()
         pending, seen = [_top(root) for root in roots], set(SDK)
         while pending:
@@ -155,6 +157,7 @@ class Dependencies:
             added = self._add(other)
             new = self.installed.keys() - before.keys()
             if other not in required and any(self.installed[each].native_modules for each in new):
+                self._omitted += [self.installed[each] for each in new]
                 self.installed = before
             elif added:
                 package.requires.append(added)
@@ -234,15 +237,17 @@ class Dependencies:
 
     def explain(self, traceback: str) -> str | None:
         """Names the package behind a failed import in the component, if that can be known."""
-        absent = re.findall(r"No module named '([\w.]+)'", traceback)
-        paths = re.findall(r'File "/\d+/([^"]+)"', traceback)
-        importers = [each for path in paths for each in self.packages if path in each.files]
+        absent = re.findall(r"(?:No module named|cannot import name '\w+' from) '([\w.]+)'", traceback)
+        # Of chained exceptions, the last one's traceback starts at the sink.
+        paths = re.findall(r'File "/\d+/([^"]+)"', traceback.rpartition("Traceback (")[2])
+        packages = [*self.packages, *self._omitted]
+        importers = [each for path in paths for each in packages if path in each.files]
         if absent and importers and (module := absent[-1].lstrip("_")) in missing.MODULES:
             return (
                 f"{self._label(importers[-1])} needs `{module}`, which Python for WebAssembly does "
                 "not have"
             )
-        culprits = [each for each in self.packages if set(absent) & set(each.native_modules)]
+        culprits = [each for each in packages if set(absent) & set(each.native_modules)]
         # `from . import native`, and packages that replace the error with their own.
         if not culprits and "ImportError" in traceback:
             culprits = [each for each in importers[-1:] if each.native_modules]

@@ -39,6 +39,8 @@ class Outcomes:
         """The number of requests that the sink has not waited for."""
         self.refusal: SinkError | None = None
         """Why the latest request can never be sent, if that is so."""
+        self.fatal: SinkError | None = None
+        """Why the call may have skipped requests, even if it returns."""
         self._failures: dict[tuple[str, str, bytes], SinkError] = {}
 
     @property
@@ -83,6 +85,12 @@ def abandon() -> None:
 def refuse(error: Permanent) -> Permanent:
     """Records an error of the SDK's own for a request, because a library may discard it."""
     _outcomes.refusal = error
+    return error
+
+
+def fail_call(error: Permanent) -> Permanent:
+    """Records an error that a library must not swallow, because its work is then left undone."""
+    _outcomes.fatal = error
     return error
 
 

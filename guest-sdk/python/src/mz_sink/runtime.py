@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import random
 import sys
 from collections.abc import Collection
@@ -69,6 +70,8 @@ def begin() -> None:
     if _is_running:
         return
     _is_running = True
+    # The variables of the build are cleared when an instance starts.
+    os.environ.update(compat.ENVIRONMENT)
     random.seed()
     for generator in _generators:
         generator.seed()

@@ -231,6 +231,8 @@ def _check(result: Any, method: str) -> None:
 
 def _check_requests(outcomes: exchanges.Outcomes, method: str) -> None:
     """Fails a call that has returned although its rows may not have arrived."""
+    if outcomes.fatal:
+        raise outcomes.fatal
     if outcomes.open:
         raise Retryable(
             "request-open",
@@ -250,7 +252,7 @@ def _error(raised: BaseException, method: str, outcomes: exchanges.Outcomes) -> 
     """Clients have exceptions of their own, so the outcomes of the requests decide. The host gives
     an `exception` after a 4xx response the code of that status."""
     error = raised if isinstance(raised, SinkError) else None
-    error = error or outcomes.refusal or outcomes.failure
+    error = error or outcomes.fatal or outcomes.refusal or outcomes.failure
     # A connection failure among the causes has been made good, or it would be in `outcomes`.
     if not error and (found := library_error(raised)) and not found.code.endswith("-sent"):
         error = found

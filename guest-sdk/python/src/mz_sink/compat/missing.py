@@ -41,11 +41,14 @@ def install(own_modules: Collection[str]) -> None:
     def import_or_placeholder(name: str, *arguments: Any, **options: Any) -> Any:
         try:
             return real_import(name, *arguments, **options)
-        except ModuleNotFoundError:
+        except Exception as error:
             top, frame = name.partition(".")[0], sys._getframe(1)
-            is_library = _package(frame) not in {*own_modules, *sys.stdlib_module_names}
-            if top in MODULES and is_library and not _has_fallback(frame):
-                return _Module(top)
+            if isinstance(error, ModuleNotFoundError) and top in MODULES:
+                is_library = _package(frame) not in {*own_modules, *sys.stdlib_module_names}
+                if is_library and not _has_fallback(frame):
+                    return _Module(top)
+            # This frame would follow every import in a traceback.
+            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
             raise
 
     builtins.__import__ = import_or_placeholder  # type: ignore[assignment]

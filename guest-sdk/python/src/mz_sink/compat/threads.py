@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import starmap
 from types import ModuleType
 from typing import Any, NoReturn, Self
 
+from mz_sink import exchanges
 from mz_sink.errors import Permanent
 from mz_sink.import_hooks import when_imported
 
@@ -18,15 +20,50 @@ def install() -> None:
 
 
 def _patch_threading(threading: ModuleType) -> None:
-    # Running the thread here could block forever, and skipping it could lose rows.
-    def start(_: object) -> NoReturn:
-        raise Permanent(
-            "not-there",
-            "a sink has no background threads: turn off the library's batching or background "
-            "mode, or use `ThreadPoolExecutor`",
-        )
+    # Running the thread at once could block forever, and skipping it could lose rows.
+    threading.Thread.start = _no_threads
+    # The originals trap when they block. Events, queues and futures wait through `Condition`.
+    threading.Condition.wait = lambda _, timeout=None: _wait(timeout)
+    vars(threading)["Lock"] = Lock
 
-    threading.Thread.start = start
+
+def _no_threads(*_: object) -> NoReturn:
+    message = (
+        "a sink has no background threads: turn off the library's batching or background mode, "
+        "or use `ThreadPoolExecutor`"
+    )
+    raise exchanges.fail_call(Permanent("not-there", message))
+
+
+def _wait(timeout: float | None) -> bool:
+    """Waits for another thread. There is none, so this can only time out."""
+    if timeout is None:
+        _no_threads()
+    time.sleep(max(0, timeout))
+    return False
+
+
+class Lock:
+    """Replaces `threading.Lock`."""
+
+    _is_locked = False
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        if self._is_locked:
+            return blocking and _wait(None if timeout < 0 else timeout)
+        self._is_locked = True
+        return True
+
+    def release(self, *_: object) -> None:
+        if not self._is_locked:
+            raise RuntimeError("release unlocked lock")
+        self._is_locked = False
+
+    def locked(self) -> bool:
+        return self._is_locked
+
+    __enter__ = acquire
+    __exit__ = release
 
 
 def _patch_executor(module: ModuleType) -> None:

@@ -79,6 +79,8 @@ async fn python_has_its_standard_library_and_http_clients() {
         "metadata": true,
         "data": true,
         "files": ["cacert.pem"],
+        "home": "/nonexistent",
+        "waited": false,
         "pools": [1, 2],
     });
     assert_eq!(stored(&kv, "standard", "report"), expected);

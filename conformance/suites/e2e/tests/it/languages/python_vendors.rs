@@ -15,7 +15,7 @@ use serde_json::json;
 const SIGNED: &str = "authorization: AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes: cargo xtask test --only slow"]
+#[ignore = "takes a minute: cargo xtask test --only slow"]
 async fn slow_python_vendor_clients_deliver_rows_and_their_errors_are_classified() {
     let component = build();
     let bearer = format!("authorization: Bearer {API_KEY}");
