@@ -237,7 +237,9 @@ class Dependencies:
 
     def explain(self, traceback: str) -> str | None:
         """Names the package behind a failed import in the component, if that can be known."""
-        absent = re.findall(r"(?:No module named|cannot import name '\w+' from) '([\w.]+)'", traceback)
+        absent = re.findall(
+            r"(?:No module named|cannot import name '\w+' from) '([\w.]+)'", traceback
+        )
         # Of chained exceptions, the last one's traceback starts at the sink.
         paths = re.findall(r'File "/\d+/([^"]+)"', traceback.rpartition("Traceback (")[2])
         packages = [*self.packages, *self._omitted]
