@@ -4,7 +4,6 @@ import tempfile
 import unittest
 import zipfile
 from contextlib import redirect_stderr
-from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
@@ -80,7 +79,7 @@ class DependenciesTest(unittest.TestCase):
         self.assertEqual(self.archived("import botocore\nclient('sqs')")[1:-1], models[1:])
         self.assertEqual(self.archived("import botocore\nclient(name)")[1:-1], models)
 
-    def test_a_package_that_needs_sockets_fails_the_build(self) -> None:
+    def test_only_a_package_that_needs_sockets_gets_a_warning(self) -> None:
         connects = "import socket\nsocket.socket()"
         self.install("driver", {"driver.py": connects})
         self.install("client", {"client.py": f"from urllib import (  # c\n request)\n{connects}"})
@@ -88,10 +87,8 @@ class DependenciesTest(unittest.TestCase):
         loaded = mock.Mock(__file__=str(self.root / "project/sink.py"))
         self.enterContext(mock.patch.dict(sys.modules, sink=loaded))
         self.assertEqual(found.required_imports, ["client", "driver"])
-        project = build.Project(self.root, "a", "sink", "Sink", None)
-        with self.assertRaisesRegex(build.Refusal, "`driver` opens sockets.*unchecked"):
-            build.check_dependencies(project, found)
-        build.check_dependencies(replace(project, unchecked=("driver",)), found)
+        (warning,) = found.warnings()
+        self.assertIn("`driver` opens sockets", warning)
 
     def test_time_zones_are_bundled_only_for_zoneinfo(self) -> None:
         self.assertTrue(self.found("from zoneinfo import ZoneInfo").has("tzdata"))

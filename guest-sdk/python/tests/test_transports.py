@@ -3,16 +3,18 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import certifi
 import httpx
 import requests
 import urllib3
 
-from mz_sink import Permanent, Retryable, SinkError, Unknown, transports
+from mz_sink import Permanent, Retryable, SinkError, Unknown, host, transports
 from mz_sink.compat import ssl
 from mz_sink.http_errors import library_error
 from mz_sink.testing import FakeHttp, Reply, Request, maybe_sent, not_sent
+from mz_sink.transports import tls
 
 transports.install()
 
@@ -129,7 +131,7 @@ class TransportTest(unittest.TestCase):
             requests.get(url, proxies={"all": "http://127.0.0.1:2"})
             self.assertEqual(http.requests[0].url, url)
 
-    def test_stricter_tls_options_are_refused(self) -> None:
+    def test_stricter_tls_options_get_one_warning(self) -> None:
         def context(**settings: Any) -> Any:
             made = ssl.SSLContext()
             vars(made).update(settings)
@@ -139,7 +141,12 @@ class TransportTest(unittest.TestCase):
             return lambda: urllib3.PoolManager(**options).request("GET", URL)
 
         pinned: Any = ssl.create_default_context(cadata="-----BEGIN CERTIFICATE-----")
-        http = FakeHttp(lambda _: Reply(200))
+        FakeHttp(lambda _: Reply(200))
+        log = mock.Mock()
+        self.enterContext(mock.patch.dict(host.present, log=log))
+        for verify in (True, False, certifi.where()):
+            self.assertTrue(requests.get(URL, verify=verify).ok)
+        log.emit.assert_not_called()
         for send, says in (
             (lambda: requests.get(URL, verify="ca.pem"), "`ca_file`"),
             (lambda: requests.get(URL, cert="client.pem"), "`client_cert_file`"),
@@ -151,10 +158,12 @@ class TransportTest(unittest.TestCase):
             (pool(ssl_context=context(minimum_version=ssl.TLSVersion.TLSv1_3)), "TLS 1.3"),
             (pool(ssl_context=context(verify_flags=0xC)), "revocation"),
         ):
-            self.assertRaisesRegex(Permanent, says, send)
-        self.assertEqual(http.requests, [])
-        for verify in (True, False, certifi.where()):
-            self.assertTrue(requests.get(URL, verify=verify).ok)
+            tls._warn_once.cache_clear()
+            log.reset_mock()
+            send()
+            send()
+            log.emit.assert_called_once()
+            self.assertIn(says, log.emit.call_args.args[1])
 
     def test_an_aws_signature_with_a_placeholder_is_left_to_the_host(self) -> None:
         http = FakeHttp(lambda _: Reply(200))

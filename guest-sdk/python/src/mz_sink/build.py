@@ -17,7 +17,7 @@ from pathlib import Path
 
 from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
-from mz_sink.dependencies import HTTP_CLIENTS, NO_SOCKETS, Dependencies
+from mz_sink.dependencies import HTTP_CLIENTS, Dependencies
 from mz_sink.world import Refusal, World, import_line
 
 APP = """\
@@ -54,8 +54,6 @@ class Project:
     """The world in `wit/world.wit`. Without that file, the build derives one."""
     include: tuple[str, ...] = ()
     """Modules to bundle although no import statement names them."""
-    unchecked: tuple[str, ...] = ()
-    """Packages to accept although they seem to need sockets."""
 
 
 def main() -> None:
@@ -85,10 +83,10 @@ def read_project(folder: Path) -> Project:
     if not found:
         raise Refusal('pyproject.toml must name the sink: [tool.mz-sink] sink = "module:Class"')
     name = manifest.get("project", {}).get("name", found[2])
-    include, unchecked = (_names(settings, key) for key in ("include", "unchecked"))
+    include = _names(settings, "include")
     wit = folder / "wit/world.wit"
     world = World.parse(wit.read_text()) if wit.exists() else None
-    return Project(folder, name, found[1], found[2], world, include, unchecked)
+    return Project(folder, name, found[1], found[2], world, include)
 
 
 def _names(settings: dict[str, object], key: str) -> tuple[str, ...]:
@@ -142,15 +140,6 @@ def _warn(message: str) -> None:
     print(f"warning: {message}", file=sys.stderr)
 
 
-def check_dependencies(project: Project, dependencies: Dependencies) -> None:
-    for package in dependencies.socket_clients():
-        if package.name not in project.unchecked:
-            raise Refusal(
-                f"the package `{package.name}` {NO_SOCKETS}. If the sink needs only other parts of "
-                f'it, add `unchecked = ["{package.name}"]` to [tool.mz-sink] in pyproject.toml'
-            )
-
-
 def _world(project: Project, calls: Calls, dependencies: Dependencies) -> World:
     uses_http = any(package.uses_http for package in dependencies.packages)
     uses_http |= bool(HTTP_CLIENTS & set(project.include))
@@ -195,7 +184,6 @@ def componentize(project: Project, calls: Calls, out: Path) -> None:
         # Packages come from the environment that runs this program, whether it is activated or not.
         environment["VIRTUAL_ENV"] = sys.prefix
     dependencies = Dependencies(project.folder, [project.module, *project.include])
-    check_dependencies(project, dependencies)
     world = _world(project, calls, dependencies)
     partial = out.with_suffix(".partial")
     with tempfile.TemporaryDirectory(prefix="mz-sink-build-") as work:
@@ -208,7 +196,8 @@ def componentize(project: Project, calls: Calls, out: Path) -> None:
             name=project.sink,
             capabilities=world.capabilities,
             own_modules=[package.name for package in dependencies.own],
-            required_imports=dependencies.required_imports,
+            # Projects of earlier releases have their own world, and must keep building.
+            required_imports=[] if project.world else dependencies.required_imports,
             archive=ARCHIVE,
             # The archive does not have the SDK, and a function may import these later.
             sdk_imports="\n".join(

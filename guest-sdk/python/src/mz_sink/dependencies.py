@@ -182,12 +182,6 @@ class Dependencies:
         found = {name for path in paths if str(path) in loaded for name in _required_imports(path)}
         return sorted(name for name in found if _top(name) in provided)
 
-    def socket_clients(self) -> list[Package]:
-        """The packages that the project needs, and that cannot work without sockets."""
-        needed = set(map(_top, self.required_imports))
-        packages = self.installed.values()
-        return [each for each in packages if each.needs_sockets and each.top_modules & needed]
-
     def has(self, module: str) -> bool:
         """Whether the archive has this top-level package."""
         return any(f"{module}/__init__.py" in package.files for package in self.packages)

@@ -1,7 +1,7 @@
-"""Refuses requests whose TLS options are stricter than what the host does.
+"""Warns about TLS options that are stricter than what the host does.
 
-The host always verifies the server and its name, with TLS 1.2 or 1.3. Options that relax this are
-ignored. Ignoring one that tightens it would silently weaken the connection.
+The host always verifies the server and its name, with TLS 1.2 or 1.3. A library's options have no
+effect. They are no error, because the operator may have set the same in the grant.
 """
 
 from __future__ import annotations
@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
-from typing import Any, NoReturn
+from typing import Any
 
+from mz_sink import host
 from mz_sink.compat.ssl import Options, TLSVersion, VerifyFlags
-from mz_sink.errors import Permanent
-from mz_sink.exchanges import refuse
 
 PUBLIC_ROOTS = 50
 """A bundle with this many certificates, such as certifi's, is a copy of the public roots."""
@@ -28,28 +27,30 @@ def check(
     pins_identity: object = False,
     minimum_version: int | None = None,
 ) -> None:
-    """Raises `Permanent` for an option that the host cannot honour."""
+    """Logs each option that the host cannot honour."""
     locations = [*filter(None, ca_locations), *getattr(context, "ca_locations", ())]
     versions = (minimum_version, getattr(context, "minimum_version", None))
     if client_certificate or getattr(context, "has_client_certificate", False):
-        _refuse("a client certificate", f"set `client_cert_file` and `client_key_file` {GRANT}")
+        _warn_once("a client certificate", f"set `client_cert_file` and `client_key_file` {GRANT}")
     if not all(map(_is_public_bundle, locations)):
-        _refuse("a custom certificate authority", f"set `ca_file` {GRANT}")
+        _warn_once("a custom certificate authority", f"set `ca_file` {GRANT}")
     if pins_identity:
-        _refuse("a pinned fingerprint or host name", f"set `ca_file` {GRANT}")
+        _warn_once("a pinned fingerprint or host name", f"set `ca_file` {GRANT}")
     if (
         TLSVersion.TLSv1_3 in versions
         or TLSVersion.MAXIMUM_SUPPORTED in versions
         or getattr(context, "options", 0) & Options.OP_NO_TLSv1_2
     ):
-        _refuse("TLS 1.3 or later", "require that version on the server")
+        _warn_once("TLS 1.3 or later", "require that version on the server")
     if getattr(context, "verify_flags", 0) & VerifyFlags.VERIFY_CRL_CHECK_LEAF:
-        _refuse("revocation checks", "use short-lived certificates")
+        _warn_once("revocation checks", "use short-lived certificates")
 
 
-def _refuse(option: str, remedy: str) -> NoReturn:
-    message = f"the sink asks for {option}, but the host does TLS: remove the option, and {remedy}"
-    raise refuse(Permanent("tls-option", message))
+@cache
+def _warn_once(option: str, remedy: str) -> None:
+    message = f"the sink asks for {option}, which is ignored because the host does TLS: {remedy}"
+    if log := host.present.get("log"):
+        log.emit("warn", message, [("warning", "tls-option")])
 
 
 def _is_public_bundle(location: Any) -> bool:

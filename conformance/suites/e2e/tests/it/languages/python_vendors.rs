@@ -55,9 +55,10 @@ async fn slow_python_vendor_clients_deliver_rows_and_their_errors_are_classified
     }
 
     let run = Run::new(&component, "pinned").await;
-    let ended = run.start().end(PATIENCE).await.unwrap();
-    ended.assert(1, &["tls-option", "set `ca_file`"]);
-    assert!(run.server.requests().is_empty());
+    run.server.respond_with(Some(200));
+    let mut host = run.start();
+    until(&mut host, |output| output.contains("set `ca_file`")).await;
+    until(&mut host, |_| !run.server.requests().is_empty()).await;
 }
 
 fn build() -> PathBuf {
