@@ -162,7 +162,7 @@ impl PluginSink {
         let result = clocks.run(call).await;
         if has_effects
             && matches!(result, Ok(Ok(())))
-            && let Some((hazard, warning)) = instance.store.data().host.reporter.hazard()
+            && let Some((hazard, warning)) = instance.store.data().host.reporter.requests().hazard()
         {
             self.account.usage.traffic.record_unconfirmed_commit();
             self.account.warn(hazard, &warning);

@@ -75,13 +75,9 @@ impl Reporter {
         self.report().requests.open()
     }
 
-    pub(crate) fn resolve_requests(&self) {
-        self.report().requests.resolve_all();
-    }
-
-    /// Why a commit of the running call may lose rows.
-    pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
-        self.report().requests.hazard()
+    /// The requests of the running call.
+    pub(crate) fn requests(&self) -> Requests {
+        self.report().requests.clone()
     }
 
     pub(crate) fn take(&self) -> Report {

@@ -7,6 +7,7 @@
 //! | later in the same call | typical cause |
 //! | --- | --- |
 //! | the same method, path, query and body get another status | a retry, perhaps on another host |
+//! | after `clock.sleep`, the same method, path and size do | a retry with a new timestamp in its body |
 //! | smaller requests with the same method and path add up to about its size | it was split |
 //! | the sink rejects a row | it was dead-lettered |
 //! | the sink pulls the first rows of a snapshot | it was optional cleanup, and had no rows |
@@ -83,6 +84,8 @@ struct FailedRequest {
     cause: Cause,
     /// The number and total size of the requests that may be its parts.
     parts: (usize, usize),
+    /// Whether the sink has slept since.
+    has_backoff: bool,
 }
 
 impl FailedRequest {
@@ -93,7 +96,8 @@ impl FailedRequest {
         }
         // Compressed parts can add up to less than the whole.
         let is_split = self.parts.0 > 1 && self.parts.1 >= self.id.bytes / 4 * 3;
-        is_split || by.content == self.id.content
+        let is_similar = (by.route, by.bytes) == (self.id.route, self.id.bytes);
+        is_split || (self.has_backoff && is_similar) || by.content == self.id.content
     }
 }
 
@@ -111,8 +115,12 @@ impl Audit {
     fn fail(&mut self, id: RequestId, cause: Cause) {
         self.failures.retain(|it| it.id.content != id.content);
         if self.failures.len() < MAX_FAILURES {
-            let parts = (0, 0);
-            self.failures.push(FailedRequest { id, cause, parts });
+            self.failures.push(FailedRequest {
+                id,
+                cause,
+                parts: (0, 0),
+                has_backoff: false,
+            });
         }
     }
 
@@ -146,6 +154,13 @@ impl Requests {
             requests: self.clone(),
             number: audit.started,
             id: None,
+        }
+    }
+
+    /// The sink sleeps, perhaps before a retry.
+    pub(crate) fn back_off(&self) {
+        for failed in &mut self.audit().failures {
+            failed.has_backoff = true;
         }
     }
 
@@ -320,6 +335,16 @@ mod tests {
         }
         assert_eq!(hazard(&after(&[(1, 0, 404), (2, 0, 400)])), None);
         assert_eq!(hazard(&after(&[(READ, 0, 503)])), None);
+    }
+
+    #[test]
+    fn after_a_backoff_a_retry_may_have_another_body_of_the_same_size() {
+        for (bytes, expected) in [(100, None), (101, Some(Hazard::RequestFailed))] {
+            let requests = after(&[(1, 100, 503)]);
+            requests.back_off();
+            start(&requests, 2, bytes).finish(head(200));
+            assert_eq!(hazard(&requests), expected);
+        }
     }
 
     #[test]

@@ -136,7 +136,7 @@ impl State {
         lent.furthest = lent.furthest.max(end);
         if is_further && !lent.rows.info().snapshot_of.is_empty() {
             if is_first {
-                self.host.reporter.resolve_requests();
+                self.host.reporter.requests().resolve_all();
             }
             self.clocks.renew();
             // Likewise for a sink that makes a UUID for each row.
@@ -223,7 +223,7 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
-        self.host.reporter.resolve_requests();
+        self.host.reporter.requests().resolve_all();
         let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(handle).map_err(RefuseError::Told)?;

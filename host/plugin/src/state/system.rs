@@ -31,6 +31,7 @@ impl clock::Host for State {
     }
 
     async fn sleep(&mut self, milliseconds: u32) -> wasmtime::Result<()> {
+        self.host.reporter.requests().back_off();
         tokio::time::sleep(Duration::from_millis(milliseconds.into())).await;
         Ok(())
     }
