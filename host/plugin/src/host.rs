@@ -17,6 +17,7 @@ pub use account::Counts;
 use handles::Handles;
 pub(crate) use reporter::Report;
 pub use reporter::Reporter;
+#[doc(hidden)]
 pub use requests::{Hazard, OpenRequest, RequestId, ResponseHead};
 
 /// The memory budget, handles and log of an instance.
