@@ -73,7 +73,8 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
 fn is_run_time_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_config = name.ends_with(".toml") && name != "pyproject.toml";
-    is_config || name.starts_with('.') || name.ends_with(".wasm") || name.contains(".checkpoint")
+    let is_state = name.contains(".checkpoint") || name.contains(".dead-letters.");
+    is_config || is_state || name.starts_with('.') || name.ends_with(".wasm")
 }
 
 /// Projects already keep this folder out of git.
@@ -97,6 +98,7 @@ mod tests {
         for (file, needs_build) in [
             (project.join("mz-wasm-sink.toml"), false),
             (project.join("sink.checkpoint"), false),
+            (project.join("sink.dead-letters.jsonl"), false),
             (project.join("sink.py"), true),
             (project.join("pyproject.toml"), true),
             (path[0].join("library.py"), true),
