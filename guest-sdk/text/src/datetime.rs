@@ -51,19 +51,26 @@ fn strip_era(text: &[u8]) -> (&[u8], bool) {
     }
 }
 
+/// The fields of a date or a time. The last two usually have two digits, which saves a search.
+#[inline]
+fn three_numbers(text: &[u8], separator: u8) -> Option<(i64, i64, i64)> {
+    if let Some((first, &[before, a, b, between, c, d])) = text.split_last_chunk()
+        && [before, between] == [separator; 2]
+    {
+        return Some((number(first)?, number(&[a, b])?, number(&[c, d])?));
+    }
+    let mut parts = text.splitn(3, |b| *b == separator).map(number);
+    Some((parts.next()??, parts.next()??, parts.next()??))
+}
+
 fn days(date: &[u8], bc: bool) -> Option<i64> {
-    let mut parts = date.split(|b| *b == b'-');
-    let (year, month, day) = (
-        number(parts.next()?)?,
-        number(parts.next()?)?,
-        number(parts.next()?)?,
-    );
-    if parts.next().is_some() || year > 300_000 || !(1..=12).contains(&month) {
+    let (year, month, day) = three_numbers(date, b'-')?;
+    if year > 300_000 || !(1..=12).contains(&month) {
         return None;
     }
     let year = if bc { 1 - year } else { year };
     let days = days_from_civil(year, month, day);
-    (civil_from_days(days) == (year, month, day)).then_some(days)
+    ((1..=28).contains(&day) || civil_from_days(days) == (year, month, day)).then_some(days)
 }
 
 /// Parses a `date` to days since 1970-01-01; `None` when the text is not a date.
@@ -94,19 +101,14 @@ fn time_of_day(text: &[u8]) -> Option<i64> {
         Some(dot) => (&text[..dot], &text[dot + 1..]),
         None => (text, &b""[..]),
     };
-    let mut parts = clock.split(|b| *b == b':');
-    let (h, m, s) = (
-        number(parts.next()?)?,
-        number(parts.next()?)?,
-        number(parts.next()?)?,
-    );
+    let (h, m, s) = three_numbers(clock, b':')?;
     // Materialize counts a leap second twice: as second 60, and as a million more microseconds,
     // which it prints as a 1 before the real fraction.
     let fraction = match fraction {
         [b'1', rest @ ..] if s == 60 => rest,
         _ => fraction,
     };
-    if parts.next().is_some() || h > 23 || m > 59 || s > 60 || fraction.len() > 6 {
+    if h > 23 || m > 59 || s > 60 || fraction.len() > 6 {
         return None;
     }
     let micros = if fraction.is_empty() {

@@ -65,10 +65,26 @@ fn parse_digits(text: &[u8]) -> Option<u64> {
     if !(1..=19).contains(&text.len()) {
         return None;
     }
-    text.iter().try_fold(0, |number, byte| {
+    let (start, rest) = match text.split_first_chunk() {
+        Some((eight, rest)) => (parse_eight_digits(*eight)?, rest),
+        None => (0, text),
+    };
+    rest.iter().try_fold(start, |number, byte| {
         let digit = byte.wrapping_sub(b'0');
         (digit < 10).then(|| number * 10 + u64::from(digit))
     })
+}
+
+/// Converts all eight in one register. Every row has a timestamp of 13 digits.
+fn parse_eight_digits(bytes: [u8; 8]) -> Option<u64> {
+    const EACH_BYTE: u64 = u64::MAX / 0xff;
+    let digits = u64::from_le_bytes(bytes) ^ (EACH_BYTE * u64::from(b'0'));
+    if (digits | digits.wrapping_add(EACH_BYTE * 0x76)) & (EACH_BYTE * 0x80) != 0 {
+        return None;
+    }
+    let pairs = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
+    let fours = (pairs * 100 + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
+    Some((fours.wrapping_mul(10_000) + (fours >> 32)) & 0xffff_ffff)
 }
 
 /// The element type of an array or range that can contain a leap second. The catalog does not name
@@ -121,5 +137,24 @@ pub fn write(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
         Value::Float(x) => mz_sink_text::write_float64(x, out),
         Value::Text(t) => out.extend_from_slice(t),
         Value::Bytes(b) => mz_sink_text::write_bytes(b, out),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_parse_as_in_the_standard_library() {
+        let digits = b"98765432109876543210";
+        for (len, at) in (1..=digits.len()).flat_map(|len| (0..len).map(move |at| (len, at))) {
+            for byte in 0..=u8::MAX {
+                let mut text = digits[..len].to_vec();
+                text[at] = byte;
+                let string = String::from_utf8_lossy(&text);
+                assert_eq!(parse_signed(&text), string.parse().ok(), "{string}");
+                assert_eq!(parse_unsigned(&text), string.parse().ok(), "{string}");
+            }
+        }
     }
 }

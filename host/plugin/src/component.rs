@@ -1,10 +1,11 @@
 //! Loads a component, and asks it to describe itself.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::types::{Envelope, Guarantee};
-use wasmtime::component::{Component, HasSelf, InstancePre, Linker};
+use wasmtime::component::{Component, HasSelf, Linker};
 use wasmtime::{Store, UpdateDeadline};
 
 use crate::artifact::Origin;
@@ -20,6 +21,7 @@ use crate::engine::Engine;
 use crate::error::LoadError;
 use crate::host::Account;
 use crate::limits::{Exceeded, Limit, Limits};
+use crate::loaded::Linked;
 use crate::state::State;
 use crate::structure::Structure;
 use crate::text::{clean, shown};
@@ -38,7 +40,7 @@ const DESCRIBE_TIME: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct SinkComponent {
     engine: Engine,
-    pre: InstancePre<State>,
+    pre: Arc<Linked>,
     sink: sink::GuestIndices,
     /// Interfaces that a sink may leave out.
     maintenance: Option<maintenance::GuestIndices>,
@@ -131,11 +133,16 @@ impl SinkComponent {
     fn link(engine: &Engine, path: &Path, binary: Binary) -> Result<Self, LoadError> {
         let structure = binary.structure(&engine.limits)?;
         let wit_version = contract::check(path, &structure, engine.capabilities)?;
-        let component = compiled(engine, &binary)?;
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
-        let pre = linker(engine)
-            .and_then(|linker| linker.instantiate_pre(&component))
-            .map_err(shape)?;
+        let link = || {
+            let component = compiled(engine, &binary)?;
+            let pre = linker(engine).and_then(|linker| linker.instantiate_pre(&component));
+            pre.map_err(shape)
+        };
+        let pre = match &engine.loaded {
+            Some(loaded) => loaded.get_or_link(&binary.digest, engine.capabilities, link)?,
+            None => Arc::new(link()?),
+        };
         let sink = sink::GuestIndices::new(&pre).map_err(shape)?;
         let Structure { imports, exports } = structure;
         let has = |interface| contract::has(&exports, interface);

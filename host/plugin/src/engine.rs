@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cache::Cache;
 use crate::compile::Compiler;
 use crate::error::LoadError;
+use crate::loaded::LoadedComponents;
 use crate::registry::CapabilityRegistry;
 use crate::runtime;
 use crate::structure::ComponentLimits;
@@ -29,7 +30,8 @@ pub struct EngineOptions {
     pub limits: ComponentLimits,
     /// For a process with many sinks: reserves address space for so many instances at the same
     /// time, about 17 GiB each. More instances fail, as do components with more memories, tables or
-    /// table elements than [`ComponentLimits::default`]. `None` maps memory for each instance.
+    /// table elements than [`ComponentLimits::default`]. Identical components also share their
+    /// machine code. `None` maps memory for each instance.
     pub pool: Option<u32>,
 }
 
@@ -54,6 +56,8 @@ pub struct Engine {
     pub(crate) compiler: Option<Compiler>,
     pub(crate) limits: ComponentLimits,
     pub(crate) capabilities: CapabilityRegistry,
+    /// `None` unless the engine is for many sinks.
+    pub(crate) loaded: Option<LoadedComponents>,
 }
 
 impl Engine {
@@ -87,6 +91,7 @@ impl Engine {
             compiler: Some(options.compiler),
             limits: options.limits,
             capabilities: CapabilityRegistry(&[]),
+            loaded: options.pool.map(|_| LoadedComponents::default()),
         })
     }
 }

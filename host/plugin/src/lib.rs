@@ -31,6 +31,7 @@ mod host;
 pub mod interpose;
 mod json_size;
 mod limits;
+mod loaded;
 mod log;
 mod registry;
 mod runtime;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use mz_sink_guest::nested::{self, Node, Shape};
 use mz_sink_guest::{ColumnType, ValueRef, text};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use crate::json;
 
@@ -161,55 +161,53 @@ impl Form {
     }
 
     /// Converts a text from PostgreSQL to the value that the same column has in the JSON rows of the
-    /// contract; `None` when it is no text of this type.
-    pub fn read(&self, text: &str) -> Option<Value> {
+    /// contract, and appends it; `None` when it is no text of this type.
+    pub fn read(&self, text: &str, json: &mut Vec<u8>) -> Option<()> {
+        let mut nested = String::new();
         match self {
-            Form::Scalar(ty) => {
-                let text = of_materialize(ty, text)?;
-                let is_integer = matches!(
-                    ty,
-                    ColumnType::Int16
-                        | ColumnType::Int32
-                        | ColumnType::Int64
-                        | ColumnType::Uint16
-                        | ColumnType::Uint32
-                        | ColumnType::Uint64
-                        | ColumnType::MzTimestamp
-                );
-                Some(match ty {
-                    ColumnType::Boolean => Value::Bool(text.starts_with('t')),
-                    // The JSON reader would lose the sign of -0.
-                    ColumnType::Float32 | ColumnType::Float64 if text == "-0" => (-0.0).into(),
-                    ColumnType::Float32 | ColumnType::Float64 if !text.ends_with(['N', 'y']) => {
-                        Value::Number(text.parse().ok()?)
-                    }
-                    _ if is_integer
-                        && text.parse::<i128>().ok()?.unsigned_abs() <= EXACT.into() =>
-                    {
-                        Value::Number(text.parse().ok()?)
-                    }
-                    _ => Value::String(text.into_owned()),
-                })
-            }
+            Form::Scalar(ty) => return read_scalar(ty, text, json),
             Form::Array(element) => {
                 let node = elements(nested::parse(text, Shape::Array)?, element)?;
-                let mut out = String::with_capacity(text.len());
-                nested::write(&node, false, &mut out);
-                Some(out.into())
+                nested::write(&node, false, &mut nested);
             }
             Form::List | Form::Map => {
                 let value: Value = serde_json::from_str(text).ok()?;
-                let mut out = String::with_capacity(text.len());
-                nested::write(&Node::from(&value), false, &mut out);
-                Some(out.into())
+                nested::write(&Node::from(&value), false, &mut nested);
             }
             Form::Vector => {
                 let elements = text.strip_prefix('[')?.strip_suffix(']')?;
-                Form::Array(ColumnType::Float32).read(&format!("{{{elements}}}"))
+                return Form::Array(ColumnType::Float32).read(&format!("{{{elements}}}"), json);
             }
-            Form::Range(_) | Form::Other => Some(text.into()),
+            Form::Range(_) | Form::Other => nested.push_str(text),
         }
+        serde_json::to_writer(json, &nested).ok()
     }
+}
+
+fn read_scalar(ty: &ColumnType, text: &str, json: &mut Vec<u8>) -> Option<()> {
+    let text = of_materialize(ty, text)?;
+    match ty {
+        ColumnType::Boolean => serde_json::to_writer(json, &text.starts_with('t')),
+        // The JSON reader would lose the sign of -0.
+        ColumnType::Float32 | ColumnType::Float64 if text == "-0" => {
+            serde_json::to_writer(json, &-0.0)
+        }
+        ColumnType::Float32 | ColumnType::Float64 if !text.ends_with(['N', 'y']) => {
+            serde_json::to_writer(json, &text.parse::<Number>().ok()?)
+        }
+        ColumnType::Int16
+        | ColumnType::Int32
+        | ColumnType::Int64
+        | ColumnType::Uint16
+        | ColumnType::Uint32
+        | ColumnType::Uint64
+        | ColumnType::MzTimestamp => match text.parse::<i64>() {
+            Ok(number) if number.unsigned_abs() <= EXACT => serde_json::to_writer(json, &number),
+            _ => serde_json::to_writer(json, text.parse::<i128>().ok().map(|_| &text)?),
+        },
+        _ => serde_json::to_writer(json, &text),
+    }
+    .ok()
 }
 
 /// The element type of an array from its name in Materialize's catalog.

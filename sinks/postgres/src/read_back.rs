@@ -20,6 +20,9 @@ pub(crate) const FORMATS: &str = "SELECT set_config(name, value, true) FROM (VAL
 /// The member of a page's first row that tells `verify` how values were changed; see `wit/README.md`.
 const NORMALIZE: &str = "mz:normalize";
 
+/// The dimensions, flags, element type, length and lower bound of a one-dimensional binary array.
+const ARRAY_HEADER: usize = 20;
+
 /// Where a page begins.
 #[derive(Serialize, Deserialize)]
 struct Position {
@@ -67,8 +70,11 @@ impl<H: Postgres + Log> TableSink<H> {
         let position = key.clone().map(|column| format!("{column}::text"));
         let columns: Vec<_> = values.chain(position).collect();
         let key = key.collect::<Vec<_>>().join(", ");
-        let (select, from) = (columns.join(", "), &table.own_rows);
-        let mut select = Statement::new(format!("SELECT {select} FROM {from} AS t"));
+        let (columns, from) = (columns.join(", "), &table.own_rows);
+        // One value per row, because each value costs a call into the sandbox.
+        let mut select = Statement::new(format!(
+            "SELECT array_send(ARRAY[{columns}]) FROM {from} AS t"
+        ));
         if let Some(after) = after {
             let operator = if after.returned > 0 { ">=" } else { ">" };
             let last = table.key.iter().zip(1..).map(|(at, number)| {
@@ -99,18 +105,21 @@ impl<H: Postgres + Log> TableSink<H> {
             .columns
             .iter()
             .position(|column| column.source == Source::Count);
-        let key = |row: &[Value]| -> Vec<String> {
+        let key = |row: &[Option<&str>]| -> Vec<String> {
             row.iter()
                 .skip(table.columns.len())
-                .map(|value| text(value).unwrap_or_default().to_owned())
+                .map(|value| value.unwrap_or_default().to_owned())
                 .collect()
         };
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
         let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
+        let mut values = Vec::new();
         for row in &found.rows {
-            let count: u64 = counter
-                .and_then(|at| text(row.get(at)?)?.parse().ok())
-                .unwrap_or(1);
+            unpack(row, &mut values)
+                .filter(|()| values.len() == table.columns.len() + table.key.len())
+                .ok_or_else(|| Error::permanent("unreadable-value", "a row is malformed"))?;
+            let row = values.as_slice();
+            let count: u64 = counter.and_then(|at| row[at]?.parse().ok()).unwrap_or(1);
             let known = after.filter(|after| after.returned > 0 && after.key == key(row));
             let known = known.map_or(0, |after| after.returned.min(count));
             let taken = (count - known).min(room);
@@ -123,7 +132,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 }
                 for (at, name) in &members {
                     json.extend_from_slice(name.as_bytes());
-                    push_value(&table.columns[*at], row.get(*at).and_then(text), &mut json)?;
+                    push_value(&table.columns[*at], row[*at], &mut json)?;
                     json.push(b',');
                 }
                 json.pop_if(|last| *last == b',');
@@ -178,24 +187,39 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 }
 
-fn text(value: &Value) -> Option<&str> {
-    match value {
-        Value::Text(text) => Some(text),
-        _ => None,
+/// Replaces `values` by the elements of a row that is one `text[]` in PostgreSQL's binary format.
+fn unpack<'a>(row: &'a [Value], values: &mut Vec<Option<&'a str>>) -> Option<()> {
+    let [Value::Bytes(array)] = row else {
+        return None;
+    };
+    values.clear();
+    let mut rest = array.get(ARRAY_HEADER..)?;
+    while let Some((len, after)) = rest.split_first_chunk() {
+        rest = after;
+        // NULL has the length -1.
+        let Ok(len) = usize::try_from(i32::from_be_bytes(*len)) else {
+            values.push(None);
+            continue;
+        };
+        let value;
+        (value, rest) = rest.split_at_checked(len)?;
+        values.push(Some(std::str::from_utf8(value).ok()?));
     }
+    Some(())
 }
 
 fn push_value(column: &Column, text: Option<&str>, json: &mut Vec<u8>) -> Result<(), Error> {
-    let read = |text| {
-        column.form.read(text).ok_or_else(|| {
-            let message = format!(
-                "the column {:?} has a value that is not of its type",
-                column.name
-            );
-            Error::permanent("unreadable-value", message)
-        })
+    let Some(text) = text else {
+        json.extend_from_slice(b"null");
+        return Ok(());
     };
-    Ok(serde_json::to_writer(json, &text.map(read).transpose()?)?)
+    column.form.read(text, json).ok_or_else(|| {
+        let message = format!(
+            "the column {:?} has a value that is not of its type",
+            column.name
+        );
+        Error::permanent("unreadable-value", message)
+    })
 }
 
 /// The SQL that reads a column of a row `t` as text. `None` if it cannot be compared with the view.

@@ -22,8 +22,7 @@ impl Relation {
         chunk: &Chunk,
         rows: &[Change],
     ) -> Self {
-        let (mut select, mut arrays, mut names) = (Vec::new(), Vec::new(), Vec::new());
-        let mut params = Vec::new();
+        let (mut select, mut params) = (Vec::new(), Vec::new());
         for at in columns {
             let column = &table.columns[at];
             params.push(Value::Text(array(table, at, chunk, rows)));
@@ -34,16 +33,10 @@ impl Relation {
             } else {
                 (ty.as_str(), String::new())
             };
-            select.push(format!("a{at}{cast} AS c{at}"));
-            arrays.push(format!("${number}::{sent}[]"));
-            names.push(format!("a{at}"));
+            select.push(format!("unnest(${number}::{sent}[]){cast} AS c{at}"));
         }
-        let sql = format!(
-            "(SELECT {} FROM unnest({}) AS u({})) AS n",
-            select.join(", "),
-            arrays.join(", "),
-            names.join(", ")
-        );
+        // In FROM, the server would first copy each array into a tuple store.
+        let sql = format!("(SELECT {}) AS n", select.join(", "));
         Relation { sql, params }
     }
 }

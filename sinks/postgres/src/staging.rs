@@ -15,8 +15,7 @@ use crate::table::Table;
 use crate::validate;
 use crate::work::{Stop, Work};
 
-/// Most bytes of rows pulled at once. The server unnests each piece in `work_mem`, and waits while the next
-/// one is pulled.
+/// Most bytes of rows pulled at once. The server waits while the next piece is pulled.
 pub(crate) const PIECE: u32 = 512 << 10;
 
 /// A COPY is sent in pieces of about this size.

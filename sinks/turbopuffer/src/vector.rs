@@ -66,21 +66,36 @@ pub(crate) fn parsed(text: &str) -> Option<Vec<f32>> {
     Some(numbers)
 }
 
-/// The usual element of an embedding, such as `-0.0123`, and its length. The digits and the power of ten are
-/// exact in an `f64`, so the quotient is correctly rounded.
+/// The usual element of an embedding, such as `-0.0123`, and its length. It reads eight digits at a time,
+/// because a loop would mispredict the end of most numbers.
+///
+/// Up to 15 digits, padded to 16 with zeros, are an even number below 2^54. That and 10^16 are exact in an
+/// `f64`, so the quotient is correctly rounded.
 #[inline]
 fn parse_fraction(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(text.first() == Some(&b'-'));
-    let digits = text[sign..].strip_prefix(b"0.")?;
-    let (mut number, mut scale) = (0_i64, 1_i64);
-    for (count, byte) in digits.iter().take(16).enumerate() {
-        if !byte.is_ascii_digit() {
-            let value = (number as f64 / scale as f64).copysign(0.5 - sign as f64);
-            return (*byte == b',' && count > 0).then_some((value, sign + 2 + count));
-        }
-        (number, scale) = (number * 10 + i64::from(byte - b'0'), scale * 10);
-    }
-    None
+    let digits: &[u8; 16] = text[sign..].strip_prefix(b"0.")?.first_chunk()?;
+    let (high, high_count) = leading_digits(*digits.first_chunk()?);
+    let (low, low_count) = leading_digits(*digits.last_chunk()?);
+    let continues = high_count / 8;
+    let number = high * 100_000_000 + low * continues as u64;
+    let count = high_count + low_count * continues;
+    let value = (number as i64 as f64 / 1e16).copysign(0.5 - sign as f64);
+    (count > 0 && digits.get(count) == Some(&b',')).then_some((value, sign + 2 + count))
+}
+
+/// The value of the leading ASCII digits, padded to eight with zeros on the right, and their count.
+#[inline]
+fn leading_digits(bytes: [u8; 8]) -> (u64, usize) {
+    const EACH_BYTE: u64 = u64::MAX / 0xff;
+    let values = u64::from_le_bytes(bytes) ^ (EACH_BYTE * u64::from(b'0'));
+    // The high bit of each byte above 9. A carry only affects the bytes after the first of them.
+    let others = (values | values.wrapping_add(EACH_BYTE * 0x76)) & (EACH_BYTE * 0x80);
+    let digits = values & ((others & others.wrapping_neg()) >> 7).wrapping_sub(1);
+    let pairs = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
+    let fours = (pairs * 100 + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
+    let number = (fours.wrapping_mul(10_000) + (fours >> 32)) & 0xffff_ffff;
+    (number, others.trailing_zeros() as usize / 8)
 }
 
 /// The finite number at the start of `text`, and its length.
@@ -136,9 +151,15 @@ mod tests {
             "-0",
             "0.0",
             "1e-46",
+            "0.",
+            "0.99999999",
+            "0.999999999999999",
+            "0.9999999999999999",
+            "0.12345678e-3",
         ];
         for text in spread.chain(edges.map(String::from)) {
-            for (sign, end) in [("", ""), ("", ",1"), ("-", ",1")] {
+            let ends = ["", ",1", ",0.123456789012345678"];
+            for (sign, end) in ends.into_iter().flat_map(|end| [("", end), ("-", end)]) {
                 let text = format!("{sign}{text}");
                 let found = parse_f32(format!("{text}{end}").as_bytes());
                 let expected = text.parse().ok().map(|it: f32| (it.to_bits(), text.len()));

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
-use super::page::PageRow;
+use super::page::{self, PageRow};
 use crate::chunk::{Chunk, ColumnData, Value};
 use crate::text;
 use crate::types::{Column, ColumnType, Envelope, View};
@@ -131,13 +131,24 @@ impl Form {
     /// # Errors
     /// [`PageError::NoRows`].
     pub fn of_page(&self, page: &str) -> Result<Vec<Row>, PageError> {
+        let mut rows = Vec::new();
+        self.for_each_row(page, |row| rows.push(row.clone()))?;
+        Ok(rows)
+    }
+
+    /// The same without an allocation for each row.
+    ///
+    /// # Errors
+    /// [`PageError::NoRows`], possibly after some calls of `each`.
+    #[doc(hidden)]
+    pub fn for_each_row(&self, page: &str, mut each: impl FnMut(&Row)) -> Result<(), PageError> {
         let mut typed: Vec<_> = self
             .columns
             .iter()
             .map(|(_, column)| ColumnData::for_type(&column.ty))
             .collect();
         let mut scratch = Row::default();
-        let of_json = |row: PageRow<'_>| {
+        let of_json = |row: &PageRow<'_>| {
             self.write(&mut scratch, |place, index, column, out| {
                 match row.get(&column.name, index) {
                     None | Some("null") => false,
@@ -147,9 +158,9 @@ impl Form {
                     }
                 }
             });
-            scratch.clone()
+            each(&scratch);
         };
-        Ok(elements(page)?.1.into_iter().map(of_json).collect())
+        page::for_each_row(page, of_json).map_err(|_| PageError::NoRows)
     }
 
     /// The key of a row of which the texts are known by column; `None` if some are not.
@@ -247,7 +258,10 @@ impl Form {
                     if let ColumnType::Numeric(_) = column.ty {
                         drop_zeros(out, at + 4);
                     }
-                    self.normalize(column, out, at + 4);
+                    if matches!(column.ty, ColumnType::Other(_)) || !self.normalizations.is_empty()
+                    {
+                        self.normalize(column, out, at + 4);
+                    }
                     (out.len() - at - 4) as u32
                 }
                 false => NULL,
@@ -295,6 +309,16 @@ fn write_json(json: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec
             Err(_) => json.into(),
         },
     };
+    let is_canonical = match ty {
+        ColumnType::Text => true,
+        ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64 => {
+            text.starts_with(|first| matches!(first, '1'..='9'))
+        }
+        _ => false,
+    };
+    if is_canonical {
+        return out.extend_from_slice(text.as_bytes());
+    }
     typed.truncate(0);
     match text::push(&mut typed.values, ty, text.as_bytes()) {
         Some(()) => text::write(typed.get(0), ty, out),

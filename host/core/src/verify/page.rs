@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::expiry::EXPIRY;
@@ -12,6 +12,7 @@ use super::expiry::EXPIRY;
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The members of a JSON object, in their order.
+#[derive(Default)]
 pub(super) struct PageRow<'a>(Vec<(Name<'a>, &'a RawValue)>);
 
 impl<'a> PageRow<'a> {
@@ -32,7 +33,17 @@ impl<'a> PageRow<'a> {
 
 impl<'de> Deserialize<'de> for PageRow<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Self(Vec::with_capacity(16)))
+        Self::default().deserialize(deserializer)
+    }
+}
+
+/// Parses the next row into the memory of this one.
+impl<'de> DeserializeSeed<'de> for PageRow<'de> {
+    type Value = Self;
+
+    fn deserialize<D: Deserializer<'de>>(mut self, deserializer: D) -> Result<Self, D::Error> {
+        self.0.clear();
+        deserializer.deserialize_map(self)
     }
 }
 
@@ -48,5 +59,33 @@ impl<'de> Visitor<'de> for PageRow<'de> {
             self.0.push(member);
         }
         Ok(self)
+    }
+}
+
+/// Calls `each` with the rows of a page, without its expiry declaration.
+pub(super) fn for_each_row(page: &str, each: impl FnMut(&PageRow<'_>)) -> serde_json::Result<()> {
+    let mut deserializer = serde_json::Deserializer::from_str(page);
+    deserializer.deserialize_seq(Rows(each))?;
+    deserializer.end()
+}
+
+struct Rows<F>(F);
+
+impl<'de, F: FnMut(&PageRow<'_>)> Visitor<'de> for Rows<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an array of rows")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut rows: A) -> Result<(), A::Error> {
+        let (mut reused, mut is_first) = (PageRow::default(), true);
+        while let Some(row) = rows.next_element_seed(reused)? {
+            if !std::mem::take(&mut is_first) || row.expiry().is_none() {
+                self.0(&row);
+            }
+            reused = row;
+        }
+        Ok(())
     }
 }

@@ -1,10 +1,11 @@
 //! Rows of one side, split into parts by their keys, so that one part of both sides fits into memory.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use foldhash::quality::RandomState;
 use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
 use tempfile::SpooledTempFile;
@@ -30,7 +31,7 @@ impl Sample {
     pub(super) fn new(share: f64) -> Self {
         Self {
             share,
-            hash: RandomState::new(),
+            hash: RandomState::default(),
         }
     }
 

@@ -67,9 +67,15 @@ pub(super) async fn read(
     while let Some(Page { rows, next }) = next_page.take() {
         let form = form.clone();
         let store = move || {
-            let rows = form.of_page(&rows)?;
-            rows.iter().try_for_each(|row| parts.found(row))?;
-            Ok::<_, VerifyFailure>((parts, rows.len()))
+            let (mut count, mut stored) = (0, Ok(()));
+            form.for_each_row(&rows, |row| {
+                count += 1;
+                if stored.is_ok() {
+                    stored = parts.found(row);
+                }
+            })?;
+            stored?;
+            Ok::<_, VerifyFailure>((parts, count))
         };
         let stored = tokio::spawn(async move { blocking(store) });
         let is_repeat = next

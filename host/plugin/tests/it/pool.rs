@@ -1,7 +1,7 @@
 //! Instances in places that are reserved for a whole process.
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_sandbox::{Engine, EngineOptions, Limits};
+use mz_sink_sandbox::{Engine, EngineOptions, Limits, LoadError, SinkComponent};
 
 use crate::support::{Guest, Rows, new_engine, view};
 
@@ -48,6 +48,21 @@ async fn an_instance_without_a_place_fails_until_another_ends() {
     assert!(matches!(error, SinkError::Trapped(_)), "{error:?}");
     drop(first);
     second.open(&[view()]).await.expect("open");
+}
+
+#[tokio::test]
+async fn identical_components_share_code_while_in_use_but_no_memory() {
+    let engine = engine(2);
+    let uncompiled = engine.without_compiler();
+    let mut sinks = [&engine, &uncompiled].map(|it| LEAVES_A_TRACE.sink_in(it, Limits::default()));
+    for sink in &mut sinks {
+        sink.open(&[view()]).await.expect("open");
+        let write = sink.write(Rows::of(&[1]), None, "next".to_owned());
+        write.await.expect("the memory was not empty");
+    }
+    drop(sinks);
+    let again = SinkComponent::from_bytes(&uncompiled, "a".as_ref(), LEAVES_A_TRACE.build(), None);
+    assert!(matches!(again, Err(LoadError::NotCompiled)), "{again:?}");
 }
 
 #[test]

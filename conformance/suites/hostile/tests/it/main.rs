@@ -17,7 +17,8 @@ async fn every_hostile_component_ends_as_its_file_says() {
     assert!(cases.len() >= 20, "only {} are there", cases.len());
     let arena = Arena::open().await.unwrap();
     let arena = &arena;
-    let ended = stream::iter(&cases).map(|case| async move { (case, arena.run(case).await) });
+    let cases = e2e::share(&cases).collect::<Vec<_>>();
+    let ended = stream::iter(cases).map(|case| async move { (case, arena.run(case).await) });
     let mut ended = ended.buffer_unordered(AT_ONCE);
     let mut failed = String::new();
     while let Some((case, report)) = ended.next().await {
@@ -33,6 +34,7 @@ async fn good_sinks_go_on_beside_hostile_ones() {
     // The twins for `wasi:http` put the same load on their neighbours.
     let mut cases = cases().unwrap();
     cases.retain(|case| !case.name.ends_with("-wasi"));
+    let cases: Vec<_> = e2e::share(cases).collect();
     neighbours(&cases, 5, 2).await.unwrap();
 }
 

@@ -6,9 +6,10 @@ local function refusal(plan)
   end
 end
 local function apply(plan, at)
-  local strings, n = {}, 0
+  local KEYS, ARGV, byte = KEYS, ARGV, string.byte -- locals avoid a table lookup for each use
+  local strings, n, only = {}, 0, not string.find(plan, '[^S]') and 83
   for k = 2, #KEYS do
-    local op, key = string.byte(plan, k - 1), KEYS[k]
+    local op, key = only or byte(plan, k - 1), KEYS[k]
     if op == 83 then -- S
       strings[n + 1], strings[n + 2] = key, ARGV[at]
       n, at = n + 2, at + 1

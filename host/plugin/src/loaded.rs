@@ -1,0 +1,48 @@
+//! Shares the machine code and linked imports of a component between the sinks that run it.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use wasmtime::component::InstancePre;
+
+use crate::error::LoadError;
+use crate::registry::CapabilityRegistry;
+use crate::state::State;
+
+/// A component that is ready to be instantiated. It has no mutable state.
+pub(crate) type Linked = InstancePre<State>;
+
+/// The digest of a component, and the address and length of the capabilities that it is linked with.
+type Key = (String, usize, usize);
+
+/// The components in use. An entry does not keep its component in memory.
+#[derive(Clone, Default)]
+pub(crate) struct LoadedComponents(Arc<Mutex<HashMap<Key, Weak<Linked>>>>);
+
+impl LoadedComponents {
+    /// Returns the component with this digest, and calls `link` only if it is not in use.
+    pub(crate) fn get_or_link(
+        &self,
+        digest: &str,
+        CapabilityRegistry(offered): CapabilityRegistry,
+        link: impl FnOnce() -> Result<Linked, LoadError>,
+    ) -> Result<Arc<Linked>, LoadError> {
+        let key = (digest.to_owned(), offered.as_ptr().addr(), offered.len());
+        if let Some(linked) = self.lock().get(&key).and_then(Weak::upgrade) {
+            return Ok(linked);
+        }
+        // Without the lock, because compiling one component must not delay the others.
+        let linked = Arc::new(link()?);
+        let mut entries = self.lock();
+        entries.retain(|_, entry| entry.strong_count() > 0);
+        if let Some(first) = entries.get(&key).and_then(Weak::upgrade) {
+            return Ok(first);
+        }
+        entries.insert(key, Arc::downgrade(&linked));
+        Ok(linked)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Weak<Linked>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
