@@ -159,7 +159,10 @@ fn main() -> ExitCode {
             allocator::share_arena();
             commands::run::run(arguments)
         }
-        Command::Serve(arguments) => commands::serve::run(&arguments),
+        Command::Serve(arguments) => {
+            allocator::shrink_sqlite_connections();
+            commands::serve::run(&arguments)
+        }
         Command::Plan(arguments) => commands::plan::run(&arguments),
         Command::Apply(arguments) => commands::apply::run(&arguments),
         Command::Deploy(arguments) => commands::remote::deploy(&arguments),

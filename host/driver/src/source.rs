@@ -92,7 +92,8 @@ pub(crate) enum What<B> {
 /// The two ends of a running source task.
 pub(crate) struct SourceTask<B> {
     commands: mpsc::UnboundedSender<SourceCommand>,
-    reports: mpsc::Receiver<Report<B>>,
+    /// Boxed, because a channel allocates room for 32 messages at once.
+    reports: mpsc::Receiver<Box<Report<B>>>,
     /// How many connections were closed.
     connection: u64,
     task: tokio::task::JoinHandle<()>,
@@ -188,7 +189,11 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                     }
                 }
             };
-            if outbox.send(Report { connection, what }).await.is_err() {
+            if outbox
+                .send(Box::new(Report { connection, what }))
+                .await
+                .is_err()
+            {
                 break;
             }
         }
@@ -207,7 +212,7 @@ async fn fetch<S: Source>(
     sql: &str,
     silence: Duration,
     connection: u64,
-    outbox: &mpsc::Sender<Report<S::Block>>,
+    outbox: &mpsc::Sender<Box<Report<S::Block>>>,
 ) -> Result<(), ServerError> {
     source.fetch(sql).await?;
     loop {
@@ -215,7 +220,7 @@ async fn fetch<S: Source>(
         let end = source.next_block(&mut block, silence).await?;
         let what = What::Rows(block);
         // A closed channel means that the run loop has ended; the select above notices.
-        let _ = outbox.send(Report { connection, what }).await;
+        let _ = outbox.send(Box::new(Report { connection, what })).await;
         if end == BlockEnd::Complete {
             return Ok(());
         }
