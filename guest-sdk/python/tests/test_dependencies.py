@@ -5,9 +5,11 @@ import unittest
 import zipfile
 from contextlib import redirect_stderr
 from pathlib import Path
+from unittest import mock
 
 from mz_sink import build
 from mz_sink.dependencies import Dependencies
+from mz_sink.world import World
 
 WORLD = "world sink { export materialize:sink/sink@0.1.0; %s }"
 SINK = """\
@@ -53,6 +55,41 @@ class DependenciesTest(unittest.TestCase):
             names, ["a/__init__.py", "a/data.json", "b.py", "own/__init__.py", "sink.py"]
         )
 
+    def archived(self, source: str) -> list[str]:
+        self.found(source).write(self.root / "bundle.zip")
+        with zipfile.ZipFile(self.root / "bundle.zip") as archive:
+            return [name for name in archive.namelist() if ".dist-info" not in name]
+
+    def test_an_optional_dependency_is_bundled_if_it_is_imported_and_pure(self) -> None:
+        extras = [f"{name}; extra == 'x'" for name in "bcd"]
+        self.install(
+            "a", {"a.py": "def f():\n    try: import b as x, c\n    finally: pass"}, *extras
+        )
+        self.install("b", {"b.py": ""})
+        self.install("c", {"c.py": "", "_c.so": ""})
+        self.install("d", {"d.py": ""})
+        self.assertEqual(self.archived("import a"), ["a.py", "b.py", "sink.py"])
+        traceback = "cannot import name 'x' from '_c'\nTraceback (\nFile \"/3/a.py\"\nImportError"
+        reason = self.found("import a").explain(traceback) or ""
+        self.assertIn("the package `c`, which `a` imports, needs native code", reason)
+
+    def test_only_the_models_of_named_aws_services_are_bundled(self) -> None:
+        models = ["botocore/data/s3/1/service.json", "botocore/data/sqs/1/service.json"]
+        self.install("botocore", dict.fromkeys(["botocore/__init__.py", *models], ""))
+        self.assertEqual(self.archived("import botocore\nclient('sqs')")[1:-1], models[1:])
+        self.assertEqual(self.archived("import botocore\nclient(name)")[1:-1], models)
+
+    def test_only_a_package_that_needs_sockets_gets_a_warning(self) -> None:
+        connects = "import socket\nsocket.socket()"
+        self.install("driver", {"driver.py": connects})
+        self.install("client", {"client.py": f"from urllib import (  # c\n request)\n{connects}"})
+        found = self.found("import client\ndef later():\n    import driver")
+        loaded = mock.Mock(__file__=str(self.root / "project/sink.py"))
+        self.enterContext(mock.patch.dict(sys.modules, sink=loaded))
+        self.assertEqual(found.required_imports, ["client", "driver"])
+        (warning,) = found.warnings()
+        self.assertIn("`driver` opens sockets", warning)
+
     def test_time_zones_are_bundled_only_for_zoneinfo(self) -> None:
         self.assertTrue(self.found("from zoneinfo import ZoneInfo").has("tzdata"))
         self.assertFalse(self.found("import datetime").has("tzdata"))
@@ -68,7 +105,7 @@ class DependenciesTest(unittest.TestCase):
         for traceback, says in (
             ("No module named 'fast._core'", "`fast-lib` needs native code"),
             ('File "/3/fast/__init__.py"\nImportError: cannot', "`fast-lib` needs native code"),
-            ("File \"/3/raw.py\"\nNo module named '_ssl'", "`raw-lib` needs `ssl`"),
+            ("File \"/3/raw.py\"\nNo module named '_ctypes'", "`raw-lib` needs `ctypes`"),
         ):
             self.assertIn(says, found.explain(traceback) or "")
         self.assertIsNone(found.explain('File "/3/raw.py"\nValueError'))
@@ -91,6 +128,17 @@ class DependenciesTest(unittest.TestCase):
             self.check("mixed", SINK, export.replace("0.1.0", "0.1.1"))
         self.assertIn(f"add `{export}`", self.check("unexported", f"{SINK}    list = print", ""))
         self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
+
+    def test_without_a_world_the_sink_decides_what_is_imported_and_exported(self) -> None:
+        manifest = '[tool.mz-sink]\nsink = "derived:Sink"'
+        self.write("derived", {"pyproject.toml": manifest, "derived.py": f"{SINK}    list = print"})
+        project = build.read_project(self.root / "derived")
+        self.assertIsNone(project.world)
+        World.derive(build.check(project), {"redis", "http"}).write(self.root / "wit")
+        written = World.parse((self.root / "wit/world.wit").read_text())
+        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.2"))
+        contract = (self.root / "wit/deps/materialize-sink/sink.wit").read_text()
+        self.assertIn(f"package materialize:sink@{written.export_version};", contract)
 
     def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:
         warning = self.check(

@@ -9,6 +9,8 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::documents::{Host, for_each_call};
+use crate::guard::guarded;
+use crate::panics::report_panics;
 use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
 
 /// A change of a row. It serializes as an object with these fields.
@@ -74,6 +76,7 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
     }
 
     fn open(host: H, context: Context<T>) -> Result<(Self, Option<String>)> {
+        report_panics();
         Ok((Self { host, context }, None))
     }
 
@@ -101,9 +104,12 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
                     row: row.row,
                 })
             });
-            context
-                .config
-                .send(host, &events.collect::<Result<Vec<_>>>()?)
+            let events = events.collect::<Result<Vec<_>>>()?;
+            let keys = events.iter().map(|event| event.idempotency_key.as_str());
+            let positions = rows.iter().map(|row| row.position);
+            guarded(host, keys.zip(positions), |host| {
+                context.config.send(host, &events)
+            })
         })
     }
 }

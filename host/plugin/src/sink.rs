@@ -153,12 +153,20 @@ impl PluginSink {
         self.renew(expected.as_deref()).await?;
         let (mut instance, clocks) = self.begin_call()?;
         instance.store.data_mut().set_next_checkpoint(&next);
+        let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         let batch = instance.store.data_mut().lend(rows);
         let batch = batch.map_err(|exceeded| stopped(exceeded.into()))?;
         let expected = expected.as_deref();
         let store = &mut instance.store;
         let call = instance.sink.call_write(store, batch, expected, &next);
         let result = clocks.run(call).await;
+        if has_effects
+            && matches!(result, Ok(Ok(())))
+            && let Some((hazard, warning)) = instance.store.data().host.reporter.requests().hazard()
+        {
+            self.account.usage.traffic.record_unconfirmed_commit();
+            self.account.warn(hazard, &warning);
+        }
         self.end_call(instance, result)
     }
 
@@ -362,7 +370,7 @@ impl PluginSink {
         let answer = result.map_err(|error| explained(stopped(error)))?;
         instance.store.data_mut().end_call();
         self.instance = Some(instance);
-        answer.map_err(|error| explained(convert::sink_error(error)))
+        answer.map_err(|error| explained(report.classify(convert::sink_error(error))))
     }
 }
 

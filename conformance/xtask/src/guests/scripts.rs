@@ -30,7 +30,7 @@ enum Sdk {
     Go,
 }
 
-const SCRIPTS: [Script; 18] = [
+const SCRIPTS: [Script; 19] = [
     Script {
         component: "kv-javascript",
         folder: "sinks/examples/kv/javascript",
@@ -70,6 +70,11 @@ const SCRIPTS: [Script; 18] = [
         component: "matrix",
         folder: "sinks/examples/matrix",
         sdk: Sdk::Python,
+    },
+    Script {
+        component: "mistakes-javascript",
+        folder: "conformance/fixtures/guests/mistakes-javascript",
+        sdk: Sdk::JavaScript,
     },
     Script {
         component: "trouble-javascript",
@@ -124,10 +129,11 @@ const SCRIPTS: [Script; 18] = [
 ];
 
 /// Files that the tools create in these folders, and files that are not part of the build.
-const NO_SOURCES: [&str; 6] = [
+const NO_SOURCES: [&str; 7] = [
     ".venv",
     "__pycache__",
     "node_modules",
+    "starters",
     "template",
     "test",
     "tests",

@@ -38,8 +38,11 @@ async fn is_right(component: &str, config: &str, arguments: &[&str]) {
                 .flat_map(|scenario| ["--only", scenario]),
         );
     }
-    let findings = Kit::new(component, config).findings(&arguments).await;
-    assert!(findings.is_empty(), "{component}: {findings:#?}");
+    let ended = Kit::new(component, config).run(&arguments).await;
+    assert_eq!(ended.code, Some(0), "{component}: {}", ended.output);
+    // The host's warning must not be a false alarm.
+    let is_warned = ended.output.contains("`request-failed`");
+    assert!(!is_warned, "{component}: {}", ended.output);
 }
 
 /// For sinks that follow schema changes.
@@ -94,6 +97,24 @@ async fn the_sink_for_postgresql_is_right() {
                   'mz_wasm_sink'";
     let left: i64 = client.query_one(tables, &[]).await.unwrap().get(0);
     assert_eq!(left, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sink_for_opensearch_resends_failed_items_and_requests() {
+    let server = opensearch_sim::Server::start(opensearch_sim::Options::default());
+    let server = server.await.unwrap();
+    let url = server.url();
+    let config = format!(
+        "sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\ngrants.http = ['{url}']\n\
+         sink = {{ url = '{url}', index = 'kit-{{{{run}}}}' }}\n"
+    );
+    let only = [
+        "--only",
+        "changes/item-error",
+        "--only",
+        "changes/bad-gateway",
+    ];
+    is_right("opensearch", &config, &only).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
