@@ -7,8 +7,12 @@
 //! | later in the same call | typical cause |
 //! | --- | --- |
 //! | the same method, path, query and body get another status | a retry, perhaps on another host |
+//! | after `clock.sleep`, the same method, path and size do | a retry with a new timestamp in its body |
 //! | smaller requests with the same method and path add up to about its size | it was split |
 //! | the sink rejects a row | it was dead-lettered |
+//! | the sink pulls the first rows of a snapshot | it was optional cleanup, and had no rows |
+//!
+//! A failed `GET` or `HEAD` can explain an error, but does not make a commit suspect.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,6 +25,7 @@ const MAX_FAILURES: usize = 1024;
 const UNCLASSIFIED: [&str; 3] = ["exception", "error", "unexpected-json"];
 
 /// A sign that a sink is wrong, which the host reports without stopping it.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
     /// It committed without waiting for a response.
@@ -31,6 +36,7 @@ pub enum Hazard {
     PlaceholderSent,
 }
 
+#[doc(hidden)]
 impl Hazard {
     /// The name in the log. The SDKs use the same codes when they fail a write.
     pub fn code(self) -> &'static str {
@@ -43,6 +49,7 @@ impl Hazard {
 }
 
 /// Identifies a request without keeping its contents.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId {
     /// A hash of the method and path.
@@ -51,9 +58,12 @@ pub struct RequestId {
     pub content: u64,
     /// The size of the body.
     pub bytes: usize,
+    /// Whether the method only reads.
+    pub is_read: bool,
 }
 
 /// What a server responded.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead {
     /// The HTTP status.
@@ -74,6 +84,8 @@ struct FailedRequest {
     cause: Cause,
     /// The number and total size of the requests that may be its parts.
     parts: (usize, usize),
+    /// Whether the sink has slept since.
+    has_backoff: bool,
 }
 
 impl FailedRequest {
@@ -84,7 +96,8 @@ impl FailedRequest {
         }
         // Compressed parts can add up to less than the whole.
         let is_split = self.parts.0 > 1 && self.parts.1 >= self.id.bytes / 4 * 3;
-        is_split || by.content == self.id.content
+        let is_similar = (by.route, by.bytes) == (self.id.route, self.id.bytes);
+        is_split || (self.has_backoff && is_similar) || by.content == self.id.content
     }
 }
 
@@ -102,8 +115,12 @@ impl Audit {
     fn fail(&mut self, id: RequestId, cause: Cause) {
         self.failures.retain(|it| it.id.content != id.content);
         if self.failures.len() < MAX_FAILURES {
-            let parts = (0, 0);
-            self.failures.push(FailedRequest { id, cause, parts });
+            self.failures.push(FailedRequest {
+                id,
+                cause,
+                parts: (0, 0),
+                has_backoff: false,
+            });
         }
     }
 
@@ -140,7 +157,14 @@ impl Requests {
         }
     }
 
-    /// The sink has rejected a row, so it has handled the responses so far.
+    /// The sink sleeps, perhaps before a retry.
+    pub(crate) fn back_off(&self) {
+        for failed in &mut self.audit().failures {
+            failed.has_backoff = true;
+        }
+    }
+
+    /// Presumes that the sink has handled the responses so far.
     pub(crate) fn resolve_all(&self) {
         let mut audit = self.audit();
         audit.failures.clear();
@@ -151,7 +175,7 @@ impl Requests {
     pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
         let audit = self.audit();
         let cause = match audit.open {
-            0 => audit.failures.last()?.cause,
+            0 => audit.failures.iter().rfind(|it| !it.id.is_read)?.cause,
             _ => Cause::Dropped,
         };
         let outcome = match cause {
@@ -212,12 +236,14 @@ impl Requests {
 }
 
 /// A request whose result the sink has not received. Dropping it after [`Self::sent`] is a failure.
+#[doc(hidden)]
 pub struct OpenRequest {
     requests: Requests,
     number: u64,
     id: Option<RequestId>,
 }
 
+#[doc(hidden)]
 impl OpenRequest {
     /// Records that the request is on its way.
     pub fn sent(&mut self, id: RequestId) {
@@ -252,6 +278,9 @@ mod tests {
     /// A request to one route: its content, its size, and its status or 0 for no response.
     type Sent = (u64, usize, u16);
 
+    /// The content of a `GET`.
+    const READ: u64 = 9;
+
     fn start(requests: &Requests, content: u64, bytes: usize) -> OpenRequest {
         let mut request = requests.open();
         let route = 1;
@@ -259,6 +288,7 @@ mod tests {
             route,
             content,
             bytes,
+            is_read: content == READ,
         });
         request
     }
@@ -304,6 +334,17 @@ mod tests {
             }
         }
         assert_eq!(hazard(&after(&[(1, 0, 404), (2, 0, 400)])), None);
+        assert_eq!(hazard(&after(&[(READ, 0, 503)])), None);
+    }
+
+    #[test]
+    fn after_a_backoff_a_retry_may_have_another_body_of_the_same_size() {
+        for (bytes, expected) in [(100, None), (101, Some(Hazard::RequestFailed))] {
+            let requests = after(&[(1, 100, 503)]);
+            requests.back_off();
+            start(&requests, 2, bytes).finish(head(200));
+            assert_eq!(hazard(&requests), expected);
+        }
     }
 
     #[test]
@@ -339,7 +380,7 @@ mod tests {
             (&[(1, 0, 401)], "permanent http-401"),
             (&[(1, 0, 412)], "unchanged exception"),
             (&[(1, 0, 408)], "http-408 Some(7)"),
-            (&[(1, 0, 429)], "http-429 Some(7)"),
+            (&[(READ, 0, 429)], "http-429 Some(7)"),
             (&[(1, 0, 0)], "no-answer None"),
             (&[(1, 0, 503), (2, 0, 400)], "http-503 Some(7)"),
             (&[(1, 0, 503), (1, 0, 400)], "permanent http-400"),
