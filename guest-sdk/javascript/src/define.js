@@ -1,7 +1,7 @@
 // Makes a whole sink from `put` and `delete`, or from `send`. The host keeps the checkpoint.
 
 import { SinkError, exceptionError, permanent, retryable } from './error.js';
-import { guarded } from './requests.js';
+import { guarded, resolveServerError } from './requests.js';
 import { requestError, responseError } from './status.js';
 import { reportException } from './traceback.js';
 
@@ -85,11 +85,15 @@ function keyedSink(definition) {
         }
       }
       for (const changes of groupsOf(batch)) {
-        const context = { settings, view: changes[0].view, reject: rejecter(batch) };
+        const context = { settings, view: changes[0].view };
         const { put, delete: deleted } = rowsOf(batch, changes);
         // Deletes come first, because a new row may take a unique value from a deleted one.
-        if (deleted.length > 0) await checked('delete', () => definition.delete(deleted, context));
-        if (put.length > 0) await checked('put', () => definition.put(put, context));
+        if (deleted.length > 0) {
+          await deliver(batch, 'delete', (reject) => definition.delete(deleted, { ...context, reject }));
+        }
+        if (put.length > 0) {
+          await deliver(batch, 'put', (reject) => definition.put(put, { ...context, reject }));
+        }
       }
     },
   };
@@ -129,8 +133,7 @@ function eventSink(definition) {
         const snapshot = batch.snapshotOf.includes(view);
         const resync = resyncOf.includes(view);
         const events = changes.map((change) => new SinkEvent(change, snapshot, resync));
-        const context = { settings, view, reject: rejecter(batch) };
-        await checked('send', () => definition.send(events, context));
+        await deliver(batch, 'send', (reject) => definition.send(events, { settings, view, reject }));
         batch.acknowledge?.(changes[0], changes.length);
       }
     },
@@ -255,16 +258,26 @@ function rowsOf(batch, changes) {
 }
 
 /**
+ * Calls a method that can reject rows. They become dead letters only if it succeeds, because a retry
+ * may deliver them.
+ *
  * @param {Batch} batch
- * @returns {import('../index.js').WriteContext<SettingTypes>['reject']}
+ * @param {string} method
+ * @param {(reject: import('../index.js').WriteContext<SettingTypes>['reject']) => unknown} call
  */
-function rejecter(batch) {
-  return (row, category, message) => {
-    if (!(row instanceof ChangedRow) || typeof category !== 'string' || typeof message !== 'string') {
-      throw permanent('invalid-reject', 'reject needs a row of this call, a category and a message');
-    }
-    batch.reject(row._change, category, message);
-  };
+async function deliver(batch, method, call) {
+  /** @type {[Change, string, string][]} */
+  const rejections = [];
+  await checked(method, () =>
+    call((row, category, message) => {
+      if (!(row instanceof ChangedRow) || typeof category !== 'string' || typeof message !== 'string') {
+        throw permanent('invalid-reject', 'reject needs a row of this call, a category and a message');
+      }
+      resolveServerError();
+      rejections.push([row._change, category, message]);
+    }),
+  );
+  for (const rejection of rejections) batch.reject(...rejection);
 }
 
 /** @param {View} view */

@@ -40,7 +40,7 @@ export function start({ method = 'GET', url, headers = {}, body, json, timeoutMs
       );
     } catch (error) {
       if (error.code === 'http-limit' && receiveOldest()) continue;
-      if (error.kind !== 'permanent') record(request, error);
+      record(request, error);
       throw error;
     }
   }
@@ -99,10 +99,10 @@ export class Exchange {
     open.delete(this);
     const answer = this.#answer;
     if (!answer) {
-      if (this.#error.kind !== 'permanent') record(this.#request, this.#error);
+      record(this.#request, this.#error);
       throw this.#error;
     }
-    const hasFailed = answer.status === 429 || answer.status >= 500;
+    const hasFailed = [408, 425, 429].includes(answer.status) || answer.status >= 500;
     record(this.#request, hasFailed ? errorOf(answer, this.#request) : undefined);
     return answer;
   }

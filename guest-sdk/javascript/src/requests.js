@@ -7,6 +7,12 @@ import { afterMicrotasks, timers } from './event_loop.js';
 /** @typedef {{ method: string, url: string, body: Uint8Array }} SentRequest */
 /** @typedef {{ cancel(reason: unknown): void, done?: Promise<unknown> }} OpenRequest */
 
+/** A longer timeout, such as one that refreshes a token, is meant to outlive its call. */
+const MAX_BACKOFF_MS = 30_000;
+
+/** How many timeouts in a row are skipped. A failed call may have a long queue of tasks that sleep. */
+const ROUNDS = { afterSuccess: 10, afterFailure: 10_000 };
+
 /** Requests that are queued or in flight. */
 export const open = /** @type {Set<OpenRequest>} */ (new Set());
 
@@ -23,8 +29,8 @@ const cancelled = () => retryable('cancelled', 'the call that made this request 
 
 /** Throws if the request would belong to a call that has failed. */
 export function admit() {
-  if (isCancelling) throw cancelled();
   admitted += 1;
+  if (isCancelling) throw cancelled();
 }
 
 /**
@@ -38,6 +44,29 @@ export function record({ method, url, body }, failure) {
   const key = `${method} ${url.replace(/^\w+:\/\/[^/?#]*\/?|#.*/g, '')} ${body.join()}`;
   if (failure) failures.set(key, failure);
   else failures.delete(key);
+}
+
+/** A row can make a server fail, and rejecting it is how the sink handles that response. */
+export function resolveServerError() {
+  const last = [...(failures ?? [])].findLast(([, { code }]) => code.startsWith('http-5'));
+  if (last) failures?.delete(last[0]);
+}
+
+/**
+ * Runs the timeouts of a call that has ended, and refuses the requests that they start. In a later
+ * call, those could overwrite newer rows. Dropping the timeouts instead would leave tasks that never
+ * finish, and that hold the slots of a concurrency limiter.
+ *
+ * @param {number} lastTimer The last timer before the call.
+ * @param {number} maxDelay
+ * @param {number} rounds
+ */
+async function drainTimers(lastTimer, maxDelay, rounds) {
+  isCancelling = true;
+  for (let left = rounds; left > 0 && timers.expireAfter(lastTimer, maxDelay); left -= 1) {
+    await afterMicrotasks();
+  }
+  isCancelling = false;
 }
 
 /** Waits for the calls of `fetch` that nobody has awaited. */
@@ -72,6 +101,7 @@ export async function guarded(method, call) {
     const before = admitted;
     // Client libraries take several microtasks to start a request.
     if (open.size === 0) await afterMicrotasks();
+    if (open.size === 0) await drainTimers(lastTimer, MAX_BACKOFF_MS, ROUNDS.afterSuccess);
     if (open.size > 0 || admitted > before) {
       throw retryable(
         'request-open',
@@ -79,17 +109,19 @@ export async function guarded(method, call) {
       );
     }
     const [failure] = failures.values();
+    // The host has refused the request, and would refuse a retry.
+    if (failure?.kind === 'permanent') throw failure;
     if (failure) {
       throw retryable(
         'request-failed',
-        `${method} returned although a request failed and was not retried (${failure.message}): return the response, or check its status and throw`,
+        `${method} returned although a request failed and no identical one succeeded (${failure.message}): return the response, or check its status and throw`,
         { retryAfterMs: failure.retryAfterMs },
       );
     }
     return result;
   } catch (thrown) {
     await cancelOpen();
-    // A client that is backing off would repeat its request in a later call.
+    await drainTimers(lastTimer, Infinity, ROUNDS.afterFailure);
     timers.removeAfter(lastTimer);
     throw thrown;
   } finally {

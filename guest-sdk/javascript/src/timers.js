@@ -67,6 +67,21 @@ export class TimerQueue {
     }
   }
 
+  /**
+   * Runs the timeouts that were added after the timer `id` now, unless their delay is longer.
+   *
+   * @param {number} id
+   * @param {number} maxDelay
+   * @returns {boolean} Whether there were any.
+   */
+  expireAfter(id, maxDelay) {
+    const early = [...this.#byId.values()].filter(
+      (timer) => timer.id > id && !timer.repeats && timer.delay <= maxDelay,
+    );
+    this.#run(early);
+    return early.length > 0;
+  }
+
   /** @returns {number} `Infinity` without timers. */
   msUntilNext() {
     let due = Infinity;
@@ -84,13 +99,18 @@ export class TimerQueue {
       let timer = first;
       for (; timer && timer.due <= now; timer = timer.next) expired.push(timer);
     }
+    this.#run(expired);
+    return expired.length > 0;
+  }
+
+  /** @param {Timer[]} expired */
+  #run(expired) {
     for (const timer of expired.sort((a, b) => a.due - b.due || a.id - b.id)) {
       if (!this.#byId.has(timer.id)) continue;
       this.remove(timer.id);
       if (timer.repeats) this.#insert(timer);
       timer.callback();
     }
-    return expired.length > 0;
   }
 
   /** @param {Timer} timer */

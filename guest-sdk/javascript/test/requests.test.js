@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { awsSigning, defineSink, http } from '../index.js';
+import { timers as pending } from '../src/event_loop.js';
 import { TimerQueue } from '../src/timers.js';
 import { setReporter } from '../src/traceback.js';
 import { fakeHttp, maybeSent, notSent, open, put } from '../testing/index.js';
@@ -41,7 +42,7 @@ test('a write fails if a request is still open', async () => {
 });
 
 test('a write fails after a failure that the sink has ignored', async () => {
-  for (const outcome of [429, 500, 503, notSent(), maybeSent()]) {
+  for (const outcome of [408, 425, 429, 500, 503, notSent(), maybeSent()]) {
     respond(outcome);
     await assert.rejects(
       write(() => post().then((response) => response.json(), ignore)),
@@ -58,6 +59,32 @@ test('a write fails after a failure that the sink has ignored', async () => {
     respond(status);
     await write(async () => void (await post()));
   }
+});
+
+test('a denied request stops the sink, even if a client swallows the error', async () => {
+  respond({ payload: { tag: 'denied', val: 'not granted' } });
+  await assert.rejects(write(() => post().catch(ignore)), { kind: 'permanent', code: 'http-denied' });
+});
+
+test('the timeouts of a call cannot send a request in a later one, and release what they hold', async () => {
+  const sleep = (ms) => new Promise((resolve) => pending.add(resolve, ms));
+  const { requests } = respond();
+  await assert.rejects(write(() => void sleep(5).then(() => sleep(5)).then(post).catch(ignore)), {
+    code: 'request-open',
+  });
+  await write(() => void sleep(1000));
+  let isReleased = false;
+  const task = () => sleep(60_000).then(post).catch(() => (isReleased = true));
+  await assert.rejects(write(() => Promise.all([task(), Promise.reject(new Error())])), { code: 'exception' });
+  assert.deepEqual([isReleased, requests.length, pending.msUntilNext()], [true, 0, Infinity]);
+});
+
+test('rejecting a row handles a server error, but not throttling', async () => {
+  const rejecting = async (rows, { reject }) => (await post()).ok || reject(rows[0], 'poison', 'it fails');
+  respond(500);
+  assert.equal((await write(rejecting)).rejected.length, 1);
+  respond(429);
+  await assert.rejects(write(rejecting), { code: 'request-failed' });
 });
 
 test('only the same request makes a failure good, on any host', async () => {

@@ -175,3 +175,31 @@ class QueueTest(unittest.TestCase):
         started = [http.start("POST", URL, data=str(number)) for number in range(20)]
         self.assertEqual([int(each.wait().text) for each in started], list(range(20)))
         self.assertEqual((limited.in_flight, limited.refusals), (0, 1))
+
+
+class Refusals(unittest.TestCase):
+    def test_a_swallowed_denial_stops_the_sink(self) -> None:
+        with self.assertRaisesRegex(Permanent, "not granted"):
+            write(ignoring(("POST", URL, "a")), host.Refused("denied", "not granted"))
+
+    def test_an_ignored_timeout_status_is_retried(self) -> None:
+        for status in (408, 425):
+            self.assertRaises(Retryable, write, ignoring(("POST", URL, "a")), status)
+
+    def test_the_values_of_a_dictionary_are_checked(self) -> None:
+        self.assertRaises(Permanent, write, lambda *_: {1: http.post(URL)}.values(), 400)
+
+    def test_rejecting_a_row_handles_a_server_error_but_not_throttling(self) -> None:
+        def send(sink: Any, events: list[Change]) -> None:
+            http.post(URL)
+            sink.reject(events[0], "poison", "it fails")
+
+        self.assertEqual(len(write(send, 500)), 1)
+        self.assertRaises(Retryable, write, send, 429)
+
+    def test_aws_throttling_is_retried(self) -> None:
+        class ClientError(Exception):
+            response: Any = {"Error": {"Code": "ProvisionedThroughputExceededException"}}
+
+        with self.assertRaisesRegex(Retryable, "throttled"):
+            write(mock.Mock(side_effect=ClientError))

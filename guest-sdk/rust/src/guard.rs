@@ -16,9 +16,12 @@ pub(crate) struct Rejection {
     pub(crate) message: String,
 }
 
-/// Requests that are open or have failed, by fingerprint. Those that are open have no error.
+/// The fingerprint of a request, and its error unless it is still open.
+type Tracked = (u64, Option<Error>);
+
+/// Requests that are open or have failed.
 #[derive(Clone, Default)]
-struct Unresolved(Rc<RefCell<Vec<(u64, Option<Error>)>>>);
+struct Unresolved(Rc<RefCell<Vec<Tracked>>>);
 
 /// The host, as one call of the sink sees it.
 pub(crate) struct Guard<'a, H> {
@@ -32,8 +35,8 @@ pub(crate) type Rejected = (u64, Rejection);
 
 /// Runs `call` for `rows`, which are ids and positions, and returns those that it rejected.
 ///
-/// Fails if `call` succeeds although a request is still open, or got a 429, a 5xx or no response and
-/// no identical request got another status later.
+/// Fails if `call` succeeds although a request is still open, or got a 408, 425, 429, 5xx or no
+/// response and no identical request got another status later.
 pub(crate) fn guarded<'a, 'r, H>(
     host: &'a H,
     rows: impl IntoIterator<Item = (&'r str, u64)>,
@@ -79,7 +82,7 @@ fn ignored(outcome: &str, retry_after_ms: Option<u32>) -> Error {
 impl Unresolved {
     fn record(&self, fingerprint: u64, result: Result<&Response, &HttpError>) {
         let error = match result {
-            Ok(response) if matches!(response.status, 429 | 500..) => Some(ignored(
+            Ok(response) if matches!(response.status, 408 | 425 | 429 | 500..) => Some(ignored(
                 &format!("status {}", response.status),
                 response.retry_after_ms(),
             )),

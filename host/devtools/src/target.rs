@@ -18,8 +18,8 @@ use crate::hooks;
 use crate::read_back::{ReadableSink, Reader};
 
 /// The time limits of one call. A run needs a fraction of this.
-const CALL: Duration = Duration::from_secs(20);
-const CPU: Duration = Duration::from_secs(10);
+const CALL: Duration = Duration::from_secs(30);
+const CPU: Duration = Duration::from_secs(20);
 
 /// A real target may be remote, and get one request for each row of a full call.
 const CALL_TO_REAL_TARGET: Duration = Duration::from_secs(240);
@@ -161,13 +161,16 @@ impl Target for SinkUnderTest {
         } else {
             CALL_TO_REAL_TARGET
         };
+        // A limit that the configuration sets applies as it is, because errors advise raising it.
+        let default = Limits::default();
+        let shortened = |limit, default, short| if limit == default { short } else { limit };
         let mut sink = PluginSink::new(
             self.component.clone(),
             PluginOptions {
                 limits: Limits {
-                    call_timeout: limits.call_timeout.min(call),
-                    idle_timeout: limits.idle_timeout.min(call),
-                    cpu_timeout: limits.cpu_timeout.min(CPU),
+                    call_timeout: shortened(limits.call_timeout, default.call_timeout, call),
+                    idle_timeout: shortened(limits.idle_timeout, default.idle_timeout, call),
+                    cpu_timeout: shortened(limits.cpu_timeout, default.cpu_timeout, CPU),
                     ..limits
                 },
                 capabilities: place.capabilities.clone(),

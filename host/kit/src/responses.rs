@@ -5,10 +5,16 @@ use serde_json::{Value, json};
 
 use crate::fault::Fault;
 
-/// A content type and a body.
-pub(crate) type Body = (&'static str, String);
+type Headers = &'static [(&'static str, &'static str)];
 
-const JSON: &str = "application/json";
+/// Headers and a body.
+pub(crate) type Body = (Headers, String);
+
+/// Elasticsearch's clients refuse a 200 without the second header, before the sink sees its items.
+const JSON: Headers = &[
+    ("content-type", "application/json"),
+    ("x-elastic-product", "Elasticsearch"),
+];
 
 /// A scenario's own response with status 200, for requests whose path ends with `path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +39,7 @@ pub(crate) fn body(fault: Fault, call: Call<'_>, custom: &[ItemError]) -> Option
         Fault::BadGateway => {
             let page = "<html><head><title>502 Bad Gateway</title></head>\r\n\
                         <body><center><h1>502 Bad Gateway</h1></center></body></html>\r\n";
-            Some(("text/html", page.into()))
+            Some((&[("content-type", "text/html")], page.into()))
         }
         Fault::ItemError if method != "GET" => {
             let url = url.split('?').next().unwrap_or(url);

@@ -63,7 +63,7 @@ rules! {
         "before you write the batch, remove the rows of these views and of no other view, which in the short form is the job of `clear`: they may be from a different object";
     REJECTS = "rejects",
         "reject a row that the target cannot hold, and only such a row",
-        "call `reject` for it and continue with the others; check the result of each item in a bulk response";
+        "call `reject` only when the target refuses that row, and continue with the others; check the result of each item in a bulk response";
     KEEPS_CHECKPOINT = "keeps-checkpoint",
         "store the string `next` verbatim, even for a batch without rows, and return it from `open` and `checkpoint`",
         "the string is opaque to the sink: do not parse, truncate or reformat it";
@@ -87,7 +87,7 @@ rules! {
         "after a crash, the host resends the last batch; derive each row's id from its key, and set values instead of incrementing them";
     CHECK_ANSWERS = "check-answers",
         "check the status of every response",
-        "an error response has a body too, and `fetch` does not throw for it: check `response.ok` before you read the body, or return the response; a `catch` must rethrow. In the full interface, return `retryable` or `permanent`";
+        "an error response has a body too, and most clients do not throw for it: check its status (`response.ok`) before you read the body, or return the response; a `catch` must rethrow. In the full interface, return `retryable` or `permanent`";
     ITEM_ERRORS = "item-errors",
         "check the result of each item of a bulk request",
         "this API responds with 200 even if items have failed: read the body, then resend those items, reject their rows, or throw";

@@ -97,9 +97,12 @@ pub trait Interposer: Send + Sync + 'static {
     /// says what to do.
     fn denied(&self, _text: &str) {}
 
-    /// The content type and body of the response that [`FaultAction::Status`] injects. Internal.
+    /// The headers and body of the response that [`FaultAction::Status`] injects. Internal.
     #[doc(hidden)]
-    fn response_body(&self, _number: u64) -> Option<(&'static str, String)> {
+    fn response_body(
+        &self,
+        _number: u64,
+    ) -> Option<(&'static [(&'static str, &'static str)], String)> {
         None
     }
 

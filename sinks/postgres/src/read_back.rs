@@ -24,12 +24,15 @@ const NORMALIZE: &str = "mz:normalize";
 const ARRAY_HEADER: usize = 20;
 
 /// Where a page begins.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Position {
     /// The key of the last row, as text.
     key: Vec<String>,
     /// How often that row was returned; 0 when it is complete.
     returned: u64,
+    /// After all other rows: how many with NULL in their key were returned. Only others write such rows,
+    /// and no comparison of keys finds them.
+    null_keys: Option<u64>,
 }
 
 /// Returns the rows in the order of their keys. A row that is there several times is returned several
@@ -75,17 +78,23 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut select = Statement::new(format!(
             "SELECT array_send(ARRAY[{columns}]) FROM {from} AS t"
         ));
-        if let Some(after) = after {
+        let null_keys = after.and_then(|after| after.null_keys);
+        let has_nulls = if null_keys.is_some() { ">" } else { "=" };
+        select.sql += &format!(" WHERE num_nulls({key}) {has_nulls} 0");
+        if let Some(after) = after.filter(|_| null_keys.is_none()) {
             let operator = if after.returned > 0 { ">=" } else { ">" };
             let last = table.key.iter().zip(1..).map(|(at, number)| {
                 let ty = &table.columns[*at].sql_type;
                 format!("${number}::{ty}")
             });
             let last: Vec<_> = last.collect();
-            select.sql += &format!(" WHERE ROW({key}) {operator} ROW({})", last.join(", "));
+            select.sql += &format!(" AND ROW({key}) {operator} ROW({})", last.join(", "));
             select.params = after.key.iter().map(|text| text.as_str().into()).collect();
         }
-        select.sql += &format!(" ORDER BY {key} LIMIT {limit}");
+        select.sql += &match null_keys {
+            Some(offset) => format!(" ORDER BY t.tableoid, t.ctid OFFSET {offset} LIMIT {limit}"),
+            None => format!(" ORDER BY {key} LIMIT {limit}"),
+        };
         let transaction = self.host.begin(&self.config.connection)?;
         let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), select])?;
         transaction.rollback()?;
@@ -101,10 +110,12 @@ impl<H: Postgres + Log> TableSink<H> {
     ) -> Result<Page, Error> {
         let table = &self.tables[view];
         let members = self.members(view)?;
+        let null_keys = after.and_then(|after| after.null_keys);
         let counter = table
             .columns
             .iter()
-            .position(|column| column.source == Source::Count);
+            .position(|column| column.source == Source::Count)
+            .filter(|_| null_keys.is_none());
         let key = |row: &[Option<&str>]| -> Vec<String> {
             row.iter()
                 .skip(table.columns.len())
@@ -114,12 +125,13 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
         let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
         let mut values = Vec::new();
-        for row in &found.rows {
+        for (index, row) in found.rows.iter().enumerate() {
             unpack(row, &mut values)
                 .filter(|()| values.len() == table.columns.len() + table.key.len())
                 .ok_or_else(|| Error::permanent("unreadable-value", "a row is malformed"))?;
             let row = values.as_slice();
-            let count: u64 = counter.and_then(|at| row[at]?.parse().ok()).unwrap_or(1);
+            let count = counter.map_or(Some(1), |at| row[at]?.parse().ok());
+            let count: u64 = count.unwrap_or_default();
             let known = after.filter(|after| after.returned > 0 && after.key == key(row));
             let known = known.map_or(0, |after| after.returned.min(count));
             let taken = (count - known).min(room);
@@ -139,15 +151,22 @@ impl<H: Postgres + Log> TableSink<H> {
                 json.extend_from_slice(b"},");
             }
             room -= taken;
-            if room == 0 {
-                let returned = (known + taken) % count;
-                next = Some(serde_json::to_vec(&Position {
+            if room == 0 || index + 1 == found.rows.len() {
+                next = Some(Position {
                     key: key(row),
-                    returned,
-                })?);
+                    returned: (known + taken).checked_rem(count).unwrap_or_default(),
+                    null_keys: null_keys.map(|offset| offset + index as u64 + 1),
+                });
                 break;
             }
         }
+        if room > 0 && found.rows.len() < limit as usize {
+            next = null_keys.is_none().then(|| Position {
+                null_keys: Some(0),
+                ..Position::default()
+            });
+        }
+        let next = next.as_ref().map(serde_json::to_vec).transpose()?;
         json.pop_if(|last| *last == b',');
         json.push(b']');
         let rows = String::from_utf8(json)
@@ -208,18 +227,12 @@ fn unpack<'a>(row: &'a [Value], values: &mut Vec<Option<&'a str>>) -> Option<()>
     Some(())
 }
 
+/// A value that the view's type cannot have is returned as it is, so that its row is different.
 fn push_value(column: &Column, text: Option<&str>, json: &mut Vec<u8>) -> Result<(), Error> {
-    let Some(text) = text else {
-        json.extend_from_slice(b"null");
-        return Ok(());
-    };
-    column.form.read(text, json).ok_or_else(|| {
-        let message = format!(
-            "the column {:?} has a value that is not of its type",
-            column.name
-        );
-        Error::permanent("unreadable-value", message)
-    })
+    if text.and_then(|text| column.form.read(text, json)).is_none() {
+        serde_json::to_writer(json, &text)?;
+    }
+    Ok(())
 }
 
 /// The SQL that reads a column of a row `t` as text. `None` if it cannot be compared with the view.

@@ -1,7 +1,7 @@
 """Starts every HTTP request of a sink, and tracks the outcomes of those in the current call.
 
-A request has failed if it got status 429 or 5xx, or no response. A later request with the same
-method, path, query and body that gets another status makes that good, whichever host it goes to.
+A request has failed if it got status 408, 425, 429 or 5xx, or no response. A later request with
+the same method, path, query and body that gets another status makes that good, on any host.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from mz_sink import host
 from mz_sink.errors import Permanent, Retryable, SinkError, Unknown
-from mz_sink.http_errors import retry_after_ms, status_error
+from mz_sink.http_errors import RETRYABLE_STATUSES, retry_after_ms, status_error
 
 REFUSALS: dict[str, Callable[[str], SinkError]] = {
     "denied": lambda text: Permanent("http-denied", text),
@@ -51,12 +51,18 @@ class Outcomes:
     def record(self, method: str, url: str, body: bytes, outcome: Reply | SinkError) -> None:
         self.refusal = outcome if isinstance(outcome, Permanent) else None
         failure = _failure(method, url, outcome)
-        if self.refusal or not (failure or self._failures):
+        if not (failure or self._failures):
             return
         key = (method, url.removeprefix(origin(url)), hashlib.sha256(body).digest())
         self._failures.pop(key, None)
         if failure:
             self._failures[key] = failure
+
+    def resolve_server_error(self) -> None:
+        """A row can make a server fail, and rejecting it is how the sink handles that response."""
+        keys = [key for key, error in self._failures.items() if error.code.startswith("http-5")]
+        if keys:
+            del self._failures[keys[-1]]
 
 
 _outcomes = Outcomes()
@@ -75,6 +81,10 @@ def tracked() -> Iterator[Outcomes]:
         yield _outcomes
     finally:
         _outcomes = outer
+
+
+def current() -> Outcomes:
+    return _outcomes
 
 
 def abandon() -> None:
@@ -164,7 +174,7 @@ def origin(url: str) -> str:
 def _failure(method: str, url: str, outcome: Reply | SinkError) -> SinkError | None:
     if isinstance(outcome, SinkError):
         return outcome
-    if outcome.status != 429 and outcome.status < 500:
+    if outcome.status not in RETRYABLE_STATUSES and outcome.status < 500:
         return None
     pause = retry_after_ms({name.lower(): value for name, value in outcome.headers})
     server = origin(url).rpartition("@")[2]

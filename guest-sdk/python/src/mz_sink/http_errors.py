@@ -6,6 +6,7 @@ never used, because they quote URLs, which may contain row values.
 
 from __future__ import annotations
 
+import re
 import time
 from typing import Any
 
@@ -17,6 +18,8 @@ HINTS = {
     413: ": send smaller requests",
 }
 RETRYABLE_STATUSES = (408, 425, 429)
+AWS_THROTTLING = re.compile("Throttl|ThroughputExceeded|RequestLimitExceeded")
+"""AWS reports these error codes with status 400."""
 
 
 def status_error(status: int, subject: str, pause_ms: int | None) -> SinkError:
@@ -64,7 +67,11 @@ def library_error(raised: BaseException) -> SinkError | None:
     while error is not None and error not in seen and not isinstance(error, MISTAKES):
         if isinstance(error, SinkError):
             return error if seen and _is_from_library(seen[-1]) else None
-        if found := response_error(getattr(error, "response", None)) or response_error(error):
+        response = getattr(error, "response", None)
+        details = response.get("Error") if isinstance(response, dict) else None
+        if isinstance(details, dict) and AWS_THROTTLING.search(str(details.get("Code"))):
+            return Retryable("throttled", "a request was throttled")
+        if found := response_error(response) or response_error(error):
             return found
         if type(error).__name__ == "ResponseError" and _is_from_library(error):
             return Retryable("http-retries", "urllib3 gave up after repeated error responses")

@@ -7,7 +7,7 @@ checkpoint in `checkpoint.store`.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, ValuesView
 from typing import Any, ClassVar
 
 from mz_sink import exchanges
@@ -52,14 +52,18 @@ class _SimpleSink:
     def reject(self, change: Change, category: str, message: str) -> None:
         """Makes one change of the current call a dead letter; the others are still committed.
         Neither text may contain a row value."""
-        self.__batch.reject(change, category, message)
+        exchanges.current().resolve_server_error()
+        self.__rejections.append((change, category, message))
 
     def _deliver(self, method: str, batch: Batch, changes: list[Change]) -> None:
-        self.__batch = batch
+        self.__rejections: list[tuple[Change, str, str]] = []
         try:
             self._call(method, changes[0].view, changes)
+            # Only now, because the retry of a failed call may deliver these rows.
+            for rejection in self.__rejections:
+                batch.reject(*rejection)
         finally:
-            del self.__batch
+            del self.__rejections
 
     def _properties(self) -> dict[str, Mapping[str, Any]]:
         properties: dict[str, Mapping[str, Any]] = {}
@@ -224,7 +228,7 @@ def _check(result: Any, method: str) -> None:
         _check(result.get(), method)
     elif callable(getattr(result, "wait", None)):
         _check(result.wait(), method)
-    elif isinstance(result, Iterator | list | tuple | set):
+    elif isinstance(result, Iterator | list | tuple | set | ValuesView):
         for item in result:
             _check(item, method)
 
@@ -240,6 +244,9 @@ def _check_requests(outcomes: exchanges.Outcomes, method: str) -> None:
             "`wait()` on each result of `http.start`, or return them",
         )
     if failure := outcomes.failure:
+        # The host has refused the request, and would refuse a retry.
+        if isinstance(failure, Permanent):
+            raise failure
         raise Retryable(
             "request-failed",
             f"{method} returned although a request had failed and was not repeated successfully "

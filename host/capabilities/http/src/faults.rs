@@ -77,11 +77,15 @@ impl PendingRequest {
         answer
     }
 
-    fn answer(&self, status: u16, body: Option<(&str, String)>) -> Result<Response, HttpError> {
+    fn answer(
+        &self,
+        status: u16,
+        body: Option<(&[(&str, &str)], String)>,
+    ) -> Result<Response, HttpError> {
         let mut headers = vec![("retry-after".to_owned(), "0".to_owned())];
         let mut held = Held::empty(&self.budget);
-        if let Some((content_type, body)) = body {
-            headers.push(("content-type".into(), content_type.into()));
+        if let Some((own, body)) = body {
+            headers.extend(own.iter().map(|&(name, value)| (name.into(), value.into())));
             held.extend(body.as_bytes())?;
         }
         Ok(Response {

@@ -1,7 +1,7 @@
 //! Audits the requests of one call, to notice a commit that may have lost rows, and to classify an
 //! error that the sink did not.
 //!
-//! A request has *failed* if it got a 429, a 5xx or no response, or if the sink dropped it. Any of
+//! A request has *failed* if it got a 408, 425, 429, 5xx or no response, or if the sink dropped it. Any of
 //! these resolves a failure:
 //!
 //! | later in the same call | typical cause |
@@ -125,7 +125,7 @@ impl Audit {
     }
 
     fn respond(&mut self, id: RequestId, number: u64, head: ResponseHead) {
-        if matches!(head.status, 429 | 500..) {
+        if matches!(head.status, 408 | 425 | 429 | 500..) {
             return self.fail(id, Cause::Status(head));
         }
         self.failures.retain_mut(|failed| !failed.resolve(id));
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn only_a_retry_a_split_or_a_rejection_resolves_a_failure() {
-        for status in [0, 429, 500, 503] {
+        for status in [0, 408, 429, 500, 503] {
             let failed = (1, 100, status);
             let cases: [(&[Sent], bool); 7] = [
                 (&[failed], false),

@@ -10,6 +10,7 @@ mod foreign_keys;
 mod keys;
 mod ownership;
 mod random_graphs;
+mod read_back;
 mod rows;
 mod schema_changes;
 mod server;

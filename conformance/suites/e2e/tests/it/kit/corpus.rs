@@ -29,8 +29,8 @@ batch
 /// Each mistake, a test that catches it, the rule, and a part of the explanation.
 #[rustfmt::skip]
 const CORPUS: [(&str, &str, &str, &str); 18] = [
-    ("returns-the-body", "snapshot/unauthorized", "check-answers", "check `response.ok`"),
-    ("logs-the-status", "snapshot/unauthorized", "check-answers", "`fetch` does not throw"),
+    ("returns-the-body", "snapshot/unauthorized", "check-answers", "`response.ok`"),
+    ("logs-the-status", "snapshot/unauthorized", "check-answers", "clients do not throw"),
     ("empty-catch", "snapshot/unauthorized", "check-answers", "a `catch` must rethrow"),
     ("missing-await", "snapshot", "await", "missing `await`"),
     ("for-each-async", "snapshot", "await", "`forEach(async ...)` does not wait"),

@@ -53,7 +53,7 @@ const SOME: [&str; 4] = ["--calls", "11", "--random", "20"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sinks_in_rust_are_right() {
-    for component in ["kv-rust", "kv-columns", "transactional"] {
+    for component in e2e::share(["kv-rust", "kv-columns", "transactional"]) {
         is_right(component, KV, &SOME).await;
     }
     is_right("turbopuffer", TURBOPUFFER, &SOME).await;
@@ -65,9 +65,7 @@ async fn the_sinks_in_rust_are_right() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sinks_in_other_languages_are_right() {
-    // TypeScript has the SDK of JavaScript.
-    let components = ["kv-javascript", "kv-python", "kv-typescript"];
-    for component in &components[..if e2e::is_full() { 3 } else { 2 }] {
+    for component in e2e::share(["kv-javascript", "kv-python", "kv-typescript"]) {
         is_right(component, KV, &["--calls", "6", "--random", "5"]).await;
     }
 }

@@ -176,7 +176,7 @@ async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
         ("throws", "put threw RangeError (in throws (src/plain.js:"),
     ] {
         let kv = Kv::start(LIBRARIES).await.unwrap();
-        kv.server.add_faults([rule("/stores", unavailable.clone())]);
+        kv.server.add_faults([rule("/stores", unavailable)]);
         let mut host = plain(&kv, client, 2, "").await;
         until(&mut host, async |host| host.output().contains(says)).await;
         let output = host.output();

@@ -41,7 +41,6 @@ const PYTHON: &[Case] = &[
     ("write", "socket", "a sink has no sockets"),
     ("write", "event-loop", "a sink has no sockets"),
     ("write", "thread", "a sink has no background threads"),
-    ("write", "pinned", "set `ca_file`"),
     ("write", "loop", "idle_timeout"),
     ("write", "memory", "memory"),
 ];

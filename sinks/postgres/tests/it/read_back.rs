@@ -1,0 +1,55 @@
+//! Reading back rows that others have written.
+
+use serde_json::json;
+
+use crate::rows::view;
+use crate::world::{World, defaults};
+
+#[test]
+fn rows_with_null_in_their_key_are_returned_once_at_any_page_size() {
+    let views = vec![view("t", "a integer, b integer", &["a", "b"])];
+    let mut world = World::open(
+        views,
+        defaults(),
+        "CREATE TABLE t (a int, b int, UNIQUE (a, b))",
+    );
+    world.snapshot(&["0 + 1|1", "0 + 2|2"]).unwrap();
+    world.run("INSERT INTO t VALUES (1, NULL), (NULL, 1), (NULL, 1)");
+    let expected = json!([
+        { "a": 1, "b": 1 }, { "a": 2, "b": 2 },
+        { "a": 1, "b": null }, { "a": null, "b": 1 }, { "a": null, "b": 1 },
+    ]);
+    for size in 1..=6 {
+        assert_eq!(json!(world.read_back(0, size)), expected, "{size}");
+    }
+}
+
+#[test]
+fn a_count_below_one_is_no_row_and_does_not_end_the_pages() {
+    let mut world = World::open(vec![view("t", "a integer", &[])], defaults(), "");
+    world.snapshot(&["0 + 1", "0 + 2", "0 + 3"]).unwrap();
+    for kept in 1..=3 {
+        world.run(&format!(
+            "UPDATE t SET mz_count = CASE a WHEN {kept} THEN 2 ELSE -1 END"
+        ));
+        for size in 1..=4 {
+            assert_eq!(
+                world.read_back(0, size),
+                vec![json!({ "a": kept }); 2],
+                "{size}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_value_that_the_view_cannot_have_is_returned_as_text() {
+    let views = vec![view("t", "id integer, v integer[]", &["id"])];
+    let mut world = World::open(views, defaults(), "");
+    world.snapshot(&["0 + 1|{1,2}"]).unwrap();
+    world.run("UPDATE t SET v = '[0:1]={1,2}'");
+    assert_eq!(
+        world.read_back(0, 10),
+        [json!({ "id": 1, "v": "[0:1]={1,2}" })]
+    );
+}
