@@ -48,7 +48,7 @@ export function record({ method, url, body }, failure) {
 
 /** A row can make a server fail, and rejecting it is how the sink handles that response. */
 export function resolveServerError() {
-  const last = [...(failures ?? [])].findLast(([, { code }]) => code.startsWith('http-5'));
+  const last = [...(failures ?? [])].filter(([, { code }]) => code.startsWith('http-5')).pop();
   if (last) failures?.delete(last[0]);
 }
 

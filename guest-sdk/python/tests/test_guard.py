@@ -5,7 +5,7 @@ import unittest
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from typing import Any, ClassVar
 from unittest import mock
 
 from mz_sink import Change, EventSink, Permanent, Retryable, SinkError, exchanges, host, http
@@ -199,7 +199,7 @@ class Refusals(unittest.TestCase):
 
     def test_aws_throttling_is_retried(self) -> None:
         class ClientError(Exception):
-            response: Any = {"Error": {"Code": "ProvisionedThroughputExceededException"}}
+            response: ClassVar = {"Error": {"Code": "ProvisionedThroughputExceededException"}}
 
         with self.assertRaisesRegex(Retryable, "throttled"):
             write(mock.Mock(side_effect=ClientError))
