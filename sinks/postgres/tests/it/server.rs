@@ -231,6 +231,7 @@ impl<'a> FromSql<'a> for Read {
     fn from_sql(ty: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
         Ok(Read(match *ty {
             Type::BOOL => Value::Bool(bool::from_sql(ty, raw)?),
+            Type::BYTEA => Value::Bytes(raw.into()),
             Type::INT4 => Value::Int(i32::from_sql(ty, raw)?.into()),
             Type::TEXT | Type::NAME => Value::Text(String::from_sql(ty, raw)?),
             _ => panic!("the host has no case for {ty}"),
