@@ -72,6 +72,9 @@ impl<H: Postgres + Log> TableSink<H> {
             .map(|column| expression(column).unwrap_or_else(|| "NULL::text".into()));
         let position = key.clone().map(|column| format!("{column}::text"));
         let columns: Vec<_> = values.chain(position).collect();
+        // IS NOT NULL would look at the fields of a composite value.
+        let is_set = key.clone().map(|it| format!("{it} IS DISTINCT FROM NULL"));
+        let is_set = is_set.collect::<Vec<_>>().join(" AND ");
         let key = key.collect::<Vec<_>>().join(", ");
         let (columns, from) = (columns.join(", "), &table.own_rows);
         // One value per row, because each value costs a call into the sandbox.
@@ -79,8 +82,7 @@ impl<H: Postgres + Log> TableSink<H> {
             "SELECT array_send(ARRAY[{columns}]) FROM {from} AS t"
         ));
         let null_keys = after.and_then(|after| after.null_keys);
-        let has_nulls = if null_keys.is_some() { ">" } else { "=" };
-        select.sql += &format!(" WHERE num_nulls({key}) {has_nulls} 0");
+        select.sql += &format!(" WHERE ({is_set}) = {}", null_keys.is_none());
         if let Some(after) = after.filter(|_| null_keys.is_none()) {
             let operator = if after.returned > 0 { ">=" } else { ">" };
             let last = table.key.iter().zip(1..).map(|(at, number)| {
