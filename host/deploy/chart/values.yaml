@@ -25,7 +25,9 @@ serve:
 
 logLevel: info
 
-# The emptyDir for spilled rows and compiled components.
+# Each pod's disk space for spilled rows and compiled components. It is requested as ephemeral
+# storage, unless `resources` names that. Spilled rows may use what serve.cacheSize leaves of it, and
+# at least half.
 scratchSize: 20Gi
 
 resources:

@@ -37,6 +37,7 @@ mod shared_catalog;
 mod sink;
 mod source;
 mod spill;
+mod spill_total;
 mod steer;
 mod verify;
 
@@ -60,6 +61,8 @@ pub use shared_catalog::SharedCatalog;
 pub use sink::{Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
+#[doc(hidden)]
+pub use spill_total::SpillTotal;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{
     Page, ReadBack, Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify,

@@ -291,7 +291,10 @@ pub async fn run_with<S: Source>(
             }
         }
         show(&session, disk.waiting());
-        let has_room = disk.waiting() <= most_waiting;
+        // Pausing is safe only while the sink has work whose result will wake this loop.
+        let is_reading_ahead = session.is_writing() && rows_to.is_none();
+        let yields_disk = is_reading_ahead && spill.is_scarce() && session.spilled_bytes() > 0;
+        let has_room = disk.waiting() <= most_waiting && !yields_disk;
         let wake = session.poll_timeout().map(|at| {
             start
                 .checked_add(at)

@@ -14,6 +14,7 @@ use mz_sink_core::chunk::Chunk;
 use mz_sink_core::release::SegmentId;
 
 use crate::disk::blocking;
+use crate::spill_total::{Charge, SpillTotal};
 
 /// A file is full when it is this large, in bytes.
 const FILE_BYTES: u64 = 64 << 20;
@@ -34,18 +35,30 @@ pub trait SpillStore: Send + Sync {
 
     /// Deletes rows. Ids that were never written are ignored.
     fn forget(&self, ids: &[SegmentId]);
+
+    /// Whether space that is shared with other sinks is running out. Must not block.
+    #[doc(hidden)]
+    fn is_scarce(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Debug)]
+struct SpillFile {
+    file: File,
+    charge: Charge,
 }
 
 #[derive(Debug)]
 struct Place {
-    file: Arc<File>,
+    file: Arc<SpillFile>,
     offset: u64,
     len: usize,
 }
 
 #[derive(Debug, Default)]
 struct Files {
-    current: Option<(Arc<File>, u64)>,
+    current: Option<(Arc<SpillFile>, u64)>,
     places: HashMap<SegmentId, Place>,
 }
 
@@ -54,6 +67,7 @@ struct Files {
 pub struct SpillFiles {
     folder: PathBuf,
     files: Mutex<Files>,
+    total: &'static SpillTotal,
 }
 
 impl SpillFiles {
@@ -66,7 +80,22 @@ impl SpillFiles {
         Ok(Self {
             folder,
             files: Mutex::default(),
+            total: SpillTotal::of_process(),
         })
+    }
+
+    /// Counts the files against `total` instead of the total of the process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, total: &'static SpillTotal) -> Self {
+        Self { total, ..self }
+    }
+
+    fn create(&self) -> io::Result<Arc<SpillFile>> {
+        Ok(Arc::new(SpillFile {
+            file: tempfile::tempfile_in(&self.folder)?,
+            charge: self.total.charge(),
+        }))
     }
 }
 
@@ -79,12 +108,15 @@ impl SpillStore for SpillFiles {
     fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()> {
         let bytes = postcard::to_stdvec(rows).map_err(io::Error::other)?;
         let current = lock(&self.files).current.take();
+        // Smaller files return their space sooner.
+        let file_bytes = FILE_BYTES / if self.is_scarce() { 16 } else { 1 };
         let (file, offset) = match current {
-            Some((file, offset)) if offset < FILE_BYTES => (file, offset),
-            _ => (Arc::new(tempfile::tempfile_in(&self.folder)?), 0),
+            Some((file, offset)) if offset < file_bytes => (file, offset),
+            _ => (self.create()?, 0),
         };
+        file.charge.add(bytes.len() as u64)?;
         // The lock is not held here, so that a sink can read other rows at the same time.
-        file.write_all_at(&bytes, offset)?;
+        file.file.write_all_at(&bytes, offset)?;
         let place = Place {
             file: file.clone(),
             offset,
@@ -102,7 +134,7 @@ impl SpillStore for SpillFiles {
             None => return Err(io::Error::other("these rows were discarded")),
         };
         let mut bytes = vec![0; len];
-        file.read_exact_at(&mut bytes, offset)?;
+        file.file.read_exact_at(&mut bytes, offset)?;
         postcard::from_bytes(&bytes).map_err(io::Error::other)
     }
 
@@ -115,6 +147,10 @@ impl SpillStore for SpillFiles {
         // Dropping the last reference to a file frees its space, which can take long. So this happens
         // without the lock.
         drop((places, current));
+    }
+
+    fn is_scarce(&self) -> bool {
+        self.total.is_scarce()
     }
 }
 
@@ -173,6 +209,11 @@ impl Spill {
     /// Discards all pending rows, because nobody will read them.
     pub(crate) fn discard_all(&self) {
         lock(&self.pending).clear();
+    }
+
+    /// See [`SpillStore::is_scarce`].
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.store.is_scarce()
     }
 
     /// Deletes rows from the disk.

@@ -45,6 +45,8 @@ pub use deployment::Deployment;
 pub use failure::Failure;
 pub use mz_sink_builtins::Builtin;
 pub use mz_sink_config::{ComponentPlace, Config};
+#[doc(hidden)]
+pub use mz_sink_driver::SpillTotal;
 pub use random::random_seed;
 pub use sandbox::Sandboxed;
 pub use traces::set_trace_propagator;

@@ -57,6 +57,7 @@ pub async fn supervise(
         first = source.read(None) => first?,
         _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
     };
+    mz_sink_runtime::SpillTotal::of_process().set_limit(first.serve.spill_total);
     let resources = Arc::new(SharedResources::new(&first.serve, threads)?);
     let settings = mz_sink_config::Admin {
         listen: options.listen.or(first.serve.admin.listen),

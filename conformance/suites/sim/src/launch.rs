@@ -305,4 +305,9 @@ impl SpillStore for Spill {
     fn forget(&self, ids: &[SegmentId]) {
         self.files.forget(ids);
     }
+
+    /// Every other worker has to make progress without reading ahead.
+    fn is_scarce(&self) -> bool {
+        self.worker % 2 == 1
+    }
 }

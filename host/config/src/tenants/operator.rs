@@ -48,6 +48,10 @@ pub struct Serve {
     /// The largest size of this cache, in bytes.
     #[serde(deserialize_with = "bytes")]
     pub cache_size: u64,
+    /// The most bytes that all sinks together may spill to disk. Unlimited by default.
+    #[doc(hidden)]
+    #[serde(deserialize_with = "bytes")]
+    pub spill_total: u64,
     /// Sinks that run at the same time. Each reserves about 35 GiB of address space.
     pub sinks: NonZeroU32,
     /// Components that are checked and compiled at the same time.
@@ -72,6 +76,7 @@ impl Default for Serve {
             state_dir: PathBuf::new(),
             cache_dir: PathBuf::new(),
             cache_size: 4 * GIB,
+            spill_total: u64::MAX,
             sinks: NonZeroU32::MIN.saturating_add(1999),
             compiling: 2,
             sessions: 4000,

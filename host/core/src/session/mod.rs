@@ -172,6 +172,12 @@ impl Session {
         self.reader.wants_rows(connection, &self.config)
     }
 
+    /// Whether a call of the sink is under way or is waiting to be retried.
+    #[doc(hidden)]
+    pub fn is_writing(&self) -> bool {
+        self.writer.is_busy()
+    }
+
     /// The committed frontier.
     pub fn committed(&self) -> Option<Frontier> {
         self.writer.committed()

@@ -200,6 +200,12 @@ impl Writer {
         matches!(self.state, State::Ready)
     }
 
+    /// Whether the sink is being called, or will be after a backoff.
+    pub(super) fn is_busy(&self) -> bool {
+        use State::{Opened, Ready, Stopped, Unopened};
+        !matches!(self.state, Unopened | Opened | Ready | Stopped)
+    }
+
     /// Whether a call to the sink may have effects that are not known yet.
     pub(super) fn is_in_flight(&self) -> bool {
         matches!(

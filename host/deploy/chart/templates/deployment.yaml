@@ -74,7 +74,12 @@ spec:
             httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          {{- $resources := dict "requests" (dict "ephemeral-storage" .Values.scratchSize) }}
+          {{- /* A request above the limit is invalid, and Kubernetes defaults it to the limit. */}}
+          {{- if dig "limits" "ephemeral-storage" "" (.Values.resources | default dict) }}
+          {{- $resources = dict }}
+          {{- end }}
+          resources: {{- mergeOverwrite $resources (.Values.resources | default dict) | toYaml | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -10,6 +10,8 @@ use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
 use tempfile::SpooledTempFile;
 
+use crate::spill_total::{Charge, SpillTotal};
+
 /// Parts of each side. Each has a buffer of [`BUFFER`] bytes.
 const PARTS: usize = 64;
 const BUFFER: usize = 16 << 10;
@@ -47,7 +49,7 @@ impl Sample {
 
 /// The rows of one side.
 pub(super) struct Parts {
-    files: Vec<BufWriter<SpooledTempFile>>,
+    files: Vec<BufWriter<PartFile>>,
     memory: usize,
     folder: PathBuf,
     sample: Sample,
@@ -61,6 +63,23 @@ enum Kind {
     Found,
     /// The row of the change at the timestamp may be missing from this Unix time in milliseconds on.
     Expires(u64, Timestamp),
+}
+
+/// The rows of one part. Those still in memory count too, because they may move to disk at any time.
+struct PartFile {
+    file: SpooledTempFile,
+    charge: Charge,
+}
+
+impl Write for PartFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.charge.add(bytes.len() as u64)?;
+        self.file.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// The rows that have expired in the target.
@@ -80,7 +99,8 @@ impl Parts {
     fn at_depth(depth: u64, parts: usize, memory: usize, folder: &Path, sample: &Sample) -> Self {
         let file = |_| {
             let file = tempfile::spooled_tempfile_in(memory / parts, folder);
-            BufWriter::with_capacity(BUFFER, file)
+            let charge = SpillTotal::of_process().charge();
+            BufWriter::with_capacity(BUFFER, PartFile { file, charge })
         };
         Self {
             files: (0..parts).map(file).collect(),
@@ -147,11 +167,8 @@ impl Parts {
 }
 
 /// Calls `each` with all rows of a part, in their order.
-fn read(
-    part: SpooledTempFile,
-    mut each: impl FnMut(&Row, Kind) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut part = BufReader::with_capacity(BUFFER, part);
+fn read(mut part: PartFile, mut each: impl FnMut(&Row, Kind) -> io::Result<()>) -> io::Result<()> {
+    let mut part = BufReader::with_capacity(BUFFER, &mut part.file);
     let mut number = [0; 8];
     let (mut kind, mut row) = ([0], Row::default());
     while part.read(&mut kind)? > 0 {
@@ -264,9 +281,9 @@ fn compare_serially(
 }
 
 /// A part from its beginning, and its size in bytes.
-fn finished(part: BufWriter<SpooledTempFile>) -> io::Result<(SpooledTempFile, u64)> {
+fn finished(part: BufWriter<PartFile>) -> io::Result<(PartFile, u64)> {
     let mut part = part.into_inner().map_err(io::IntoInnerError::into_error)?;
-    let size = part.stream_position()?;
-    part.rewind()?;
+    let size = part.file.stream_position()?;
+    part.file.rewind()?;
     Ok((part, size))
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::release::SegmentId;
-use mz_sink_core::session::Outcome;
-use mz_sink_driver::{DeadLetters, Progress, SpillFiles, SpillStore};
+use mz_sink_core::session::{Outcome, SessionError};
+use mz_sink_driver::{DeadLetters, Progress, SpillFiles, SpillStore, SpillTotal};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -51,8 +51,13 @@ struct SlowSpill {
 
 impl SlowSpill {
     fn new() -> Arc<Self> {
+        Self::within(SpillTotal::of_process())
+    }
+
+    fn within(total: &'static SpillTotal) -> Arc<Self> {
+        let files = SpillFiles::open(std::env::temp_dir()).unwrap();
         Arc::new(Self {
-            files: SpillFiles::open(std::env::temp_dir()).unwrap(),
+            files: files.within(total),
             writing: Gate::default(),
             reading: Gate::default(),
             written: AtomicUsize::new(0),
@@ -75,6 +80,10 @@ impl SpillStore for SlowSpill {
 
     fn forget(&self, ids: &[SegmentId]) {
         self.files.forget(ids);
+    }
+
+    fn is_scarce(&self) -> bool {
+        self.files.is_scarce()
     }
 }
 
@@ -257,4 +266,64 @@ async fn what_waits_for_a_slow_disk_takes_no_more_memory_than_there_is() {
     // The buffer and as much again, and a chunk of each.
     assert!((6 * MIB..=10 * MIB).contains(&most), "{most}");
     running.stop().await;
+}
+
+/// A sink whose spilled rows count against `total`. It cannot read them until `reading` is opened.
+fn sharing(total: &'static SpillTotal) -> (World, Arc<SlowSpill>) {
+    let spill = SlowSpill::within(total);
+    spill.writing.open();
+    let world = World {
+        spill: spill.clone(),
+        ..World::new()
+    };
+    (world, spill)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stalled_sink_leaves_part_of_the_spill_total_to_the_others() {
+    static TOTAL: SpillTotal = SpillTotal::new(32 * MIB as u64);
+    let (stalled, its_disk) = sharing(&TOTAL);
+    let mut steps = vec![snapshot()];
+    for time in (150..190).step_by(2) {
+        steps.extend(large(time, 2));
+        steps.push(Step::Rows(vec![progress(time + 1)]));
+    }
+    steps.extend([Step::Rows(vec![progress(200)]), Step::Quiet]);
+    let first = Running::start(&stalled, steps, 0);
+    until("space is scarce", || its_disk.is_scarce());
+
+    // This timestamp has to be spilled whole before it can be committed.
+    let (healthy, disk) = sharing(&TOTAL);
+    disk.reading.open();
+    let mut steps = vec![snapshot()];
+    steps.extend(large(150, 3));
+    steps.extend([Step::Rows(vec![progress(200)]), Step::Quiet]);
+    let second = Running::start(&healthy, steps, 0);
+    until("the other sink commits", || healthy.has_frontier("200"));
+    second.stop().await;
+    assert!(stalled.progress.snapshot().read < 200);
+
+    its_disk.reading.open();
+    until("the first catches up", || stalled.has_frontier("200"));
+    first.stop().await;
+    until("all space is returned", || TOTAL.used() == 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_timestamp_above_the_spill_total_fails_without_a_commit() {
+    static TOTAL: SpillTotal = SpillTotal::new(4 * MIB as u64);
+    let (world, disk) = sharing(&TOTAL);
+    disk.reading.open();
+    let mut steps = vec![snapshot()];
+    steps.extend(large(150, 12));
+    steps.extend([Step::Rows(vec![progress(200)]), Step::Quiet]);
+    let mut running = Running::start(&world, steps, 0);
+    let outcome = (&mut running.task).await.unwrap();
+    let Outcome::Failed(SessionError::Spill(message)) = outcome else {
+        panic!("{outcome:?}");
+    };
+    assert!(message.contains("spill_total"), "{message}");
+    assert!(!world.has_frontier("200"));
+    drop((world, disk));
+    until("all space is returned", || TOTAL.used() == 0);
 }

@@ -12,6 +12,15 @@ pub async fn check(cluster: &Cluster) {
 
 async fn pods_pass_restricted_pod_security(cluster: &Cluster) {
     let spec = cluster.pod_template().await.unwrap()["spec"].take();
+    let requests = &spec["containers"][0]["resources"]["requests"];
+    assert_eq!(requests["ephemeral-storage"], "20Gi");
+    let path = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/mz-wasm-sink");
+    let settings = cluster.plane.get(&path).await.unwrap()["data"]["serve.toml"].take();
+    let spill_total = format!("spill_total = \"{}B\"", 16_u64 << 30);
+    assert!(
+        settings.as_str().unwrap().contains(&spill_total),
+        "{settings}"
+    );
     let mut pod =
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "a" }, "spec": spec });
     cluster.plane.apply(&[pod.clone()]).await.unwrap();

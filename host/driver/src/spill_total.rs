@@ -1,0 +1,89 @@
+//! A limit on the temporary files of the whole process.
+//!
+//! The files are unlinked, so a quota that walks a directory, as the kubelet does, never sees them.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Counts the bytes of temporary files against a limit.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SpillTotal {
+    limit: AtomicU64,
+    used: AtomicU64,
+}
+
+impl SpillTotal {
+    /// A total of `limit` bytes.
+    pub const fn new(limit: u64) -> Self {
+        Self {
+            limit: AtomicU64::new(limit),
+            used: AtomicU64::new(0),
+        }
+    }
+
+    /// The total of this process, which is unlimited until [`Self::set_limit`] is called.
+    pub fn of_process() -> &'static Self {
+        static TOTAL: SpillTotal = SpillTotal::new(u64::MAX);
+        &TOTAL
+    }
+
+    /// Sets the limit in bytes.
+    pub fn set_limit(&self, limit: u64) {
+        self.limit.store(limit, Relaxed);
+    }
+
+    /// The bytes in use.
+    pub fn used(&self) -> u64 {
+        self.used.load(Relaxed)
+    }
+
+    /// Whether the last quarter has been reached. It is kept for sinks that cannot commit without
+    /// it, so that an outage of one target does not stop the sinks of another.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.used() >= self.limit.load(Relaxed) / 4 * 3
+    }
+
+    /// Starts counting a new file.
+    pub(crate) fn charge(&'static self) -> Charge {
+        Charge {
+            total: self,
+            bytes: AtomicU64::new(0),
+        }
+    }
+}
+
+/// One file's part of a [`SpillTotal`], which is returned on drop.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    total: &'static SpillTotal,
+    bytes: AtomicU64,
+}
+
+impl Charge {
+    /// Counts bytes that are about to be written, unless they would exceed the limit.
+    pub(crate) fn add(&self, bytes: u64) -> io::Result<()> {
+        let limit = self.total.limit.load(Relaxed);
+        let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
+        if self
+            .total
+            .used
+            .fetch_update(Relaxed, Relaxed, fits)
+            .is_err()
+        {
+            let message = format!(
+                "the sinks of this process have used all {limit} bytes of `spill_total` in \
+                 serve.toml (`scratchSize` in the chart), which the operator can raise"
+            );
+            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, message));
+        }
+        self.bytes.fetch_add(bytes, Relaxed);
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.used.fetch_sub(*self.bytes.get_mut(), Relaxed);
+    }
+}
