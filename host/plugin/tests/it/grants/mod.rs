@@ -363,7 +363,15 @@ async fn fetch_does_the_same() {
         let mut sink = sink(&engine, &built, client(table, &server, trusted()), &config);
         let told = told(sink.open(&[view()]).await);
         let told: serde_json::Value = serde_json::from_str(&told).expect(&told);
+        let mut only_fetched = 0;
         for (row, told) in table.rows.iter().zip(told.as_array().expect("a list")) {
+            // As with `wasi:http`, headers that libraries set for the transport are dropped.
+            if matches!(row.1, "transfer-encoding: chunked" | "accept-encoding: br") {
+                assert_eq!(told[0][0], "invalid-request", "{row:?}");
+                assert_eq!(told[1], json!([200]), "{row:?}");
+                only_fetched += 1;
+                continue;
+            }
             let expected = match row.2 {
                 "ok" => json!(200),
                 "not-sent" => json!("not-sent"),
@@ -373,6 +381,6 @@ async fn fetch_does_the_same() {
             assert_eq!(*told, expected, "{row:?}");
         }
         // The component also has `http`.
-        check_arrived(&server, table.allowed() * 2);
+        check_arrived(&server, table.allowed() * 2 + only_fetched);
     }
 }
