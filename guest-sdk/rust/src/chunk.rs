@@ -1,6 +1,9 @@
 //! Rows in columns. They are checked once, and read without copying.
 
+mod slice;
+
 use mz_sink_text as text;
+pub(crate) use slice::bitmap;
 
 use crate::error::PullError;
 use crate::view::ColumnType;

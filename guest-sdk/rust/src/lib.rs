@@ -79,6 +79,8 @@ mod chunk;
 pub mod component;
 pub mod convergent;
 pub mod documents;
+#[doc(hidden)]
+pub mod embeddings;
 mod error;
 pub mod events;
 mod export;

@@ -133,7 +133,7 @@ impl<H: Http> Client<H> {
     }
 }
 
-fn unanswered(error: HttpError) -> Trouble {
+pub(crate) fn unanswered(error: HttpError) -> Trouble {
     let failure = |code, why: &str, text: &str| {
         Failure::new(
             code,

@@ -96,6 +96,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let Some(stored) = stored else {
             return Ok(Some(self.lost(view, index)));
         };
+        let mut derived = self.tables[view].embedding_fields().iter().flatten();
+        if let Some(field) = derived.find(|field| !stored.contains_key(&field.name)) {
+            let why = format!("they have no `{}`, which a transform computes", field.name);
+            return Ok(Some(self.unfit(view, &why)));
+        }
         let mapping = self.tables[view].mapping_for(&stored);
         if mapping != self.tables[view].mapping {
             let what = "this index maps numbers as `keyword`, so they sort as strings: \

@@ -1,6 +1,7 @@
 //! The documents of each view: their ids, their fields, and the mapping of their index.
 
 use mz_sink_guest::convergent::TextKey;
+use mz_sink_guest::embeddings::{Embedder, Transform, with_columns};
 use mz_sink_guest::json::{PlainText, push_text};
 use mz_sink_guest::nested::Shape;
 use mz_sink_guest::{Column, ColumnType, Error, View};
@@ -86,9 +87,17 @@ pub(crate) struct Table {
     pub(crate) fields: Vec<Field>,
     /// The mapping of its indices.
     pub(crate) mapping: Value,
+    /// Each has two fields, after those of the view.
+    pub(crate) embedders: Vec<Embedder>,
 }
 
 impl Table {
+    /// The fields for the vector and for the hash of each transform.
+    pub(crate) fn embedding_fields(&self) -> &[[Field; 2]] {
+        let derived = &self.fields[self.fields.len() - 2 * self.embedders.len()..];
+        derived.as_chunks().0
+    }
+
     /// Whether [`Self::mapping_for`] depends on the stored fields.
     pub(crate) fn has_former_keywords(&self) -> bool {
         self.fields.iter().any(|field| field.was_keyword)
@@ -110,16 +119,29 @@ impl Table {
 }
 
 /// Builds all tables; an error when the configuration names a column that no view has.
-pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Error> {
+pub(crate) fn tables(
+    config: &Config,
+    transforms: &[Transform],
+    views: &[View],
+) -> Result<Vec<Table>, Error> {
     if views.is_empty() {
         return Err(invalid("the sink has no view"));
     }
     check_names("routing", &config.routing, views)?;
-    views.iter().map(|view| table(config, view)).collect()
+    views
+        .iter()
+        .map(|view| table(config, transforms, view))
+        .collect()
 }
 
 /// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
-pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
+pub(crate) fn check_column_settings(config: &Config, tables: &[Table]) -> Result<(), Error> {
+    let view = |table: &Table| View {
+        name: table.view.clone(),
+        columns: table.columns.clone(),
+        key: table.key.clone(),
+    };
+    let views = &Vec::from_iter(tables.iter().map(view));
     let named = [
         ("fields", config.fields.keys().collect::<Vec<_>>()),
         ("rename", config.rename.keys().collect()),
@@ -143,7 +165,9 @@ fn check_names<'a>(
     }
 }
 
-fn table(config: &Config, view: &View) -> Result<Table, Error> {
+fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Error> {
+    let embedders = Embedder::of_view(transforms, view)?;
+    let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
     let id = TextKey::new(view, &view.key, MAX_ID_LEN).ok_or_else(|| {
         invalid(format!(
             "view `{}` has no key, and a document needs an id: give the view a unique key",
@@ -174,6 +198,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                     column.name
                 )));
             }
+            None if index >= of_view => json!({ "type": "keyword", "index": false }),
             None => usual(&column.ty),
         };
         let mut label = Vec::new();
@@ -184,7 +209,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         let encoding = encoding(&column.ty, if was_keyword { "keyword" } else { kind });
         // Servers may round vectors or leave them out of `_source`. A list does not name the type of its
         // elements, so a timestamp in it cannot be told from a string in ISO 8601.
-        let is_exact = !matches!(kind, "knn_vector" | "dense_vector")
+        let is_exact = index < of_view
+            && !matches!(kind, "knn_vector" | "dense_vector")
             && encoding != Encoding::Nested(Shape::List, Elements::Timestamps);
         fields.push(Field {
             column: index,
@@ -207,6 +233,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         key: view.key.clone(),
         id,
         fields,
+        embedders,
         mapping: json!({ "dynamic": "strict", "properties": properties }),
     })
 }

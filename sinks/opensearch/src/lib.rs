@@ -25,6 +25,7 @@ mod answer;
 mod client;
 mod config;
 mod control;
+mod embeddings;
 mod examine;
 mod fields;
 mod lines;
@@ -42,7 +43,7 @@ pub use config::{Config, Refresh, RefusedRows};
 pub use sink::OpenSearch;
 
 mz_sink_guest::export!(
-    OpenSearch<mz_sink_guest::Imports>,
+    mz_sink_guest::embeddings::WithEmbeddings<OpenSearch<mz_sink_guest::Imports>>,
     Maintain,
     ReadBack,
     Retire

@@ -33,12 +33,15 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Deletes what earlier workers left of their snapshots.
-    pub(crate) fn remove_abandoned(&self, view: usize) -> Result<(), Error> {
+    pub(crate) fn remove_abandoned(&mut self, view: usize) -> Result<(), Error> {
         // The copy keeps this read from changing the version that the next compare-and-set expects.
         let read = || self.document.clone().read(&self.client);
         let names = &self.names[view];
         let abandoned =
             convergent::abandoned(self.candidates()?, names, &self.control, self.epoch, read)?;
+        if !self.tables[view].embedders.is_empty() {
+            return self.keep_failed(view, abandoned);
+        }
         abandoned
             .iter()
             .try_for_each(|index| self.delete(index, Unread::Abandoned))

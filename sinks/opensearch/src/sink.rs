@@ -3,6 +3,7 @@
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
+use mz_sink_guest::embeddings::{Extended, Transform};
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
@@ -34,6 +35,8 @@ pub struct OpenSearch<H> {
     pub(crate) document: Document,
     /// The indices that the aliases are known to be at.
     pub(crate) shown: Vec<Option<String>>,
+    /// For each view, the indices of failed snapshots that are kept for their embeddings.
+    pub(crate) failed: Vec<Vec<String>>,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
     /// Whether the current batch is a snapshot that a failed commit should not restart.
@@ -82,46 +85,8 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
     }
 
     fn open(host: H, context: Context<Config>) -> Result<(Self, Option<String>), Error> {
-        let Context {
-            sink_id,
-            config,
-            views,
-        } = context;
-        config.check()?;
-        let aliases = config.aliases(&views)?;
-        let control = config.control_index();
-        let names = aliases.iter();
-        let names = names.map(|alias| Names::new(alias, &control, &sink_id));
-        let mut sink = OpenSearch {
-            client: Client::new(host, &config),
-            tables: fields::tables(&config, &views)?,
-            names: names.collect(),
-            aliases,
-            owner: Owner {
-                sink_id: sink_id.clone(),
-                control: control.clone(),
-            },
-            obstacles: Obstacles::default(),
-            complete: vec![None; views.len()],
-            purpose: Purpose::Nothing,
-            cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
-            control: Control::new(views.len()),
-            document: Document::new(control, &sink_id, views.clone(), &config),
-            shown: vec![None; views.len()],
-            epoch: 0,
-            is_long_snapshot: false,
-            config,
-        };
-        sink.read_control()?;
-        sink.examine()?;
-        let stored = sink.control.text().map(str::to_owned);
-        if let Err(error) = fields::check_column_settings(&sink.config, &views) {
-            if StoredView::all(stored.as_deref()).is_empty() {
-                return Err(error);
-            }
-            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
-        }
-        Ok((sink, stored))
+        context.config.check()?;
+        Self::open_client(Client::new(host, &context.config), context, &[])
     }
 
     /// Before the first write, this fails if nobody can write rows on from the checkpoint. `open` does
@@ -214,7 +179,9 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent> {
         let sending = Sending::new(&self.client, &self.tables, places, &self.config);
-        let views = sending.run(batch)?;
+        let embedders = self.tables.iter().map(|table| table.embedders.as_slice());
+        let embed = |chunk, batch: &mut B| self.embed(&chunk, places, batch);
+        let views = Extended::new(batch, embedders, embed).with(|batch| sending.run(batch))?;
         if self.purpose == Purpose::Repair {
             self.delete_strays(batch, places)?;
         }
@@ -228,6 +195,12 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
     /// A late write cannot create the index again, because it requires the alias for rows.
     fn discard(&mut self, name: &str) {
+        let mut names = self.names.iter();
+        if let Some(view) = names.position(|names| names.epoch_of(name).is_some())
+            && !self.tables[view].embedders.is_empty()
+        {
+            return self.failed[view].push(name.to_owned());
+        }
         if let Err(trouble) = self.client.delete_index(name) {
             let what = "failed to delete the index of a failed snapshot; maintenance will retry";
             let error = trouble.of_idempotent().to_string();
@@ -294,6 +267,54 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// Opens the sink with settings that have been checked.
+    pub(crate) fn open_client(
+        client: Client<H>,
+        context: Context<Config>,
+        transforms: &[Transform],
+    ) -> Result<(Self, Option<String>), Error> {
+        let Context {
+            sink_id,
+            config,
+            views,
+        } = context;
+        let aliases = config.aliases(&views)?;
+        let control = config.control_index();
+        let names = aliases.iter();
+        let names = names.map(|alias| Names::new(alias, &control, &sink_id));
+        let mut sink = OpenSearch {
+            client,
+            tables: fields::tables(&config, transforms, &views)?,
+            names: names.collect(),
+            aliases,
+            owner: Owner {
+                sink_id: sink_id.clone(),
+                control: control.clone(),
+            },
+            obstacles: Obstacles::default(),
+            complete: vec![None; views.len()],
+            purpose: Purpose::Nothing,
+            cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
+            control: Control::new(views.len()),
+            document: Document::new(control, &sink_id, views.clone(), &config),
+            shown: vec![None; views.len()],
+            failed: vec![Vec::new(); views.len()],
+            epoch: 0,
+            is_long_snapshot: false,
+            config,
+        };
+        sink.read_control()?;
+        sink.examine()?;
+        let stored = sink.control.text().map(str::to_owned);
+        if let Err(error) = fields::check_column_settings(&sink.config, &sink.tables) {
+            if StoredView::all(stored.as_deref()).is_empty() {
+                return Err(error);
+            }
+            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
+        }
+        Ok((sink, stored))
+    }
+
     /// Reads the control document, and forgets what was known of it.
     pub(crate) fn read_control(&mut self) -> Result<(), Error> {
         let stored = self.document.read(&self.client)?;

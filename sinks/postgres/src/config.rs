@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::embeddings::Transform;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,7 @@ const TYPES: &str = "tables/{view}/types/{column}";
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
+#[schemars(extend("mz:optional-capabilities" = { "http": "transforms" }))]
 #[non_exhaustive]
 pub struct Settings {
     /// The name of the connection: `main` refers to `[postgres.main]` in the configuration.
@@ -47,6 +49,9 @@ pub struct Settings {
     /// The table that stores checkpoints, in the same schema. Several sinks can share it.
     #[serde(default = "default_checkpoint_table")]
     pub checkpoint_table: String,
+    /// Only the component has this setting, because it needs HTTP.
+    #[serde(skip)]
+    pub(crate) transforms: Vec<Transform>,
 }
 
 /// The table of a view.

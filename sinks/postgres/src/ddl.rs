@@ -245,6 +245,19 @@ impl Planner<'_> {
             let old = &mut self.relation.columns[at];
             (old.ty, old.full_type) = (new.ty.clone(), to.clone());
         }
+        for (column, _) in self.table.embedding_columns() {
+            let mut columns = self.relation.columns.iter_mut();
+            if let Some(old) = columns.find(|old| old.name == column.name)
+                && let Some(new) = self.model.column(&column.name)
+                && old.ty.is_vector()
+                && old.full_type.ends_with(')')
+                && old.full_type != new.full_type
+            {
+                let (name, to) = (&column.sql, &new.full_type);
+                actions.push(format!("ALTER COLUMN {name} TYPE {to} USING NULL"));
+                (old.ty, old.full_type) = (new.ty.clone(), to.clone());
+            }
+        }
         // One statement rewrites the table once.
         if !actions.is_empty() {
             self.alter(&actions.join(", "));

@@ -28,6 +28,9 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     for (at, column) in table.columns.iter_mut().enumerate() {
         match found.columns.iter().find(|there| there.name == column.name) {
             Some(there) => check_column(&table.sql, column, there, table.key.contains(&at))?,
+            None if column.is_derived => {
+                missing.push(format!("{} {}", column.sql, column.declared_type));
+            }
             None => missing.push(format!("{} {}", column.sql, column.sql_type)),
         }
     }

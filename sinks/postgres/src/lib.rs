@@ -29,6 +29,7 @@ mod ddl;
 mod deferred;
 mod deletes;
 mod drift;
+mod embeddings;
 mod fast;
 mod fit;
 mod foreign_keys;
@@ -59,4 +60,8 @@ pub use compat::{Config, PostgresSink, TableConfig};
 pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
 pub use sink::TableSink;
 
-mz_sink_guest::export!(TableSink<mz_sink_guest::Imports>, ReadBack, Retire);
+mz_sink_guest::export!(
+    mz_sink_guest::embeddings::WithEmbeddings<TableSink<mz_sink_guest::Imports>>,
+    ReadBack,
+    Retire
+);

@@ -40,7 +40,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 former.needs_snapshot = false;
                 !former.is_current(view)
             });
-            let has_types = info.committed.is_some() && !settings.types.is_empty();
+            let has_types = !settings.types.is_empty() || !table.embedders.is_empty();
+            let has_types = has_types && info.committed.is_some();
             let mut columns = relations[at].columns.iter();
             let reuses_kept = columns
                 .any(|column| table.writes(&column.name) && mark::written_type(column).is_some());

@@ -154,6 +154,17 @@ impl<H: Postgres + Log> TableSink<H> {
                 return Err(Error::permanent("no-type", message));
             }
         }
+        for (column, _) in table.embedding_columns() {
+            let ty = &column.declared_type;
+            if !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
+                let message = format!(
+                    "the embeddings in {:?} need the type {ty}, which the database lacks: run CREATE \
+                     EXTENSION vector, and make sure that its schema is in the role's search_path",
+                    column.name
+                );
+                return Err(Error::permanent("no-type", message));
+            }
+        }
         Ok(())
     }
 
@@ -287,7 +298,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Runs the statements that create a table, in one transaction.
-    fn create(&self, statements: &[String]) -> Result {
+    pub(crate) fn create(&self, statements: &[String]) -> Result {
         let create = || {
             let transaction = self.host.begin(&self.config.connection)?;
             transaction.run_all(statements.iter().map(Statement::new).collect())?;

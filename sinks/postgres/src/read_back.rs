@@ -240,6 +240,7 @@ fn push_value(column: &Column, text: Option<&str>, json: &mut Vec<u8>) -> Result
 /// The SQL that reads a column of a row `t` as text. `None` if it cannot be compared with the view.
 fn expression(column: &Column) -> Option<String> {
     match &column.conversion {
+        _ if column.is_derived => None,
         Some(conversion) => conversion.read(&column.operand()),
         None => Some(format!("t.{}::text", column.sql)),
     }

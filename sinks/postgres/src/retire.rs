@@ -40,6 +40,9 @@ impl<H: Postgres + Log> Retire for TableSink<H> {
             transaction.rollback()?;
             return Err(Error::Conflict(mz_sink_guest::Sink::checkpoint(self)?));
         }
+        if let Some(clear) = self.clear_staging() {
+            transaction.run(clear)?;
+        }
         for view in &self.recreated {
             transaction.run(self.checkpoint.unmark(&self.tables[*view].name))?;
         }

@@ -214,6 +214,9 @@ impl<H: Postgres + Log> TableSink<H> {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
             }
         }
+        if let Some(clear) = self.clear_staging().filter(|_| info.rows > 0) {
+            work.push(clear)?;
+        }
         for claim in claims {
             claim.apply(&mut work, &self.config.schema)?;
         }

@@ -101,12 +101,22 @@ impl Table {
     /// Updates the rows of the table that have the keys of these rows, or deletes them if `set` is
     /// empty.
     fn by_key(&self, chunk: &Chunk, rows: &[Change], set: &str, condition: &str) -> Statement {
-        let keys = Relation::new(self, self.key.iter().copied(), chunk, rows);
         let (verb, join) = match set {
             "" => ("DELETE FROM", "USING"),
             _ => ("UPDATE", "FROM"),
         };
-        let found = match self.key[..] {
+        let Statement { sql, params } = self.with_keys(chunk, rows, join);
+        Statement {
+            sql: format!("{verb} {} AS t {set} {sql}{condition}", self.own_rows),
+            params,
+        }
+    }
+
+    /// The end of a statement that selects the rows `t` with the keys of these rows. `join` introduces
+    /// another relation.
+    pub fn with_keys(&self, chunk: &Chunk, rows: &[Change], join: &str) -> Statement {
+        let keys = Relation::new(self, self.key.iter().copied(), chunk, rows);
+        let sql = match self.key[..] {
             // For a join with more than a few rows, the server would read the whole table. In this
             // way, it always uses the index.
             [at] if !self.columns[at].sql_type.ends_with("[]") => {
@@ -120,7 +130,7 @@ impl Table {
             _ => format!("{join} {} WHERE {}", keys.sql, self.matches()),
         };
         Statement {
-            sql: format!("{verb} {} AS t {set} {found}{condition}", self.own_rows),
+            sql,
             params: keys.params,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::embeddings::{Element, Embedder, with_columns};
 use mz_sink_guest::{Column as ViewColumn, ColumnType, Error, View};
 
 use crate::catalog::Reference;
@@ -50,6 +51,8 @@ pub(crate) struct Table {
     pub deferred: Vec<Deferred>,
     /// What gives the table this shape, in the transaction of its snapshot.
     pub ddl: Option<Ddl>,
+    /// Each has two columns, after those of the view.
+    pub embedders: Vec<Embedder>,
 }
 
 /// A column that the sink writes.
@@ -70,6 +73,8 @@ pub(crate) struct Column {
     pub conversion: Option<Conversion>,
     /// The length `n` of a `varchar(n)`.
     pub most_characters: Option<usize>,
+    /// Whether a transform computes it, so that the view has nothing to compare it with.
+    pub is_derived: bool,
 }
 
 /// Where the values of a column come from.
@@ -100,7 +105,17 @@ pub(crate) enum Room {
 impl Table {
     /// Names the table and the columns of a view.
     pub fn new(config: &Settings, view: &View) -> Result<Self, Error> {
-        let own = config.tables.get(&view.name).cloned().unwrap_or_default();
+        let mut own = config.tables.get(&view.name).cloned().unwrap_or_default();
+        let embedders = Embedder::of_view(&config.transforms, view)?;
+        let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
+        for Embedder { settings, .. } in &embedders {
+            let ty = match settings.element {
+                Element::F32 => "vector",
+                Element::F16 => "halfvec",
+            };
+            let ty = format!("{ty}({})", settings.dimensions);
+            own.types.entry(settings.attribute.clone()).or_insert(ty);
+        }
         let name = own.name.as_ref().unwrap_or(&view.name).clone();
         let what = format!("the table of the view {:?}", view.name);
         let remedy = format!("set `name` in [sink.tables.{:?}]", view.name);
@@ -110,6 +125,9 @@ impl Table {
         let mut columns = columns
             .map(|(at, column)| Column::new(&own, view, at, column))
             .collect::<Result<Vec<_>, _>>()?;
+        for column in &mut columns[of_view..] {
+            column.is_derived = true;
+        }
         let mut key = view.key.clone();
         if is_counted {
             key.push(columns.len());
@@ -142,7 +160,14 @@ impl Table {
             children: Vec::new(),
             deferred: Vec::new(),
             ddl: None,
+            embedders,
         })
+    }
+
+    /// The columns for the vector and for the hash of each transform.
+    pub fn embedding_columns(&self) -> impl Iterator<Item = (&Column, &Column)> {
+        let derived = &self.columns[self.columns.len() - 2 * self.embedders.len()..];
+        derived.chunks(2).map(|pair| (&pair[0], &pair[1]))
     }
 
     /// Refuses a column that cannot be created. [`Table::new`] does not, because the host may be
@@ -174,6 +199,8 @@ impl Table {
     /// The columns whose values the server has to check before they are written, with the conditions.
     pub fn checks(&self) -> impl Iterator<Item = (usize, String)> {
         let columns = self.columns.iter().enumerate();
+        // An embedding is meant to be rounded to the precision of its column.
+        let columns = columns.filter(|(_, column)| !column.is_derived);
         columns.filter_map(|(at, column)| Some((at, column.conversion.as_ref()?.check()?)))
     }
 
@@ -266,6 +293,7 @@ impl Column {
             is_domain: false,
             conversion: None,
             most_characters: None,
+            is_derived: false,
             form,
         }
     }
@@ -279,6 +307,7 @@ pub(crate) fn check_settings(config: &Settings, views: &[View]) -> Result<(), Er
                 format!("[sink.tables.{name:?}] names a view that the sink does not read");
             return Err(Error::permanent("no-view", message));
         };
+        let view = &with_columns(view, &Embedder::of_view(&config.transforms, view)?)?;
         check_columns("rename", &own.rename, view)?;
         check_columns("types", &own.types, view)?;
     }

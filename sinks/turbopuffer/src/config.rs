@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::Error;
+use mz_sink_guest::embeddings::check_secret_name;
+#[doc(inline)]
+pub use mz_sink_guest::embeddings::{Element, Transform};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -159,17 +162,6 @@ pub struct Vector {
     pub element: Element,
 }
 
-/// The precision of the stored numbers of a vector.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Element {
-    /// 32 bits.
-    #[default]
-    F32,
-    /// 16 bits.
-    F16,
-}
-
 /// How the distance between two vectors is computed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -179,38 +171,6 @@ pub enum DistanceMetric {
     CosineDistance,
     /// The square of the Euclidean distance.
     EuclideanSquared,
-}
-
-/// A vector that a service with OpenAI's embeddings API computes from columns.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Transform {
-    /// The attribute that stores the vector.
-    pub attribute: String,
-    /// The columns whose text is embedded. Each value that is not null is on its own line.
-    pub sources: Vec<String>,
-    /// The service, such as `https://api.openai.com/v1/embeddings`. It must be granted.
-    /// `turbopuffer` selects its native embeddings.
-    pub endpoint: String,
-    /// The model, such as `text-embedding-3-small`.
-    pub model: String,
-    /// The number of dimensions: the model's own, or fewer if it supports that.
-    #[schemars(range(min = 1, max = 10752))]
-    pub dimensions: u32,
-    /// The precision of the stored numbers.
-    #[serde(default)]
-    pub element: Element,
-    /// Name of the secret with the service's API key; absent when the service needs none.
-    pub api_key_secret: Option<String>,
-    /// The maximum number of texts in one request to the service. With native embeddings, the maximum
-    /// number of rows in a write, up to 256.
-    #[serde(default = "default_batch_texts")]
-    #[schemars(range(min = 1, max = 2048))]
-    pub batch_texts: u32,
-}
-
-fn default_batch_texts() -> u32 {
-    128
 }
 
 /// The type of document id for a signed integer key. Ids are unsigned in turbopuffer.
@@ -276,9 +236,9 @@ impl Config {
         if let Some(encryption) = &self.encryption {
             encryption.check()?;
         }
-        check_secret("api_key_secret", &self.api_key_secret)?;
+        check_secret_name("api_key_secret", &self.api_key_secret)?;
         for transform in &self.transforms {
-            transform.check()?;
+            transform.check(Some(NATIVE_ENDPOINT))?;
         }
         self.base_url().map(drop)
     }
@@ -319,40 +279,6 @@ impl Config {
             .clone()
             .unwrap_or_else(|| format!("{}-control", self.namespace))
     }
-}
-
-impl Transform {
-    fn check(&self) -> Result<(), Error> {
-        if let Some(secret) = &self.api_key_secret {
-            check_secret("transforms.api_key_secret", secret)?;
-        }
-        let endpoint = &self.endpoint;
-        if endpoint != NATIVE_ENDPOINT
-            && !endpoint.starts_with("https://")
-            && !endpoint.starts_with("http://")
-        {
-            return Err(invalid(
-                "`transforms.endpoint` must be `turbopuffer`, or start with https:// or http://",
-            ));
-        }
-        if self.sources.is_empty() {
-            return Err(invalid("`transforms.sources` must name a column"));
-        }
-        if !(1..=2048).contains(&self.batch_texts) {
-            return Err(invalid("`transforms.batch_texts` must be from 1 to 2048"));
-        }
-        Ok(())
-    }
-}
-
-fn check_secret(field: &str, name: &str) -> Result<(), Error> {
-    let word = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
-    if name.is_empty() || !name.chars().all(word) {
-        return Err(invalid(format!(
-            "`{field}` must be a secret's name, not the key itself: letters, digits, `_`, `-`, `.`"
-        )));
-    }
-    Ok(())
 }
 
 /// A configuration error; the message names the field and the fix.

@@ -76,8 +76,8 @@ pub(crate) fn body(
         if native & (1 << index) != 0 {
             continue;
         }
-        open_column(&transform.attribute, &mut out);
-        let placeholder = table.placeholder(&transform.attribute);
+        open_column(&transform.settings.attribute, &mut out);
+        let placeholder = table.placeholder(&transform.settings.attribute);
         separated(rows, &mut out, |row, out| {
             let vector = made.get(&(row as u32)).and_then(|made| made.get(index));
             push_quoted(
@@ -172,9 +172,9 @@ pub(crate) fn source_hash(table: &Table, chunk: &Chunk, row: usize) -> Option<St
         hash.update(text);
     };
     for transform in &table.transforms {
-        part(&transform.attribute);
-        part(&transform.model);
-        part(&transform.vector.dimensions.to_string());
+        part(&transform.settings.attribute);
+        part(&transform.settings.model);
+        part(&transform.settings.dimensions.to_string());
         part(&transform.text(chunk, row));
     }
     for attribute in &table.attributes {

@@ -27,7 +27,6 @@ mod checkpoint;
 mod client;
 mod config;
 mod diagnose;
-mod embeddings;
 mod encode;
 mod ids;
 mod incarnation;

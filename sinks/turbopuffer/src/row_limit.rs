@@ -2,7 +2,9 @@
 
 use std::cell::Cell;
 
-use crate::transform::Transform;
+use mz_sink_guest::embeddings::Embedder;
+
+use crate::transform::is_native;
 
 /// turbopuffer's documented limit for a write to a namespace with embedded attributes.
 const MAX_EMBEDDED_ROWS: usize = 256;
@@ -19,10 +21,10 @@ pub(crate) struct RowLimit {
 }
 
 impl RowLimit {
-    pub(crate) fn new(transforms: &[Transform]) -> Self {
-        let native = transforms.iter().filter(|transform| transform.is_native());
+    pub(crate) fn new(transforms: &[Embedder]) -> Self {
+        let native = transforms.iter().filter(|transform| is_native(transform));
         let max = native
-            .map(|transform| transform.batch_texts.min(MAX_EMBEDDED_ROWS))
+            .map(|transform| (transform.settings.batch_texts as usize).min(MAX_EMBEDDED_ROWS))
             .min();
         let max = max.unwrap_or(usize::MAX);
         Self {

@@ -2,6 +2,7 @@
 //! write.
 
 use mz_sink_guest::convergent::TextKey;
+use mz_sink_guest::embeddings::Embedder;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
@@ -9,7 +10,7 @@ use crate::config::{Config, DistanceMetric, FullText, invalid};
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
 use crate::setting::Setting;
-use crate::transform::{self, SOURCE_HASH, Transform};
+use crate::transform::{self, SOURCE_HASH};
 use crate::types::{AttributeType, Encoding, encoding, is_lossy, is_number, type_name, usual};
 use crate::vector::MAX_VECTORS;
 
@@ -64,7 +65,7 @@ pub(crate) struct Table {
     pub(crate) distance_metric: Option<DistanceMetric>,
     /// Vector attributes, each with the value for documents that have no vector.
     pub(crate) placeholders: Vec<(String, String)>,
-    pub(crate) transforms: Vec<Transform>,
+    pub(crate) transforms: Vec<Embedder>,
     pub(crate) row_limit: RowLimit,
 }
 
@@ -240,13 +241,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             },
         });
     }
-    let transforms = transform::of_view(config, view)?;
+    let transforms = Embedder::of_view(&config.transforms, view)?;
     if !transforms.is_empty() {
         let hash = Map::from_iter([(SOURCE_HASH.into(), json!("string"))]);
         let made = transforms.iter().map(|t| {
-            let vector = t.vector.schema(&t.attribute)?;
-            placeholders.push((t.attribute.clone(), t.vector.placeholder()));
-            Ok((t.attribute.clone(), vector))
+            let (name, vector) = (&t.settings.attribute, transform::vector(t));
+            placeholders.push((name.clone(), vector.placeholder()));
+            Ok((name.clone(), vector.schema(name)?))
         });
         let made = made.collect::<Result<Map<_, _>, Error>>()?;
         for (name, entry) in made.into_iter().chain(hash) {
@@ -263,7 +264,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             }
         }
     }
-    for transform in transforms.iter().filter(|t| t.is_native()) {
+    for transform in transforms.iter().filter(|t| transform::is_native(t)) {
         let source = attributes
             .iter()
             .find(|a| transform.has_only_source(a.column));
@@ -273,13 +274,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             invalid(format!(
                 "turbopuffer embeds one string attribute into one vector: give `{}` a single text \
                  column of its own in `sources`",
-                transform.attribute
+                transform.settings.attribute
             ))
         })?;
         entry["embed"] = json!({
-            "model": transform.model,
-            "attribute": transform.attribute,
-            "dims": transform.vector.dimensions,
+            "model": transform.settings.model,
+            "attribute": transform.settings.attribute,
+            "dims": transform.settings.dimensions,
         });
     }
     let rounds_key = attributes

@@ -138,6 +138,7 @@ fn run(service: &Service, call: &Call<'_>) -> Answer {
         ("GET" | "POST", [index, "_search"]) => {
             search::run(&mut request, Some(index)).map(|text| (200, text))
         }
+        ("GET" | "POST", [index, "_mget"]) => documents::get_many(&mut request, index),
         ("GET" | "HEAD", [index, "_doc", id]) => documents::get(&mut request, index, id),
         (_, parts) => {
             dispatch(&mut request, parts).map(|(status, body)| (status, body.to_string()))

@@ -316,3 +316,46 @@ pub(crate) fn get(request: &mut Request<'_>, name: &str, id: &str) -> Result<(u1
     };
     Ok((200, serde_json::to_string(&found)?))
 }
+
+/// Reads documents as they were written last, each with the listed fields.
+pub(crate) fn get_many(request: &mut Request<'_>, name: &str) -> Result<(u16, String)> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Wanted {
+        #[serde(rename = "_id")]
+        id: String,
+        routing: Option<String>,
+        #[serde(rename = "_source")]
+        fields: Vec<String>,
+    }
+    request.finish()?;
+    let wanted = request.object()?.remove("docs").unwrap_or_default();
+    let wanted: Vec<Wanted> = serde_json::from_value(wanted)?;
+    if wanted.is_empty() {
+        return Err(Refusal::invalid(format_args!("no documents to get")));
+    }
+    let indices = request.service.cluster.read();
+    let index = write_target(&indices, name, false)?;
+    let mut found = Vec::new();
+    for Wanted {
+        id,
+        routing,
+        fields,
+    } in wanted
+    {
+        let Some(index) = &index else {
+            let error = json!({ "type": "index_not_found_exception" });
+            found.push(json!({ "_index": name, "_id": id, "error": error }));
+            continue;
+        };
+        index.check_open()?;
+        let mut entry = json!({ "_index": index.name, "_id": id, "found": false });
+        if let Some(document) = index.shard(&id, routing.as_deref()).get(&id) {
+            let mut source: serde_json::Map<_, _> = serde_json::from_str(&document.source)?;
+            source.retain(|field, _| fields.contains(field));
+            (entry["found"], entry["_source"]) = (true.into(), source.into());
+        }
+        found.push(entry);
+    }
+    Ok((200, json!({ "docs": found }).to_string()))
+}

@@ -1,6 +1,7 @@
 //! Tests the sink with the emulator, which rejects what the real servers reject, or with a real server.
 
 mod bad_input;
+mod embeddings;
 mod items;
 mod maintenance;
 mod mappings;

@@ -6,6 +6,7 @@ mod collisions;
 mod conversions;
 mod deployment;
 mod drift;
+mod embeddings;
 mod foreign_keys;
 mod keys;
 mod ownership;

@@ -26,6 +26,8 @@ pub struct Server {
     pub calls: Arc<Mutex<Vec<&'static str>>>,
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,
+    /// The embeddings service.
+    pub service: crate::embeddings::Service,
     /// Connections without a transaction, with the URL that they were made for.
     idle: Arc<Mutex<Vec<(String, Client)>>>,
 }
@@ -36,6 +38,7 @@ impl Server {
             url,
             calls: Arc::default(),
             logs: Arc::default(),
+            service: Default::default(),
             idle: Arc::default(),
         }
     }

@@ -1,12 +1,11 @@
 //! One sink owns a table: takeovers, tenants, and what `retire` drops.
 
 use mz_sink_guest::{Info, Retire, Sink};
-use postgres_sink::TableSink;
 use serde_json::{Value, json};
 
 use crate::deployment::{deployed, t};
 use crate::rows::{TestBatch, view};
-use crate::server::{RUNTIME, Server};
+use crate::server::RUNTIME;
 use crate::world::{Outcome, World, defaults, permanent};
 
 const ALL: &str = "SELECT * FROM t ORDER BY 1";
@@ -17,7 +16,7 @@ const TABLES: &str = "SELECT tablename FROM pg_tables \
 
 /// A sink that keeps running beside the one of the world.
 struct Worker {
-    sink: TableSink<Server>,
+    sink: crate::world::Opened,
     checkpoint: String,
 }
 

@@ -1,9 +1,10 @@
 //! A sink with a database of its own.
 
 use mz_sink_core::types as core;
+use mz_sink_guest::embeddings::WithEmbeddings;
 use mz_sink_guest::{Context, Error, Info, ReadBack, Sink};
 use postgres_server::Database;
-use postgres_sink::{Settings, TableSink};
+use postgres_sink::TableSink;
 use serde_json::{Value, json};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -11,6 +12,9 @@ use crate::rows::{self, Row, TestBatch};
 use crate::server::{RUNTIME, Server};
 
 pub type Outcome<T = ()> = Result<T, Error>;
+
+/// The sink as the component has it.
+pub type Opened = WithEmbeddings<TableSink<Server>>;
 
 /// One sink and its database.
 pub struct World {
@@ -20,7 +24,7 @@ pub struct World {
     pub views: Vec<core::View>,
     pub config: Value,
     pub sink_id: &'static str,
-    pub sink: Option<TableSink<Server>>,
+    pub sink: Option<Opened>,
     /// The frontier of the last commit, or the time before the first one.
     pub frontier: u64,
     pub checkpoint: Option<String>,
@@ -63,8 +67,8 @@ impl World {
 
     /// Opens the sink, as after a restart.
     pub fn start(&mut self) -> Outcome {
-        let config: Settings = serde_json::from_value(self.config.clone()).unwrap();
-        let (sink, stored) = TableSink::open(
+        let config = serde_json::from_value(self.config.clone()).unwrap();
+        let (sink, stored) = Opened::open(
             self.server.clone(),
             Context {
                 sink_id: self.sink_id.into(),

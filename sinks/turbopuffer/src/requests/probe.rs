@@ -118,7 +118,7 @@ fn upsert(table: &Table, document: Document, written_at_ms: u64) -> Result<Vec<u
         table
             .transforms
             .iter()
-            .any(|t| t.is_native() && t.attribute == name)
+            .any(|t| crate::transform::is_native(t) && t.settings.attribute == name)
     };
     let mut out = format!(
         r#"{{"create_namespace":false,"upsert_columns":{{"id":[{}"#,

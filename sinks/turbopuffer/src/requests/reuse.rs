@@ -33,7 +33,7 @@ pub(super) fn stored_vectors<H: Http + Clock + Log>(
     let attributes: Vec<&str> = table
         .transforms
         .iter()
-        .map(|t| t.attribute.as_str())
+        .map(|t| t.settings.attribute.as_str())
         .collect();
     let included = [&attributes[..], &[SOURCE_HASH]].concat();
     for namespace in namespaces {

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Parts, Unsent};
+use mz_sink_guest::embeddings::{Embedded, Service};
 use mz_sink_guest::{Batch, Clock, Http, Log, Op};
 use serde_json::Value;
 
 use super::reuse;
 use super::writes::{Input, Writes};
 use crate::client::Trouble;
-use crate::embeddings::{Embedded, Embeddings};
 use crate::encode::{self, Made};
 use crate::schema::Table;
-use crate::transform::Transform;
+use crate::transform::is_native;
+use crate::vector;
 
 /// Sends rows with the vectors that are computed from them. A document whose source columns
 /// have not changed keeps its vectors, and no request to the embeddings service is made for it.
@@ -33,7 +34,7 @@ pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
     let place = writes.place(chunk)?;
     let sources = if place.is_new {
         sources
-    } else if table.transforms.iter().any(Transform::is_native) {
+    } else if table.transforms.iter().any(is_native) {
         // A patch of an embedded attribute would have to embed it again.
         std::slice::from_ref(&place.name)
     } else {
@@ -50,39 +51,34 @@ pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
         let (empty, full): (Vec<_>, Vec<_>) =
             puts.iter().map(text).partition(|(_, text)| text.is_empty());
         let texts: Vec<String> = full.iter().map(|(_, text)| text.clone()).collect();
-        let service = Embeddings {
+        let service = Service {
             host: writes.client.host(),
-            transform,
+            embedder: transform,
             timeout_ms: writes.client.timeout_ms,
             in_flight: writes.limits.in_flight,
         };
-        let placeholder = table.placeholder(&transform.attribute);
+        let placeholder = table.placeholder(&transform.settings.attribute);
         for (row, _) in empty {
             made.entry(row)
                 .or_default()
                 .push(Some(placeholder.to_owned()));
         }
-        if transform.is_native() {
+        if is_native(transform) {
             for (row, _) in full {
                 made.entry(row).or_default().push(None);
             }
             continue;
         }
-        for ((row, _), embedded) in full.into_iter().zip(service.embed(&texts)?) {
+        let mut results = Vec::new();
+        service.embed(&texts, &mut results)?;
+        for ((row, _), embedded) in full.into_iter().zip(results) {
             match embedded {
-                Embedded::Vector(vector) => made.entry(row).or_default().push(Some(vector)),
-                Embedded::Refused(rejection) => {
-                    let message = format!(
-                        "the embeddings service returned {} for `{}`: `mz-wasm-sink dlq show` prints its message",
-                        rejection.status, transform.attribute
-                    );
-                    let position = chunk.position(row as usize);
-                    batch.reject_with_server_message(
-                        position,
-                        "embedding-refused",
-                        &message,
-                        &rejection.server_message,
-                    )?;
+                Embedded::Vector(numbers) => {
+                    let vector = vector::encoded(&numbers);
+                    made.entry(row).or_default().push(Some(vector));
+                }
+                Embedded::Refused(refusal) => {
+                    refusal.reject(transform, chunk.position(row as usize), batch)?;
                     writes.hide(table, input, &[row], batch)?;
                     puts.retain(|&put| put != row);
                 }

@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mz_sink_guest::{Clock, Exchange, Http, HttpError, Level, Log, Request, Response};
 
+use crate::embeddings::{SERVICE, Service};
+
 /// Sends each request on its own connection, and waits for the response at once.
 #[derive(Clone)]
 pub struct Net {
@@ -18,6 +20,8 @@ pub struct Net {
     pub logged: Rc<RefCell<Vec<String>>>,
     /// Responses to URLs that end with this report a failed shard.
     pub failed_shard: Rc<Cell<Option<&'static str>>>,
+    /// The embeddings service.
+    pub service: Service,
 }
 
 impl Net {
@@ -27,6 +31,7 @@ impl Net {
             passed_ms: Rc::default(),
             logged: Rc::default(),
             failed_shard: Rc::default(),
+            service: Service::default(),
         }
     }
 
@@ -97,6 +102,9 @@ impl Http for Net {
     type Exchange = Answered;
 
     fn start(&self, request: Request) -> Result<Answered, HttpError> {
+        if request.url == SERVICE {
+            return Ok(Answered(Ok(self.service.respond(&request.body))));
+        }
         let mut answer = send(&request);
         if let (Ok(response), Some(part)) = (&mut answer, self.failed_shard.get())
             && request.url.ends_with(part)

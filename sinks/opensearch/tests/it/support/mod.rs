@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mz_sink_guest::embeddings::WithEmbeddings;
 use mz_sink_guest::testing::{ChunkBatch, Rejected};
 use mz_sink_guest::{
     Chunk, ChunkParts, Column, ColumnData, ColumnType, Context, Error, Info, Sink, Values, View,
@@ -21,6 +22,9 @@ pub use http::Net;
 
 /// What tests call the alias of readers.
 const ALIAS: &str = "docs";
+
+/// The sink as the component has it.
+pub type Opened = WithEmbeddings<OpenSearch<Net>>;
 
 /// The server and its clients.
 pub struct Search {
@@ -77,17 +81,13 @@ impl Search {
     }
 
     /// Opens the sink with these settings in addition to `url` and `index`.
-    pub fn open(
-        &self,
-        extra: &Value,
-        views: &[View],
-    ) -> Result<(OpenSearch<Net>, Option<String>), Error> {
+    pub fn open(&self, extra: &Value, views: &[View]) -> Result<(Opened, Option<String>), Error> {
         let mut config = json!({ "url": self.net.url(), "index": ALIAS });
         for (name, value) in extra.as_object().expect("an object") {
             config[name] = value.clone();
         }
         let config = self.named(&config.to_string());
-        OpenSearch::open(
+        Opened::open(
             self.net.clone(),
             Context {
                 sink_id: self.sink_id.into(),
@@ -226,7 +226,7 @@ pub fn columns(view: u32, timestamp: u64, ops: Vec<u8>, columns: Vec<ColumnData>
 
 /// An opened sink, and what the host knows of it.
 pub struct Worker {
-    pub sink: OpenSearch<Net>,
+    pub sink: Opened,
     pub text: Option<String>,
     pub frontier: Option<u64>,
     pub epoch: u64,

@@ -2,34 +2,80 @@
 
 use std::collections::VecDeque;
 
-use mz_sink_guest::convergent::Backoff;
-use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::client::Rejection;
-use crate::transform::Transform;
-use crate::vector;
+use super::Embedder;
+use crate::convergent::Backoff;
+use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 
 /// Vectors of the wrong size are billed too, so one text goes ahead of more than this many.
 const PROBE_ABOVE: usize = 4;
 
+/// The most characters of the service's message in an error.
+const MAX_QUOTED: usize = 300;
+
 /// The result for one text.
-#[derive(Debug, Clone)]
-pub(crate) enum Embedded {
-    /// The vector, as it is written into a request.
-    Vector(String),
+pub enum Embedded {
+    /// Its vector.
+    Vector(Vec<f32>),
     /// The service rejects this text, and would do so again.
-    Refused(Rejection),
+    Refused(Refusal),
+}
+
+/// The service's response to a text that it rejects.
+pub struct Refusal {
+    status: u16,
+    /// It may quote the text, so it belongs only in a dead letter.
+    server_message: String,
+}
+
+impl Refusal {
+    fn of(response: &Response) -> Self {
+        let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let message = body["error"].as_str().map(str::to_owned);
+        Self {
+            status: response.status,
+            server_message: message
+                .unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned()),
+        }
+    }
+
+    /// Makes a dead letter of the row at `position`.
+    pub fn reject(
+        &self,
+        embedder: &Embedder,
+        position: u64,
+        batch: &mut impl Batch,
+    ) -> Result<(), Error> {
+        let message = format!(
+            "the embeddings service returned {} for `{}`: `mz-wasm-sink dlq show` prints its message",
+            self.status, embedder.settings.attribute
+        );
+        let category = "embedding-refused";
+        Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
+    }
+
+    /// The message on one line. Use it only if the request had no row values.
+    fn quoted(&self) -> String {
+        let message = self.server_message.chars().take(MAX_QUOTED);
+        let message: String = message
+            .map(|c| if c.is_control() { ' ' } else { c })
+            .collect();
+        message.trim_end_matches(['.', ' ']).to_owned()
+    }
 }
 
 /// The service behind one transform.
-pub(crate) struct Embeddings<'a, H> {
-    pub(crate) host: &'a H,
-    pub(crate) transform: &'a Transform,
-    pub(crate) timeout_ms: u32,
+pub struct Service<'a, H> {
+    /// Sends the requests.
+    pub host: &'a H,
+    /// The transform.
+    pub embedder: &'a Embedder,
+    /// The timeout of each request.
+    pub timeout_ms: u32,
     /// The maximum number of requests in flight.
-    pub(crate) in_flight: usize,
+    pub in_flight: usize,
 }
 
 struct InFlight<'t, E> {
@@ -49,29 +95,29 @@ struct Item {
     embedding: Vec<f32>,
 }
 
-impl<H: Http + Clock + Log> Embeddings<'_, H> {
-    /// Returns a vector for each text, in the same order.
-    pub(crate) fn embed(&self, mut texts: &[String]) -> Result<Vec<Embedded>, Error> {
-        let mut embedded = Vec::with_capacity(texts.len());
-        if texts.len() > PROBE_ABOVE && !self.transform.is_size_confirmed.get() {
+impl<H: Http + Clock + Log> Service<'_, H> {
+    /// Appends the result for each text, in the same order. After an error, `embedded` has those of
+    /// the first texts.
+    pub fn embed(&self, mut texts: &[String], embedded: &mut Vec<Embedded>) -> Result<(), Error> {
+        if texts.len() > PROBE_ABOVE && !self.embedder.is_size_confirmed.get() {
             self.settle(
-                self.start(&texts[..1], self.transform.sends_dimensions.get()),
-                &mut embedded,
+                self.start(&texts[..1], self.embedder.sends_dimensions.get()),
+                embedded,
             )?;
             texts = &texts[1..];
         }
         let mut waiting = VecDeque::new();
-        let mut parts = texts.chunks(self.transform.batch_texts.max(1));
+        let mut parts = texts.chunks(self.embedder.settings.batch_texts.max(1) as usize);
         loop {
             while waiting.len() < self.in_flight.max(1)
                 && let Some(part) = parts.next()
             {
-                waiting.push_back(self.start(part, self.transform.sends_dimensions.get()));
+                waiting.push_back(self.start(part, self.embedder.sends_dimensions.get()));
             }
             let Some(oldest) = waiting.pop_front() else {
-                return Ok(embedded);
+                return Ok(());
             };
-            self.settle(oldest, &mut embedded)?;
+            self.settle(oldest, embedded)?;
         }
     }
 
@@ -99,7 +145,7 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
                     if response.status != 200 {
                         return Err(Error::Permanent(wrong_size));
                     }
-                    self.transform.sends_dimensions.set(true);
+                    self.embedder.sends_dimensions.set(true);
                     self.vectors(texts.len(), &response.body)?
                 }
                 vectors => vectors?,
@@ -109,21 +155,21 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
                 if !matches!(embedded.last(), Some(Embedded::Vector(_))) {
                     self.probe()?;
                 }
-                embedded.push(Embedded::Refused(Rejection::of(&response)));
+                embedded.push(Embedded::Refused(Refusal::of(&response)));
             }
             // The parameter may be at fault, and must not turn every row into a dead letter.
             _ if texts.len() == 1 => {
-                let was_sent = self.transform.sends_dimensions.replace(false);
+                let was_sent = self.embedder.sends_dimensions.replace(false);
                 self.settle(self.start(texts, false), embedded)?;
                 if let Some(Embedded::Refused(_)) = embedded.last() {
-                    self.transform.sends_dimensions.set(was_sent);
+                    self.embedder.sends_dimensions.set(was_sent);
                 }
             }
             _ => {
                 let (first, second) = texts.split_at(texts.len() / 2);
                 for half in [first, second] {
                     self.settle(
-                        self.start(half, self.transform.sends_dimensions.get()),
+                        self.start(half, self.embedder.sends_dimensions.get()),
                         embedded,
                     )?;
                 }
@@ -142,9 +188,9 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
             "embeddings-refused",
             format!(
                 "{} returned {}, even for a test text: {}. Check `endpoint` and `model`",
-                self.transform.endpoint,
+                self.embedder.settings.endpoint,
                 response.status,
-                Rejection::of(&response).quoted()
+                Refusal::of(&response).quoted()
             ),
         ))
     }
@@ -184,52 +230,55 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
         let malformed = |what: &str| {
             Error::retryable(
                 "unexpected-embeddings",
-                format!("{} returned {what}", self.transform.endpoint),
+                format!("{} returned {what}", self.embedder.settings.endpoint),
             )
         };
         let answer: Answer = serde_json::from_slice(body)
             .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
-        let mut vectors = vec![None; texts];
+        let mut vectors: Vec<_> = (0..texts).map(|_| None).collect();
         for item in answer.data {
-            let dimensions = self.transform.vector.dimensions;
+            let dimensions = self.embedder.settings.dimensions;
             if item.embedding.len() != dimensions as usize {
                 return Err(Error::permanent(
                     "embedding-dimensions",
                     format!(
                         "model `{}` returns vectors with {} dimensions: set `dimensions` of `{}` to \
                          this number",
-                        self.transform.model,
+                        self.embedder.settings.model,
                         item.embedding.len(),
-                        self.transform.attribute
+                        self.embedder.settings.attribute
                     ),
                 ));
             }
             match vectors.get_mut(item.index) {
                 Some(place) if item.embedding.iter().all(|n| n.is_finite()) => {
-                    *place = Some(Embedded::Vector(vector::encoded(&item.embedding)));
+                    *place = Some(Embedded::Vector(item.embedding));
                 }
                 _ => return Err(malformed("an invalid or unexpected embedding")),
             }
         }
-        self.transform.is_size_confirmed.set(true);
+        self.embedder.is_size_confirmed.set(true);
         let all: Option<Vec<_>> = vectors.into_iter().collect();
         all.ok_or_else(|| malformed("fewer embeddings than texts"))
     }
 
     fn request(&self, texts: &[String], with_dimensions: bool) -> Request {
         let mut headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        if let Some(authorization) = &self.transform.authorization {
-            headers.push(("authorization".into(), authorization.clone()));
+        if let Some(name) = &self.embedder.settings.api_key_secret {
+            headers.push((
+                "authorization".into(),
+                format!("Bearer {{{{secret:{name}}}}}"),
+            ));
         }
         let mut body = json!({
-            "model": self.transform.model, "input": texts, "encoding_format": "float",
+            "model": self.embedder.settings.model, "input": texts, "encoding_format": "float",
         });
         if with_dimensions {
-            body["dimensions"] = json!(self.transform.vector.dimensions);
+            body["dimensions"] = json!(self.embedder.settings.dimensions);
         }
         Request {
             method: "POST".into(),
-            url: self.transform.endpoint.clone(),
+            url: self.embedder.settings.endpoint.clone(),
             headers,
             body: body.to_string().into_bytes(),
             timeout_ms: Some(self.timeout_ms),
@@ -238,7 +287,7 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
 
     /// A request for embeddings changes nothing, so it can always be sent again when that may help.
     fn unanswered(&self, error: &HttpError) -> Error {
-        let endpoint = &self.transform.endpoint;
+        let endpoint = &self.embedder.settings.endpoint;
         match error {
             // The host's text names the line to add to the configuration.
             HttpError::Denied(text) => Error::permanent("http-denied", text),
@@ -257,7 +306,7 @@ impl<H: Http + Clock + Log> Embeddings<'_, H> {
 
     /// The service's own text is left out, because it may quote a row.
     fn failed(&self, status: u16, response: &Response) -> Error {
-        let endpoint = &self.transform.endpoint;
+        let endpoint = &self.embedder.settings.endpoint;
         let message = |hint: &str| format!("{endpoint} returned {status}{hint}");
         match status {
             401 | 403 => Error::permanent(

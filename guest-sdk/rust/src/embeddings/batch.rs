@@ -1,0 +1,123 @@
+//! A batch whose chunks get further columns as they are pulled.
+
+use super::Embedder;
+use crate::{Batch, Chunk, Error, Info, PullError};
+
+/// The most numbers in the vectors of one chunk, which bounds its size in memory.
+const MAX_NUMBERS: usize = 768 << 10;
+
+/// The most rows of a chunk, which bounds what an interruption makes the service compute twice.
+const MAX_ROWS: usize = 1024;
+
+const MIN_PULL_BYTES: u64 = 16 << 10;
+
+/// Passes the chunks of views with embedders through `extend`, in small pieces.
+pub struct Extended<'a, B, F> {
+    batch: &'a mut B,
+    /// For each view, the most rows of a piece. `None` if it has no embedders.
+    piece_rows: Vec<Option<usize>>,
+    pull_bytes: u32,
+    extend: F,
+    /// A chunk that was pulled, and its first row that has not been returned.
+    rest: Option<(Chunk, usize)>,
+    error: Option<Error>,
+}
+
+impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a, B, F> {
+    /// `embedders` has those of each view.
+    pub fn new<'e>(
+        batch: &'a mut B,
+        embedders: impl Iterator<Item = &'e [Embedder]>,
+        extend: F,
+    ) -> Self {
+        let rows = |embedders: &[Embedder]| {
+            let numbers = embedders.iter().map(|it| it.settings.dimensions as usize);
+            Some(MAX_NUMBERS.checked_div(numbers.sum())?.clamp(1, MAX_ROWS))
+        };
+        let piece_rows: Vec<_> = embedders.map(rows).collect();
+        // Only a pull counts as progress of the call, so one must not take long to embed.
+        let info = batch.info();
+        let row_bytes = info.bytes.checked_div(info.rows).unwrap_or(0);
+        let least = piece_rows.iter().flatten().min();
+        let pull_bytes = least.map(|rows| (row_bytes * *rows as u64).max(MIN_PULL_BYTES));
+        Extended {
+            batch,
+            piece_rows,
+            pull_bytes: pull_bytes.map_or(u32::MAX, |bytes| bytes.try_into().unwrap_or(u32::MAX)),
+            extend,
+            rest: None,
+            error: None,
+        }
+    }
+
+    /// Runs `write` on this batch. If it fails because `extend` did, that is the error.
+    pub fn with<T, E: From<Error>>(
+        mut self,
+        write: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let written = write(&mut self);
+        written.map_err(|error| self.error.map_or(error, E::from))
+    }
+}
+
+impl<B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Batch for Extended<'_, B, F> {
+    fn info(&self) -> Info {
+        self.batch.info()
+    }
+
+    fn origin(&self, view: usize) -> Option<String> {
+        self.batch.origin(view)
+    }
+
+    fn is_resync(&self, view: usize) -> bool {
+        self.batch.is_resync(view)
+    }
+
+    fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {
+        let (chunk, start) = match self.rest.take() {
+            Some(rest) => rest,
+            None => match self.batch.next(max_bytes.min(self.pull_bytes))? {
+                Some(chunk) => (chunk, 0),
+                None => return Ok(None),
+            },
+        };
+        let Some(Some(rows)) = self.piece_rows.get(chunk.view()) else {
+            return Ok(Some(chunk));
+        };
+        let end = chunk.len().min(start + rows);
+        let piece = chunk.slice(start..end);
+        self.rest = (end < chunk.len()).then_some((chunk, end));
+        let extended = (self.extend)(piece, self.batch).map_err(|error| {
+            let pull_error = PullError::SourceLost(error.to_string());
+            self.error = Some(error);
+            pull_error
+        });
+        extended.map(Some)
+    }
+
+    fn next_json(&mut self, _: u32) -> Result<Option<String>, PullError> {
+        Err(PullError::Limit(
+            "embeddings need the rows as columns".into(),
+        ))
+    }
+
+    fn rewind(&mut self) {
+        self.rest = None;
+        self.batch.rewind();
+    }
+
+    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<(), PullError> {
+        self.batch.reject(row, category, message)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: &str,
+    ) -> Result<(), PullError> {
+        self.batch
+            .reject_with_server_message(row, category, message, server_message)
+    }
+}

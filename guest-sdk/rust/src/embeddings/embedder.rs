@@ -1,0 +1,127 @@
+//! The transforms of a view, and the text that each embeds.
+
+use std::cell::Cell;
+
+use super::{Transform, invalid};
+use crate::convergent::digest;
+use crate::json::{PlainText, push_plain};
+use crate::{Chunk, Column, ColumnType, Error, View};
+
+/// A transform of one view.
+#[derive(Debug)]
+pub struct Embedder {
+    /// The operator's settings.
+    pub settings: Transform,
+    /// Whether requests have the `dimensions` parameter, which many models reject.
+    pub(super) sends_dimensions: Cell<bool>,
+    /// Whether the service has returned vectors of the configured size.
+    pub(super) is_size_confirmed: Cell<bool>,
+    sources: Vec<(usize, Option<PlainText>)>,
+}
+
+impl Embedder {
+    /// The transforms whose sources are columns of this view.
+    pub fn of_view(transforms: &[Transform], view: &View) -> Result<Vec<Self>, Error> {
+        let mut embedders = Vec::new();
+        for transform in transforms {
+            let column = |source: &String| {
+                let is_source = |name: &str| (name == source).then_some(&());
+                let mut columns = view.columns.iter();
+                let at = columns.position(|column| view.setting(column, is_source).is_some())?;
+                Some((at, PlainText::of(&view.columns[at].ty)))
+            };
+            let sources: Vec<_> = transform.sources.iter().filter_map(column).collect();
+            if sources.is_empty() {
+                continue;
+            }
+            if sources.len() < transform.sources.len() {
+                return Err(invalid(format!(
+                    "the transform for `{}` has only some of its sources in view \
+                     `{}`: name the columns of one view as `view.column`",
+                    transform.attribute, view.name
+                )));
+            }
+            embedders.push(Embedder {
+                settings: transform.clone(),
+                sends_dimensions: Cell::new(transform.model.starts_with("text-embedding-3-")),
+                is_size_confirmed: Cell::new(false),
+                sources,
+            });
+        }
+        Ok(embedders)
+    }
+
+    /// Whether this column is the only source.
+    pub fn has_only_source(&self, column: usize) -> bool {
+        matches!(self.sources[..], [(only, _)] if only == column)
+    }
+
+    /// The name of the column that holds the hash of the embedded text.
+    pub fn hash_column(&self) -> String {
+        format!("mz_hash_{}", self.settings.attribute)
+    }
+
+    /// The text that is embedded for a row. Each source that is not null is on its own line. Empty
+    /// when there is nothing to embed.
+    pub fn text(&self, chunk: &Chunk, row: usize) -> String {
+        let mut text = Vec::new();
+        for (column, kind) in &self.sources {
+            let value = chunk.columns().get(*column).and_then(|c| c.get(row));
+            let start = text.len();
+            if start > 0 {
+                text.push(b'\n');
+            }
+            // Nothing is added for a null.
+            if !push_plain(value, *kind, &mut text) {
+                text.truncate(start);
+            }
+        }
+        String::from_utf8(text).unwrap_or_default()
+    }
+
+    /// Identifies the vector of a text. It is stored, so it must stay the same in later versions.
+    pub(super) fn hash(&self, text: &str) -> String {
+        let Transform {
+            model, dimensions, ..
+        } = &self.settings;
+        let bits = match self.settings.element {
+            super::Element::F32 => 32,
+            super::Element::F16 => 16,
+        };
+        let mut hash = digest(&format!(
+            "{dimensions} {bits} {} {model}{text}",
+            model.len()
+        ));
+        hash.truncate(32);
+        hash
+    }
+}
+
+/// The view with two more columns for each embedder: its vector as `real[]`, and its hash.
+pub fn with_columns(view: &View, embedders: &[Embedder]) -> Result<View, Error> {
+    let mut extended = view.clone();
+    for embedder in embedders {
+        let attribute = &embedder.settings.attribute;
+        if view.key.is_empty() {
+            return Err(invalid(format!(
+                "the transform for `{attribute}` needs a key in view `{}`: set `source.key`",
+                view.name
+            )));
+        }
+        for (name, ty) in [
+            (attribute.clone(), ColumnType::Other("real[]".into())),
+            (embedder.hash_column(), ColumnType::Text),
+        ] {
+            if extended.columns.iter().any(|column| column.name == name) {
+                return Err(invalid(format!(
+                    "view `{}` or another transform already has a column `{name}`: choose another \
+                     `attribute` for the transform",
+                    view.name
+                )));
+            }
+            let nullable = true;
+            extended.columns.push(Column { name, ty, nullable });
+        }
+    }
+    Ok(extended)
+}

@@ -1,0 +1,23 @@
+//! Vectors that a service with OpenAI's embeddings API computes from the text of rows.
+//!
+//! A [`Transform`] is the operator's setting, and an [`Embedder`] applies it to one view. A sink that
+//! implements [`StoresEmbeddings`] sees two more columns for each transform: the vector, and a hash of
+//! its text by which a stored vector is recognised and reused.
+
+mod batch;
+mod embedder;
+mod service;
+mod settings;
+mod sink;
+mod vectors;
+
+pub use batch::Extended;
+pub use embedder::{Embedder, with_columns};
+pub use service::{Embedded, Refusal, Service};
+pub use settings::{Element, Transform, check_secret_name};
+pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};
+pub use vectors::Vectors;
+
+fn invalid(message: impl Into<String>) -> crate::Error {
+    crate::Error::permanent("invalid-config", message)
+}

@@ -1,0 +1,142 @@
+//! Adds the setting `transforms` to a sink whose released settings and capabilities are fixed.
+
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value, json};
+
+use super::{Transform, invalid};
+use crate::{Batch, Context, Description, Maintain, Page, ReadBack, Result, Retire, Sink};
+
+/// The settings of a transform that only a snapshot applies to all rows.
+const STORED: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
+
+/// A sink that can store embeddings.
+pub trait StoresEmbeddings: Sink {
+    /// [`Sink::open`] with transforms, which have been checked.
+    fn open_with(
+        host: Self::Host,
+        context: Context<Self::Config>,
+        transforms: Vec<Transform>,
+    ) -> Result<(Self, Option<String>)>;
+
+    /// [`Sink::write`] for a sink that was opened in that way.
+    fn write_embedded<B: Batch>(
+        &mut self,
+        batch: &mut B,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result {
+        self.write(batch, expected, next)
+    }
+}
+
+/// The settings `C`, and `transforms` beside them.
+pub struct WithTransforms<C> {
+    settings: C,
+    transforms: Vec<Transform>,
+}
+
+// `#[serde(flatten)]` would accept unknown settings.
+impl<'de, C: DeserializeOwned> Deserialize<'de> for WithTransforms<C> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut all = Map::deserialize(deserializer)?;
+        let transforms = all.remove("transforms").unwrap_or_else(|| json!([]));
+        Ok(Self {
+            transforms: serde_json::from_value(transforms).map_err(D::Error::custom)?,
+            settings: serde_json::from_value(all.into()).map_err(D::Error::custom)?,
+        })
+    }
+}
+
+impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
+    fn schema_name() -> Cow<'static, str> {
+        C::schema_name()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut transforms = generator.subschema_for::<Vec<Transform>>();
+        let about = "Vectors that an embeddings service computes from columns.";
+        transforms.insert("description".into(), about.into());
+        let mut schema = C::json_schema(generator);
+        let members = schema.ensure_object();
+        if let Some(Value::Object(properties)) = members.get_mut("properties") {
+            properties.insert("transforms".into(), transforms.into());
+        }
+        if let Value::Array(stored) = members.entry("mz:stored-settings").or_insert(json!([])) {
+            stored.extend(STORED.map(|name| format!("transforms/*/{name}").into()));
+        }
+        schema
+    }
+}
+
+/// The sink `S` with the setting `transforms`.
+pub struct WithEmbeddings<S>(S);
+
+impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
+    type Host = S::Host;
+    type Config = WithTransforms<S::Config>;
+
+    fn describe() -> Description {
+        S::describe()
+    }
+
+    fn open(host: S::Host, context: Context<Self::Config>) -> Result<(Self, Option<String>)> {
+        let WithTransforms {
+            settings,
+            transforms,
+        } = context.config;
+        for transform in &transforms {
+            transform.check(None)?;
+            let is_known = |name: &&String| context.views.iter().any(|it| it.has_setting(name));
+            if let Some(name) = transform.sources.iter().find(|name| !is_known(name)) {
+                return Err(invalid(format!(
+                    "`transforms.sources` names `{name}`, which no view has: use a column's name, \
+                     or `view.column`"
+                )));
+            }
+        }
+        let context = Context {
+            sink_id: context.sink_id,
+            config: settings,
+            views: context.views,
+        };
+        S::open_with(host, context, transforms).map(|(sink, stored)| (Self(sink), stored))
+    }
+
+    fn checkpoint(&mut self) -> Result<Option<String>> {
+        self.0.checkpoint()
+    }
+
+    fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
+        self.0.write_embedded(batch, expected, next)
+    }
+
+    fn close(&mut self) {
+        self.0.close();
+    }
+}
+
+impl<S: StoresEmbeddings + Maintain> Maintain for WithEmbeddings<S> {
+    fn maintain(&mut self, committed: u64) -> Result {
+        self.0.maintain(committed)
+    }
+}
+
+impl<S: StoresEmbeddings + ReadBack> ReadBack for WithEmbeddings<S> {
+    fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
+        self.0.rows(view, after, max)
+    }
+}
+
+impl<S: StoresEmbeddings + Retire> Retire for WithEmbeddings<S> {
+    fn belongings(&mut self) -> Result<Vec<String>> {
+        self.0.belongings()
+    }
+
+    fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
+        self.0.retire(expected, keep_data)
+    }
+}

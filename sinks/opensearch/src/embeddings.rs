@@ -1,0 +1,183 @@
+//! Adds embeddings to rows, and reuses those that documents have already.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mz_sink_guest::convergent::{self, Cleanup, Place, Unread};
+use mz_sink_guest::embeddings::{Element, StoresEmbeddings, Transform, Vectors};
+use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Exchange, Http, Log};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::client::{Client, Trouble};
+use crate::config::{Config, RefusedRows, invalid};
+use crate::fields::Table;
+use crate::lines::mismatch;
+use crate::requests::{parsed, segment};
+use crate::sink::OpenSearch;
+
+/// How many indices of failed snapshots are kept for their embeddings.
+const MAX_KEPT: usize = 2;
+
+#[derive(Deserialize)]
+struct Found<'a> {
+    #[serde(borrow)]
+    docs: Vec<Document<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Document<'a> {
+    #[serde(borrow, default, rename = "_source")]
+    source: BTreeMap<String, &'a RawValue>,
+}
+
+impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
+    fn open_with(
+        host: H,
+        mut context: Context<Config>,
+        transforms: Vec<Transform>,
+    ) -> Result<(Self, Option<String>), Error> {
+        let config = &mut context.config;
+        config.check()?;
+        let client = Client::new(host, config);
+        for transform in &transforms {
+            if transform.element != Element::F32 {
+                return Err(invalid(
+                    "`transforms.element` must be `f32`: set the server's quantization in `fields`",
+                ));
+            }
+            if !config.fields.contains_key(&transform.attribute) {
+                let field = vector_field(&client, config, transform.dimensions)?;
+                let field = serde_json::from_value(field)?;
+                config.fields.insert(transform.attribute.clone(), field);
+            }
+        }
+        Self::open_client(client, context, &transforms)
+    }
+}
+
+/// The default mapping of a vector, which differs between the products.
+fn vector_field<H: Http>(client: &Client<H>, config: &Config, size: u32) -> Result<Value, Error> {
+    // Unlike `GET /`, this needs no further privilege. Any status will do.
+    let path = format!("/{}/_alias", segment(&config.control_index()));
+    let exchange = client.start("GET", &path, Vec::new());
+    let response = exchange.map_err(Trouble::of_idempotent)?.wait();
+    let response = response.map_err(|error| crate::client::unanswered(error).of_idempotent())?;
+    let response = match response.status {
+        408 | 429 | 500.. => response.success()?,
+        _ => response,
+    };
+    Ok(match response.header("x-elastic-product") {
+        Some(_) => json!({ "type": "dense_vector", "dims": size }),
+        None => json!({
+            "type": "knn_vector", "dimension": size,
+            "method": { "name": "hnsw", "engine": "lucene", "space_type": "cosinesimil" },
+        }),
+    })
+}
+
+impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// The chunk with its vectors.
+    pub(crate) fn embed(
+        &self,
+        chunk: &Chunk,
+        places: &[Option<Place>],
+        batch: &mut impl Batch,
+    ) -> Result<Chunk, Error> {
+        let view = chunk.view();
+        let table = &self.tables[view];
+        let mut vectors = Vectors::new(&table.embedders, chunk);
+        let active = self.control.incarnations().active.swap_remove(view);
+        let is_snapshot = places[view].as_ref().is_some_and(|place| place.is_new);
+        let failed = self.failed[view].iter().filter(|_| is_snapshot);
+        for index in active.iter().chain(failed) {
+            self.reuse(index, table, chunk, &mut vectors)?;
+        }
+        vectors.compute(self.client.host(), batch)?;
+        if self.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some() {
+            let message = "the embeddings service rejected the text of a row: \
+                           `mz-wasm-sink dlq show` prints its message";
+            return Err(Error::permanent("row-refused", message));
+        }
+        vectors.into_chunk()
+    }
+
+    /// Adds the missing vectors that the documents of an index have.
+    fn reuse(
+        &self,
+        index: &str,
+        table: &Table,
+        chunk: &Chunk,
+        vectors: &mut Vectors<'_>,
+    ) -> Result<(), Error> {
+        let fields = table.embedding_fields();
+        let names: Vec<_> = fields.iter().flatten().map(|field| &field.name).collect();
+        let rows: BTreeSet<_> = vectors.missing().map(|(_, row, _)| row).collect();
+        let documents = rows.into_iter().filter_map(|row| {
+            // A row with a null in its key has no document.
+            let (mut scratch, mut document) = (Vec::new(), br#"{"_id":"#.to_vec());
+            let mut has_key = table.id.push(chunk, row, &mut scratch, &mut document);
+            if let Some(routing) = &table.routing {
+                document.extend_from_slice(br#","routing":"#);
+                has_key &= routing.push(chunk, row, &mut scratch, &mut document);
+            }
+            document.extend(format!(r#","_source":{}}}"#, json!(names)).bytes());
+            has_key.then(|| serde_json::from_slice::<Value>(&document))
+        });
+        let documents: Result<Vec<_>, _> = documents.collect();
+        let documents = documents.map_err(|_| mismatch(table))?;
+        if documents.is_empty() {
+            return Ok(());
+        }
+        let (path, body) = (
+            format!("/{}/_mget", segment(index)),
+            json!({ "docs": documents }),
+        );
+        let ask = || self.client.ask("POST", &path, &body);
+        let response = match convergent::retry(self.client.host(), Trouble::transient, ask) {
+            Err(Trouble::Refused(refusal)) if refusal.is_missing() => return Ok(()),
+            response => response.map_err(Trouble::of_idempotent)?,
+        };
+        let found: Found<'_> = serde_json::from_slice(&response.body)?;
+        for Document { source } in &found.docs {
+            for [vector, hash] in fields {
+                let hash = source
+                    .get(&hash.name)
+                    .map(|it| serde_json::from_str(it.get()));
+                let vector = source.get(&vector.name).map(|it| it.get());
+                if let (Some(Ok(hash)), Some(vector)) = (hash, vector.and_then(array_literal)) {
+                    vectors.insert(hash, vector);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the largest indices of failed snapshots for their embeddings, and deletes the others.
+    pub(crate) fn keep_failed(&mut self, view: usize, abandoned: Vec<String>) -> Result<(), Error> {
+        let mut failed = std::mem::take(&mut self.failed[view]);
+        failed.retain(|index| !abandoned.contains(index));
+        failed.extend(abandoned);
+        failed.sort_by_cached_key(|index| Reverse(self.count(index).unwrap_or(0)));
+        let others = failed.split_off(failed.len().min(MAX_KEPT));
+        self.failed[view] = failed;
+        others
+            .iter()
+            .try_for_each(|index| self.delete(index, Unread::Abandoned))
+    }
+
+    fn count(&self, index: &str) -> Result<u64, Trouble> {
+        self.client.refresh(index)?;
+        let path = format!("/{}/_count", segment(index));
+        let counted: Value = parsed(&self.client.send("GET", &path, Vec::new())?)?;
+        Ok(counted["count"].as_u64().unwrap_or(0))
+    }
+}
+
+/// A JSON array of numbers in the text form of `real[]`.
+fn array_literal(json: &str) -> Option<String> {
+    let numbers = json.strip_prefix('[')?.strip_suffix(']')?;
+    let numbers: String = numbers.split_whitespace().collect();
+    Some(format!("{{{numbers}}}"))
+}

@@ -1,0 +1,231 @@
+//! Writes rows with their embeddings, without waiting for the service inside a transaction.
+//!
+//! A first pass over the batch collects its vectors in a staging table, from earlier attempts, from
+//! the rows that they replace, or from the service. The write then reads them over a second
+//! connection, and deletes them in its transaction.
+
+use std::collections::{BTreeSet, HashSet};
+
+use mz_sink_guest::embeddings::{Embedder, Extended, StoresEmbeddings, Transform, Vectors};
+use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Value};
+use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink};
+
+use crate::changes::Changes;
+use crate::config::Settings;
+use crate::names::{self, qualified, quoted};
+use crate::sink::{TableSink, new_tables, of_repeatable};
+use crate::table::Table;
+
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H> {
+    fn open_with(
+        host: H,
+        mut context: Context<Settings>,
+        transforms: Vec<Transform>,
+    ) -> Result<(Self, Option<String>)> {
+        context.config.transforms = transforms;
+        let (sink, stored) = Self::open(host, context)?;
+        if let Some(name) = staging_name(&sink.config) {
+            let remedy = "shorten `checkpoint_table` in [sink]";
+            names::check("the staging table for embeddings", &name, remedy)?;
+            if sink.look(&name)?.is_none() {
+                let sql = qualified(&sink.config.schema, &name);
+                sink.create(&[
+                    // Its rows can be computed again, so they need not be replicated.
+                    format!(
+                        "CREATE UNLOGGED TABLE {sql} (sink_id text, hash text, \
+                         vector text NOT NULL, PRIMARY KEY (sink_id, hash))"
+                    ),
+                    format!("ALTER TABLE {sql} ALTER vector SET STORAGE EXTERNAL"),
+                ])?;
+            }
+        }
+        Ok((sink, stored))
+    }
+
+    fn write_embedded<B: Batch>(
+        &mut self,
+        batch: &mut B,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result {
+        let Some(name) = staging_name(&self.config).filter(|_| batch.info().rows > 0) else {
+            return self.write(batch, expected, next);
+        };
+        // A fenced worker must neither pay for embeddings nor write dead letters.
+        let stored = self.run(self.checkpoint.read())?;
+        if stored.text() != expected {
+            return Err(Error::Conflict(stored.text().map(str::to_owned)));
+        }
+        self.check_vector_columns()?;
+        let staging = Staging {
+            host: self.host.clone(),
+            connection: self.config.connection.clone(),
+            sink_id: self.checkpoint.sink_id.clone(),
+            sql: qualified(&self.config.schema, &name),
+        };
+        let mut refused = HashSet::new();
+        let stage = |chunk: Chunk, batch: &mut B| {
+            staging.fill(&self.tables[chunk.view()], &chunk, batch, &mut refused)?;
+            Ok(chunk)
+        };
+        Extended::new(batch, embedders(&self.tables), stage).with(|batch| {
+            while batch.next(u32::MAX)?.is_some() {}
+            Ok::<_, Error>(())
+        })?;
+        batch.rewind();
+
+        // A write may replace `self.tables`.
+        let tables = new_tables(&self.config, &self.views)?;
+        let extend = |chunk: Chunk, _: &mut B| {
+            let mut vectors = Vectors::new(&tables[chunk.view()].embedders, &chunk);
+            staging.read(&mut vectors, "vector")?;
+            vectors.refuse(|hash| refused.contains(hash));
+            vectors.into_chunk()
+        };
+        Extended::new(batch, embedders(&tables), extend)
+            .with(|batch| self.write(batch, expected, next))
+    }
+}
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// Deletes the sink's staged vectors. `None` if it has no transforms.
+    pub(crate) fn clear_staging(&self) -> Option<Statement> {
+        let sql = qualified(&self.config.schema, &staging_name(&self.config)?);
+        let delete = Statement::new(format!("DELETE FROM {sql} WHERE sink_id = $1"));
+        Some(delete.param(self.checkpoint.sink_id.as_str()))
+    }
+
+    /// Refuses to overwrite a column with values. The sink's own has a column for hashes beside it.
+    fn check_vector_columns(&self) -> Result {
+        for (table, found) in self.tables.iter().zip(&self.relations) {
+            for (vector, hash) in table.embedding_columns() {
+                if found.column(&vector.name).is_none() || found.column(&hash.name).is_some() {
+                    continue;
+                }
+                let (name, sql) = (quoted(&vector.name), &table.sql);
+                let has_values =
+                    format!("SELECT EXISTS (SELECT FROM {sql} WHERE num_nonnulls({name}) > 0)");
+                if self.holds(Statement::new(has_values))? {
+                    let message = format!(
+                        "the column {name} of the table {sql} has values that no transform wrote. \
+                         To keep them, choose another `attribute`. To replace them, run ALTER \
+                         TABLE {sql} ADD COLUMN {} text",
+                        hash.sql
+                    );
+                    return Err(Error::permanent("column-taken", message));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn staging_name(config: &Settings) -> Option<String> {
+    (!config.transforms.is_empty()).then(|| format!("{}_embeddings", config.checkpoint_table))
+}
+
+fn embedders(tables: &[Table]) -> impl Iterator<Item = &[Embedder]> {
+    tables.iter().map(|table| table.embedders.as_slice())
+}
+
+/// One sink's part of the staging table.
+struct Staging<H> {
+    host: H,
+    connection: String,
+    sink_id: String,
+    sql: String,
+}
+
+impl<H: Postgres + Log + Http + Clock> Staging<H> {
+    /// Stages the vectors of a chunk, and adds to the hashes of `refused` texts.
+    fn fill(
+        &self,
+        table: &Table,
+        chunk: &Chunk,
+        batch: &mut impl Batch,
+        refused: &mut HashSet<String>,
+    ) -> Result {
+        let mut vectors = Vectors::new(&table.embedders, chunk);
+        self.copy_stored(table, chunk, &vectors)?;
+        self.read(&mut vectors, "''")?;
+        let missing = missing_hashes(&vectors);
+        let outcome = vectors.compute(&self.host, batch);
+        refused.extend(vectors.refused().cloned());
+        let computed = missing.iter();
+        let computed = computed.filter_map(|hash| Some((hash.as_str(), vectors.get(hash)?)));
+        let (hashes, computed): (Vec<_>, Vec<_>) = computed.unzip();
+        if !hashes.is_empty() {
+            let insert = Statement::new(format!(
+                "INSERT INTO {} SELECT $1::text, unnest(string_to_array($2, ' ')), \
+                 unnest(string_to_array($3, ' ')) ON CONFLICT DO NOTHING",
+                self.sql
+            ));
+            let insert = insert.param(self.sink_id.as_str()).param(hashes.join(" "));
+            let inserted = self
+                .host
+                .run(&self.connection, insert.param(computed.join(" ")));
+            inserted.map_err(of_repeatable)?;
+        }
+        outcome
+    }
+
+    /// Stages the vectors of the rows whose text has not changed.
+    fn copy_stored(&self, table: &Table, chunk: &Chunk, vectors: &Vectors<'_>) -> Result {
+        let hashes = Vec::from_iter(missing_hashes(vectors)).join(" ");
+        if hashes.is_empty() {
+            return Ok(());
+        }
+        let rows = Changes::new(table, chunk, 0..chunk.len()).puts;
+        for (vector, hash) in table.embedding_columns() {
+            let Statement { sql, params } = table.with_keys(chunk, &rows, ",");
+            let (vector, hash, last) = (&vector.sql, &hash.sql, params.len());
+            let sql = format!(
+                "INSERT INTO {} SELECT ${}::text, t.{hash}, \
+                 translate(t.{vector}::text, '[]', '{{}}') FROM {} AS t {sql} \
+                 AND t.{hash} = ANY (string_to_array(${}, ' ')) AND t.{vector} IS NOT NULL \
+                 ON CONFLICT DO NOTHING",
+                self.sql,
+                last + 1,
+                table.own_rows,
+                last + 2
+            );
+            let copy = Statement { sql, params }.param(self.sink_id.as_str());
+            match self.host.run(&self.connection, copy.param(hashes.as_str())) {
+                // The table awaits its columns or its new key, or it cannot hold one of the keys.
+                Err(PostgresError::Refused(refusal))
+                    if refusal.code != INSUFFICIENT_PRIVILEGE
+                        && ["22", "42"].iter().any(|it| refusal.code.starts_with(it)) => {}
+                copied => drop(copied.map_err(of_repeatable)?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the staged vectors that are missing, each as the expression `value`.
+    fn read(&self, vectors: &mut Vectors<'_>, value: &str) -> Result {
+        let hashes = Vec::from_iter(missing_hashes(vectors)).join(" ");
+        if hashes.is_empty() {
+            return Ok(());
+        }
+        let select = Statement::new(format!(
+            "SELECT hash, {value}::text FROM {} \
+             WHERE sink_id = $1 AND hash = ANY (string_to_array($2, ' '))",
+            self.sql
+        ));
+        let select = select.param(self.sink_id.as_str()).param(hashes);
+        let found = self.host.run(&self.connection, select);
+        for row in found.map_err(of_repeatable)?.rows {
+            if let Ok([Value::Text(hash), Value::Text(vector)]) = <[Value; 2]>::try_from(row) {
+                vectors.insert(hash, vector);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn missing_hashes(vectors: &Vectors<'_>) -> BTreeSet<String> {
+    let missing = vectors.missing();
+    missing.map(|(.., hash)| hash.to_owned()).collect()
+}

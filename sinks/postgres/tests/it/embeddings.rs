@@ -1,0 +1,275 @@
+//! Vectors from an embeddings service. Most tests store them as `real[]`, which needs no extension.
+
+use std::sync::{Arc, Mutex};
+
+use mz_sink_guest::postgres::{Postgres, Statement, Value as Sql};
+use mz_sink_guest::{Clock, Error, Exchange, Http, HttpError, Request, Response, Retire};
+use serde_json::{Value, json};
+
+use crate::deployment::{deployed, t};
+use crate::rows::view;
+use crate::server::{RUNTIME, Server};
+use crate::world::{World, permanent};
+
+const COLUMNS: &str = "id integer, body text, likes integer";
+const VECTORS: &str = "SELECT id, meaning FROM t ORDER BY id";
+
+/// Embeds a text as its numbers of the letters `a`, `b` and so on. It rejects the text `bad`.
+#[derive(Clone, Default)]
+pub struct Service {
+    embedded: Arc<Mutex<Vec<String>>>,
+    /// A request with this text gets a 503.
+    fails_at: Arc<Mutex<Option<String>>>,
+}
+
+pub struct Answered(Response);
+
+impl Exchange for Answered {
+    fn wait(self) -> Result<Response, HttpError> {
+        Ok(self.0)
+    }
+}
+
+impl Http for Server {
+    type Exchange = Answered;
+
+    fn start(&self, request: Request) -> Result<Answered, HttpError> {
+        let locks = "SELECT count(*) = 0 FROM pg_locks JOIN pg_database d ON database = d.oid \
+                     JOIN pg_stat_activity a USING (pid) WHERE d.datname = current_database() \
+                     AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+        let locks = self.run("main", Statement::new(locks)).unwrap();
+        assert!(locks.rows == [[Sql::Bool(true)]], "the sink holds a lock");
+
+        let body: Value = serde_json::from_slice(&request.body).unwrap();
+        let texts: Vec<String> = serde_json::from_value(body["input"].clone()).unwrap();
+        let letters = b'a'..b'a' + body["dimensions"].as_u64().unwrap_or(2) as u8;
+        let item = |(index, text): (usize, &String)| {
+            let count = |letter| text.bytes().filter(|byte| *byte == letter).count();
+            json!({ "index": index, "embedding": letters.clone().map(count).collect::<Vec<_>>() })
+        };
+        let fails_at = self.service.fails_at.lock().unwrap().clone();
+        let (status, body) = if fails_at.is_some_and(|text| texts.contains(&text)) {
+            (503, json!({}))
+        } else if texts.iter().any(|text| text == "bad") {
+            (400, json!({ "error": "too long" }))
+        } else {
+            self.service.embedded.lock().unwrap().extend(texts.clone());
+            let data: Vec<_> = texts.iter().enumerate().map(item).collect();
+            (200, json!({ "data": data }))
+        };
+        Ok(Answered(Response {
+            status,
+            headers: Vec::new(),
+            body: body.to_string().into_bytes(),
+        }))
+    }
+}
+
+impl Clock for Server {
+    fn now_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        0
+    }
+
+    fn sleep_ms(&self, _: u32) {}
+}
+
+impl World {
+    /// Writes changes, and restores the checkpoint that `deploy` can read.
+    fn change(&mut self, changes: &[&str]) {
+        let deployed = self.checkpoint.clone().unwrap();
+        self.write(changes).unwrap();
+        self.run(&format!(
+            "UPDATE mz_wasm_sink SET checkpoint = '{deployed}'"
+        ));
+        self.checkpoint = Some(deployed);
+    }
+
+    /// The texts that were embedded since the last call, in order.
+    fn embedded(&self) -> Vec<String> {
+        let mut texts = std::mem::take(&mut *self.server.service.embedded.lock().unwrap());
+        texts.retain(|text| text != "probe");
+        texts.sort();
+        texts
+    }
+}
+
+fn with_pgvector() -> Value {
+    json!({ "transforms": [{
+        "attribute": "meaning", "sources": ["body"], "dimensions": 2,
+        "endpoint": "https://embeddings.test", "model": "text-embedding-3-small",
+    }] })
+}
+
+fn config() -> Value {
+    let mut config = with_pgvector();
+    config["tables"] = json!({ "t": { "types": { "meaning": "real[]" } } });
+    config
+}
+
+#[test]
+fn only_changed_text_is_embedded_by_updates_restarts_and_snapshots() {
+    let rows = ["0 + 1|aab|0", "0 + 2|b|0", "0 + 3|NULL|0", "0 + 4|b|0"];
+    let mut world = deployed(t(COLUMNS), config(), &rows);
+    assert_eq!(world.embedded(), ["aab", "b"]);
+    assert_eq!(
+        world.query(VECTORS),
+        ["1|{2,1}", "2|{0,1}", "3|NULL", "4|{0,1}"]
+    );
+
+    world.deploy(&rows).unwrap();
+    let changes = [
+        "0 + 1|aab|7",
+        "0 + 2|NULL|0",
+        "0 + 3|a|0",
+        "0 - 4|NULL|NULL",
+    ];
+    world.change(&changes);
+    assert_eq!(world.embedded(), ["a"]);
+    assert_eq!(world.query(VECTORS), ["1|{2,1}", "2|NULL", "3|{1,0}"]);
+    assert!(world.query("TABLE mz_wasm_sink_embeddings").is_empty());
+    assert_eq!(
+        world.read_back(0, 9)[0],
+        json!({ "id": 1, "body": "aab", "likes": 7 })
+    );
+
+    world.config["transforms"][0]["model"] = "another".into();
+    world.deploy(&["0 + 1|aab|7"]).unwrap();
+    assert_eq!(world.embedded(), ["aab"]);
+}
+
+#[test]
+fn a_snapshot_that_fails_keeps_its_embeddings_for_the_next_worker() {
+    let views = vec![view("t", COLUMNS, &["id", "likes"])];
+    let mut world = World::new(views, config(), "");
+    world.config["transforms"][0]["batch_texts"] = 100.into();
+    world.in_chunk = 3000;
+    let rows: Vec<_> = (0..2500).map(|id| format!("0 + {id}|a{id}|0")).collect();
+    let rows: Vec<_> = rows.iter().map(String::as_str).collect();
+    *world.server.service.fails_at.lock().unwrap() = Some("a2000".into());
+    let Err(Error::Retryable(failure)) = world.deploy(&rows) else {
+        panic!("the outage was not reported");
+    };
+    assert_eq!(failure.code, "embeddings-unavailable");
+    assert!(world.query("TABLE t").is_empty());
+    let first = world.embedded().len();
+    assert!(first > 1000, "{first}");
+
+    *world.server.service.fails_at.lock().unwrap() = None;
+    world.deploy(&rows).unwrap();
+    // Only the responses that were in flight behind the failed request are lost.
+    assert!(first + world.embedded().len() <= 2500 + 300);
+    let right = "SELECT count(*) FROM t WHERE meaning = '{1,0}' AND body = 'a' || id";
+    assert_eq!(world.query(right), ["2500"]);
+    world.deploy(&rows).unwrap();
+    assert!(world.embedded().is_empty());
+}
+
+#[test]
+fn a_refused_transaction_is_retried_without_embedding_again() {
+    let mut world = deployed(t(COLUMNS), config(), &[]);
+    world.run("ALTER TABLE t ADD CONSTRAINT few CHECK (likes < 9)");
+    assert_eq!(permanent(world.write(&["0 + 1|ab|9"])).0, "row-refused");
+    world.run("ALTER TABLE t DROP CONSTRAINT few");
+    world.write(&["0 + 1|ab|9"]).unwrap();
+    assert_eq!(world.embedded(), ["ab"]);
+    assert_eq!(world.query(VECTORS), ["1|{1,1}"]);
+}
+
+#[test]
+fn a_rejected_text_is_a_dead_letter_that_hides_the_older_row() {
+    let mut world = deployed(t(COLUMNS), config(), &["0 + 1|a|0", "0 + 2|bad|0"]);
+    assert_eq!(world.query(VECTORS), ["1|{1,0}"]);
+    world.write(&["0 + 3|b|0", "0 + 1|bad|0"]).unwrap();
+    assert_eq!(world.rejections(), [(1, "embedding-refused")]);
+    assert_eq!(world.query(VECTORS), ["3|{0,1}"]);
+}
+
+#[test]
+fn a_fenced_worker_embeds_nothing() {
+    let mut world = deployed(t(COLUMNS), config(), &[]);
+    world.run("UPDATE mz_wasm_sink SET checkpoint = 'of another'");
+    assert!(matches!(
+        world.write(&["0 + 1|a|0"]),
+        Err(Error::Conflict(_))
+    ));
+    assert!(world.embedded().is_empty());
+}
+
+#[test]
+fn a_transform_is_added_by_a_snapshot_and_spares_columns_with_values() {
+    let mut world = deployed(t(COLUMNS), json!({}), &["0 + 1|a|0"]);
+    world.config = config();
+    world.start().unwrap();
+    let (_, message) = permanent(world.write(&["0 + 2|b|0"]));
+    assert!(message.contains("resnapshot"), "{message}");
+
+    world.run("ALTER TABLE t ADD meaning real[] DEFAULT '{9,9}'");
+    assert_eq!(permanent(world.deploy(&["0 + 1|a|0"])).0, "column-taken");
+    assert_eq!(world.query(VECTORS), ["1|{9,9}"]);
+    world.run("ALTER TABLE t DROP meaning");
+    world.deploy(&["0 + 1|a|0"]).unwrap();
+    assert_eq!(world.query(VECTORS), ["1|{1,0}"]);
+
+    world.run("INSERT INTO mz_wasm_sink_embeddings VALUES ('test', 'h', ''), ('other', 'h', '')");
+    let (sink, checkpoint) = (world.sink.as_mut().unwrap(), world.checkpoint.clone());
+    sink.retire(&checkpoint.unwrap(), false).unwrap();
+    assert_eq!(world.query("SELECT to_regclass('t')"), ["NULL"]);
+    assert_eq!(
+        world.query("SELECT sink_id FROM mz_wasm_sink_embeddings"),
+        ["other"]
+    );
+}
+
+#[test]
+fn unusable_transforms_are_refused_at_the_start() {
+    let mut world = World::new(t(COLUMNS), with_pgvector(), "");
+    let (_, message) = permanent(world.start());
+    assert!(message.contains("CREATE EXTENSION vector"), "{message}");
+    for (setting, value, advice) in [
+        ("sources", json!(["title"]), "which no view has"),
+        ("attribute", json!("likes"), "another `attribute`"),
+        ("endpoint", json!("turbopuffer"), "https://"),
+        ("api_key_secret", json!("sk/1"), "secret's name"),
+    ] {
+        world.config = with_pgvector();
+        world.config["transforms"][0][setting] = value;
+        let (_, message) = permanent(world.start());
+        assert!(message.contains(advice), "{message}");
+    }
+    (world.config, world.views) = (config(), vec![view("t", COLUMNS, &[])]);
+    assert!(permanent(world.start()).1.contains("needs a key"));
+}
+
+#[test]
+#[ignore = "needs pgvector: the step `pgvector` of `cargo xtask test` runs it"]
+fn pgvector_finds_the_nearest_text() {
+    let mut world = World::new(t(COLUMNS), with_pgvector(), "");
+    RUNTIME.block_on(async {
+        let superuser = world.database.connect_as_superuser().await.unwrap();
+        let created = superuser.batch_execute("CREATE EXTENSION vector").await;
+        created.unwrap();
+    });
+    let rows = ["0 + 1|aaab|0", "0 + 2|abbbc|0"];
+    world.deploy(&rows).unwrap();
+    world.run("CREATE INDEX nearest ON t USING hnsw (meaning vector_cosine_ops)");
+    world.change(&["0 + 1|aaab|1", "0 + 3|bb|0"]);
+    assert_eq!(world.embedded(), ["aaab", "abbbc", "bb"]);
+    let nearest = "SELECT id FROM t ORDER BY meaning <=> '[0,1]' LIMIT 2";
+    assert_eq!(world.query(nearest), ["3", "2"]);
+
+    world.config["transforms"][0]["dimensions"] = 3.into();
+    world.deploy(&rows).unwrap();
+    assert_eq!(world.query(VECTORS), ["1|[3,1,0]", "2|[1,3,1]"]);
+    world.run("DROP INDEX nearest");
+    world.config["transforms"][0]["element"] = "f16".into();
+    world.deploy(&rows).unwrap();
+    world.embedded();
+    world.write(&["0 + 1|aaab|2"]).unwrap();
+    assert!(world.embedded().is_empty());
+    let stored = "SELECT pg_typeof(meaning), meaning FROM t WHERE id = 1";
+    assert_eq!(world.query(stored), ["halfvec|[3,1,0]"]);
+}
