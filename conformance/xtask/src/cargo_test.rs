@@ -66,6 +66,10 @@ pub fn all(arguments: &[String], share: &Share) -> Result<()> {
     for (name, mut program) in programs()? {
         configure(&mut program, share)?;
         let lane = if name == LONGEST {
+            for filter in share.left_out() {
+                println!("left to another rotation: {filter}");
+                program.args(["--skip", filter]);
+            }
             &mut longest
         } else {
             &mut others

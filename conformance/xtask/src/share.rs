@@ -47,6 +47,42 @@ pub const FULL: Share = Share {
     batches: "1000",
 };
 
+/// End-to-end tests that spend most of their time compiling a project or a component of their own.
+/// A default run includes one of the groups. Tests that share a build are in the same group.
+const COMPILING: [&[&str]; 3] = [
+    &[
+        "languages::first_sink::the_readme_leads_to",
+        "languages::projects::a_rust_sink_that_does_not_compile",
+        "languages::projects::a_new_c_sink",
+        "kit::mistakes::the_same_sink_without_a_mistake",
+    ],
+    &[
+        "languages::first_sink::the_readme_of_a_new_project",
+        "languages::python::a_component_built_with_the_defaults",
+        "postgres_failures::a_sink_in_typescript",
+        "kit::mistakes::one_mistake_is_not_told_under_other_names",
+    ],
+    &[
+        "languages::crashes::typescript::",
+        "languages::exactness::typescript::",
+        "languages::python::the_keyed_sink_example",
+        "languages::projects::a_new_go_sink",
+        "kit::sinks::the_sinks_in_other_languages",
+        "events::matrix::",
+    ],
+];
+
+impl Share {
+    /// Filters for the end-to-end tests that this run leaves to other rotations.
+    pub fn left_out(&self) -> Vec<&'static str> {
+        // Not the remainder, by which these tests choose among their own cases.
+        let chosen = self.rotation as usize * COMPILING.len() / ROTATIONS as usize;
+        let groups = COMPILING.into_iter().enumerate();
+        let others = groups.filter(|(at, _)| !self.is_full && *at != chosen);
+        others.flat_map(|(_, group)| group).copied().collect()
+    }
+}
+
 /// Seeds of the simulator for `--quick`.
 pub const QUICK_SEEDS: &str = "100";
 

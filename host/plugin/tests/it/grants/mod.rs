@@ -340,10 +340,10 @@ async fn a_server_is_reached_only_while_its_authority_is_trusted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn fetch_does_the_same() {
     let server = Server::start().await;
-    // It takes long to compile, so the result is kept.
+    // It takes long to compile, so the result is shared with the end-to-end tests.
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let engine = new_engine(EngineOptions {
-        cache_dir: Some(kept.join("components")),
+        cache_dir: Some(kept.join("e2e-components")),
         ..EngineOptions::default()
     });
     let engine = engine.expect("an engine");
