@@ -16,10 +16,10 @@ const SINK_ID_LENGTH: usize = 128;
 /// Shortest time between two calls of a sink's maintenance.
 const LEAST_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Most retries in a row.
-const MOST_ATTEMPTS: u32 = 1000;
+pub(crate) const MOST_ATTEMPTS: u32 = 1000;
 
 /// Most objects in one sink: each has a connection of its own.
-const MOST_VIEWS: usize = 64;
+pub(crate) const MOST_VIEWS: usize = 64;
 
 /// The field, and what is wrong with it.
 type Wrong = (String, String);

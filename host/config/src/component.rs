@@ -112,11 +112,11 @@ impl From<ComponentSection> for Component {
 pub struct ComponentLimits {
     /// Size of the file, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub size: u64,
     /// Timeout for fetching the component from a registry.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub fetch_timeout: Duration,
     /// Nesting depth of components and modules.
     pub nesting: u64,
@@ -136,7 +136,7 @@ pub struct ComponentLimits {
     pub instances: u64,
     /// Host memory for all instances in bytes, excluding linear memories and tables.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub instance_size: u64,
     /// Linear memories of all instances.
     pub memories: u64,
@@ -146,15 +146,15 @@ pub struct ComponentLimits {
     pub table_elements: u64,
     /// Memory of the compiler process, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub compile_memory: u64,
     /// CPU time of the compiler process, in whole seconds.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub compile_timeout: Duration,
     /// Size of the compiled component, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub compiled_size: u64,
 }
 

@@ -117,20 +117,20 @@ pub enum WriteFailure {
 pub struct Commit {
     /// Minimum time between commits. Zero commits whenever a timestamp is complete.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub interval: Duration,
     /// Time between commits while nothing changes. These commits only advance the frontier.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub idle_interval: Duration,
     /// Maximum size of a commit, in bytes. A timestamp is never split, so a single one may be
     /// larger.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub max_bytes: u64,
     /// Minimum time between maintenance calls, if the sink implements maintenance.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub maintenance_interval: Duration,
 }
 
@@ -174,19 +174,20 @@ impl Default for Buffer {
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Retry {
     /// Maximum number of consecutive retries.
+    #[schemars(range(min = 1, max = crate::check::MOST_ATTEMPTS))]
     pub attempts: u32,
     /// Maximum backoff before the first retry.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub min_backoff: Duration,
     /// Maximum backoff before any retry.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub max_backoff: Duration,
     /// A commit without rows resets the retry count only if the last failure was at least this long
     /// ago.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub reset_after: Duration,
     /// What to do when all retries of a write have failed.
     #[schemars(schema_with = "crate::json_schema::variants::<WriteFailure>")]

@@ -26,6 +26,57 @@ impl JsonSchema for Columns {
     }
 }
 
+/// Defines the schema of a string with a syntax. The pattern must match everything that the parser
+/// accepts, because Kubernetes refuses the rest. `expected` completes "must be".
+macro_rules! string_schema {
+    ($(#[$doc:meta])* $name:ident, $pattern:expr, $expected:expr) => {
+        $(#[$doc])*
+        pub(crate) struct $name;
+
+        impl JsonSchema for $name {
+            fn schema_name() -> Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut SchemaGenerator) -> Schema {
+                json_schema!({ "type": "string", "pattern": $pattern, "x-expected": $expected })
+            }
+        }
+    };
+}
+
+string_schema!(
+    /// The schema of [`crate::values::duration`].
+    Duration,
+    concat!(
+        r"^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*",
+        r"(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?",
+        r"|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$",
+    ),
+    "a duration with a unit (ms, s, min, h or days), such as 10s"
+);
+
+string_schema!(
+    /// The schema of [`crate::values::bytes`].
+    Size,
+    r"^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$",
+    "a size with a unit, such as 64MiB"
+);
+
+string_schema!(
+    /// The schema of a component's digest.
+    Digest,
+    "^sha256:[0-9a-f]{64}$",
+    "sha256: followed by 64 lowercase hex digits"
+);
+
+string_schema!(
+    /// The schema of [`crate::Image`].
+    Image,
+    "^oci://[^@]+/[^@]+@sha256:[0-9a-f]{64}$",
+    "oci://REGISTRY/NAME@sha256:DIGEST, with 64 lowercase hex digits"
+);
+
 /// The schema of an enum of `mz-sink-core`, which does not depend on schemars. Serde lists the
 /// variants when it is given an unknown one.
 pub(crate) fn variants<T: DeserializeOwned>(_: &mut SchemaGenerator) -> Schema {

@@ -21,7 +21,7 @@ pub struct LedgerSettings {
     pub store: Option<LedgerStore>,
     /// The maximum size of a sink's ledger.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub max_size: u64,
 }
 

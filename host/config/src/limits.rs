@@ -27,35 +27,35 @@ const MOST_HANDLES: usize = 10_000_000;
 pub struct Limits {
     /// The sink's memory in bytes: its linear memories and tables.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub memory: u64,
     /// If the sink's memory exceeds this many bytes, it gets a new instance before its next write.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub renew_above: u64,
     /// Host memory for the sink in bytes: requests, responses, and rows in transit.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub host_memory: u64,
     /// CPU time per call, including the host's work on behalf of the sink.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub cpu_timeout: Duration,
     /// Timeout for a call that reads no new rows.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub idle_timeout: Duration,
     /// Timeout for one call.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub call_timeout: Duration,
     /// How long the host waits for the sink to finish after a stop request.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub stop_within: Duration,
     /// Timeout for an HTTP exchange.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub http_timeout: Duration,
     /// Rate limits for the sink's HTTP traffic.
     pub http_rate: HttpRate,
@@ -65,45 +65,45 @@ pub struct Limits {
     pub http_exchanges: usize,
     /// Size of a request body, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub http_request: u64,
     /// Size of a response body, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub http_response: u64,
     /// Size of a request's URL and headers, or of a response's headers, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub http_headers: u64,
     /// Concurrent PostgreSQL transactions.
     pub postgres_transactions: usize,
     /// Size of one statement's result, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub postgres_result: u64,
     /// Open resource handles.
     pub handles: usize,
     /// Random bytes per call.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub random: u64,
     /// Log lines per second.
     pub log_lines_per_second: u32,
     /// Bytes of log output per day.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub log_per_day: u64,
     /// Rows that the sink may reject in one write.
     pub reject_rows: u64,
     /// Bytes of dead letters that one write may produce.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub reject_bytes: u64,
     /// Rows that the sink may reject over the lifetime of the process.
     pub reject_rows_in_all: u64,
     /// Size of the dead-letter file, or of the sink's rows in the dead-letter table, in bytes.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub dead_letter_file: u64,
     /// Limits on the component's structure and compilation.
     pub component: ComponentLimits,

@@ -24,15 +24,15 @@ pub struct PostgresConnection {
     pub password_secret: Option<String>,
     /// Timeout for one statement, or for one chunk of a COPY.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub statement_timeout: Duration,
     /// Timeout for acquiring a lock.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub lock_timeout: Duration,
     /// How long a transaction may be idle between statements.
     #[serde(deserialize_with = "duration")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Duration")]
     pub idle_timeout: Duration,
 }
 

@@ -16,11 +16,11 @@ pub struct HttpRate {
     pub requests_per_second: Option<NonZeroU32>,
     /// Bytes of request bodies.
     #[serde(deserialize_with = "some_bytes")]
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub sent_per_second: Option<NonZeroU32>,
     /// Bytes of response bodies, as sent by the server.
     #[serde(deserialize_with = "some_bytes")]
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub received_per_second: Option<NonZeroU32>,
 }
 

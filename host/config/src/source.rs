@@ -65,6 +65,7 @@ impl Source {
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SourceView {
     /// A table, source, view or materialized view.
+    #[schemars(length(min = 1))]
     pub object: String,
     /// The name that the sink sees. Default: the object's own name.
     #[serde(default)]
@@ -133,6 +134,7 @@ pub enum NewColumns {
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct SourceSection {
     /// A table, source, view or materialized view.
+    #[schemars(length(min = 1))]
     object: Option<String>,
     /// One SELECT to read, as an alternative to `object`. It requires `name`.
     pub(crate) query: Option<String>,
@@ -145,6 +147,7 @@ pub(crate) struct SourceSection {
     #[schemars(with = "Columns")]
     key: Vec<String>,
     /// Several objects to read together, as an alternative to `object`.
+    #[schemars(length(max = crate::check::MOST_VIEWS))]
     views: Vec<SourceView>,
     /// How changes are represented. Default: the envelope that the sink requests.
     #[schemars(schema_with = "variants::<Envelope>")]
@@ -152,7 +155,7 @@ pub(crate) struct SourceSection {
     /// The sink stops before this time, in milliseconds since the epoch.
     up_to: Option<u64>,
     #[serde(deserialize_with = "hold_limit")]
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "crate::json_schema::Duration")]
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
     /// What to do when the history since the last commit is lost.

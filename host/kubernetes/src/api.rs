@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::api::{ApiResource, DeleteParams, GroupVersionKind, Patch, PatchParams, Preconditions};
-use kube::core::DynamicResourceScope;
+use kube::api::{
+    ApiResource, DeleteParams, GroupVersionKind, Patch, PatchParams, PostParams, Preconditions,
+};
+use kube::core::{DynamicResourceScope, Request};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Config, Resource};
 use mz_sink_runtime::random_seed;
@@ -27,7 +29,7 @@ pub const VERSION: &str = "v1alpha1";
 /// The label of the pods' Leases.
 pub const MEMBER_LABEL: &str = "sink.materialize.com/member";
 
-const FIELD_MANAGER: &str = "mz-wasm-sink";
+pub const FIELD_MANAGER: &str = "mz-wasm-sink";
 
 /// The time limit of every request except watches.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,6 +78,7 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D:
     struct Metadata {
         name: Option<String>,
         namespace: Option<String>,
+        uid: Option<String>,
         generation: Option<i64>,
         resource_version: Option<String>,
         creation_timestamp: Option<Time>,
@@ -86,6 +89,7 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D:
     Ok(ObjectMeta {
         name: found.name,
         namespace: found.namespace,
+        uid: found.uid,
         generation: found.generation,
         resource_version: found.resource_version,
         creation_timestamp: found.creation_timestamp,
@@ -244,6 +248,33 @@ impl ApiServer {
         };
         let (api, patch) = (self.api(kind, namespace), Patch::Merge(patch));
         unless_outdated(with_timeout(api.patch_status(name, &params, &patch)).await?)
+    }
+
+    pub async fn create_event(&self, namespace: &str, event: &Value) -> Result<(), String> {
+        let request = Request::new(format!("/api/v1/namespaces/{namespace}/events"))
+            .create(&PostParams::default(), event.to_string().into_bytes())
+            .map_err(|error| error.to_string())?;
+        let created = with_timeout(self.client.request_text(request)).await?;
+        created.map_err(describe)
+    }
+
+    /// Whether the Deployment is deleted or scaled to zero. Returns false if that is unknown.
+    pub async fn wants_no_pods(&self, deployment: &str) -> bool {
+        #[derive(Default, Deserialize)]
+        struct Spec {
+            replicas: Option<u32>,
+        }
+        let kind = GroupVersionKind::gvk("apps", "v1", "Deployment");
+        let resource = ApiResource::from_gvk_with_plural(&kind, "deployments");
+        let api = Api::<Object>::namespaced_with(self.client.clone(), &self.namespace, &resource);
+        match tokio::time::timeout(TIMEOUT, api.get(deployment)).await {
+            Ok(Ok(found)) => {
+                let spec: Spec = parse_or_default(found.spec.as_deref());
+                spec.replicas == Some(0) || found.metadata.deletion_timestamp.is_some()
+            }
+            Ok(Err(kube::Error::Api(status))) => status.code == 404,
+            _ => false,
+        }
     }
 
     /// Creates or updates a Lease.

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName};
+use mz_sink_config::{Config, ConfigError};
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::DesiredStateSource;
 use tokio::sync::watch;
 
+use crate::grants::Grants;
 use crate::status::{Reason, Rejection};
 
 /// How often the supervisor reads an unchanged assignment.
@@ -50,6 +51,10 @@ pub struct Validation {
     pub tenants: BTreeMap<String, Rejection>,
     /// For a valid sink, its [`content`](mz_sink_config::tenants::TenantSink::content).
     pub sinks: BTreeMap<SinkName, Result<u64, Rejection>>,
+    /// The configurations of the valid sinks.
+    pub configs: BTreeMap<SinkName, Arc<Config>>,
+    /// The grants of the valid tenants.
+    pub grants: BTreeMap<String, Grants>,
 }
 
 pub fn tenant_path(root: &Path, name: &str) -> PathBuf {
@@ -115,6 +120,8 @@ impl Assignment {
             let rejection = tenant.document.as_ref().err().cloned();
             if let Some(rejection) = rejection.or_else(|| problem.map(|it| invalid_spec(it))) {
                 validation.tenants.insert(name.clone(), rejection);
+            } else if let Ok(document) = &tenant.document {
+                validation.grants.insert(name.clone(), Grants::of(document));
             }
         }
         for (name, sink) in &self.sinks {
@@ -134,6 +141,9 @@ impl Assignment {
             };
             validation.sinks.insert(name.clone(), outcome);
         }
+        let sinks = listing.sinks.into_iter();
+        let configs = sinks.filter_map(|(name, sink)| Some((name, Arc::new(sink.ok()?.config))));
+        validation.configs = configs.collect();
         validation
     }
 

@@ -25,6 +25,7 @@ pub type Key = (String, String);
 /// What both custom resources have.
 #[derive(Debug, Default)]
 pub struct Metadata {
+    pub uid: String,
     pub generation: i64,
     pub resource_version: String,
     /// Seconds since the epoch.
@@ -157,6 +158,7 @@ impl Cluster {
         }
         let created = object.metadata.creation_timestamp.as_ref();
         let metadata = Metadata {
+            uid: object.metadata.uid.clone().unwrap_or_default(),
             generation: object.metadata.generation.unwrap_or_default(),
             resource_version: object.metadata.resource_version.clone().unwrap_or_default(),
             created: created.map_or(0, |time| time.0.as_second()),

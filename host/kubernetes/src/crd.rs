@@ -1,5 +1,9 @@
 //! Generates the CustomResourceDefinitions from the types of the TOML files.
 
+#[cfg(test)]
+mod policy;
+mod rules;
+
 use mz_sink_config::tenants::{sink_schema, tenant_schema};
 use mz_sink_runtime::Builtin;
 use schemars::SchemaGenerator;
@@ -24,7 +28,11 @@ fn generator() -> SchemaGenerator {
 
 fn tenant_definition() -> Value {
     let mut spec = structural(tenant_schema(generator()).as_value());
+    // The program rewrites this setting before it parses a connection.
+    spec["properties"]["postgres"]["additionalProperties"]["properties"]["password_file"] =
+        json!({ "description": "The password, if it is not in the URL." });
     use_secret_refs(&mut spec);
+    rules::add_to_tenant(&mut spec);
     spec["description"] =
         "The grants and limits of the tenant's sinks. The limits apply to each sink.".into();
     let properties = &mut spec["properties"];
@@ -72,16 +80,22 @@ fn sink_definition() -> Value {
     });
     let component = &mut properties["component"]["properties"];
     remove(component, "file");
+    let names = Builtin::all().iter().map(|builtin| json!(builtin.name));
+    let aliases = Builtin::all().iter().map(|builtin| json!(builtin.path()));
     component["builtin"] = json!({
+        "enum": names.chain(aliases).collect::<Vec<_>>(),
         "description": format!("A built-in sink, as an alternative to an image: {}.", Builtin::names()),
         "type": "string",
     });
+    rules::add_to_sink(&mut spec);
     let status = generator().into_root_schema_for::<SinkStatus>();
     let columns = [
         column("Ready", "string", &ready("status"), 0),
         column("State", "string", ".status.state", 0),
         column("Reason", "string", &ready("reason"), 0),
         column("Pod", "string", ".status.pod", 0),
+        column("Source", "string", ".status.source", 0),
+        column("Dead letters", "integer", ".status.deadLetters", 0),
         column("Component", "string", ".status.component", 1),
         column("Last error", "string", ".status.lastError.message", 1),
     ];
@@ -107,7 +121,7 @@ fn column(name: &str, kind: &str, path: &str, priority: u8) -> Value {
 fn definition(
     kind: Kind,
     description: &str,
-    spec: Value,
+    mut spec: Value,
     status: &Value,
     columns: &[Value],
 ) -> Value {
@@ -115,6 +129,10 @@ fn definition(
     let singular = resource.kind.to_lowercase();
     let age = column("Age", "date", ".metadata.creationTimestamp", 0);
     let columns: Vec<_> = columns.iter().chain([&age]).collect();
+    rules::explain_patterns(&mut spec, true);
+    let mut status = structural(status);
+    // Without it, kstatus takes a resource that no pod has seen to be healthy.
+    status["default"] = json!({ "observedGeneration": -1 });
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
@@ -138,7 +156,9 @@ fn definition(
                     "description": description,
                     "type": "object",
                     "required": ["spec"],
-                    "properties": { "spec": spec, "status": structural(status) },
+                    "properties": { "spec": spec, "status": status },
+                    rules::VALIDATIONS: [rules::name_rule()],
+                    PRESERVE: true,
                 }},
             }],
         },
@@ -147,8 +167,9 @@ fn definition(
 
 /// Reduces a JSON Schema to a structural one, as Kubernetes requires.
 ///
-/// Defaults are left to the program. Unknown fields are preserved, so that it can report them: the
-/// API server would drop them silently for every client that does not ask for strict validation.
+/// Defaults are left to the program. Unknown fields are preserved, so that the chart's admission policy can refuse
+/// them: the API server would drop them silently for every client that does not ask for strict
+/// validation.
 fn structural(schema: &Value) -> Value {
     let alternatives = ["anyOf", "oneOf", "allOf"].map(|key| schema[key].as_array());
     let alternatives = alternatives.into_iter().flatten().flatten();
@@ -180,7 +201,15 @@ fn structural(schema: &Value) -> Value {
     if schema["enum"].is_array() {
         result["enum"] = not_null(&schema["enum"]).into();
     }
-    for key in ["minimum", "required"] {
+    for key in [
+        "minimum",
+        "maximum",
+        "minLength",
+        "maxItems",
+        "pattern",
+        rules::EXPECTED,
+        "required",
+    ] {
         if let Some(value) = schema.get(key) {
             result[key] = value.clone();
         }
@@ -219,6 +248,7 @@ fn use_secret_refs(schema: &mut Value) {
             continue;
         }
         property["type"] = "object".into();
+        property[PRESERVE] = true.into();
         property["required"] = json!(["secretKeyRef"]);
         property["properties"] = json!({ "secretKeyRef": {
             "description": "The Secret key that holds the content. The Secret must be in the pods' namespace.",
@@ -237,22 +267,34 @@ mod tests {
 
     use super::*;
 
+    /// Checks a generated file of the chart, after writing it if `UPDATE_DOCS` is set.
+    fn check_generated(name: &str, documents: Vec<Value>) {
+        let command = "UPDATE_DOCS=1 cargo test --workspace --lib crd::";
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../deploy/chart")
+            .join(name);
+        let documents = documents.into_iter().map(|mut document| {
+            document.sort_all_objects();
+            serde_saphyr::to_string(&document).unwrap()
+        });
+        let yaml = documents.collect::<Vec<_>>().join("---\n");
+        let expected = format!("# Generated by `{command}`.\n{yaml}");
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            std::fs::write(&path, &expected).unwrap();
+        }
+        let found = std::fs::read_to_string(&path).unwrap();
+        assert!(found == expected, "{name} is stale; run `{command}`");
+    }
+
     #[test]
     fn the_chart_has_the_current_definitions() {
-        let command = "UPDATE_DOCS=1 cargo test --workspace --lib crd::";
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/chart/crds");
-        for mut definition in custom_resource_definitions() {
-            definition.sort_all_objects();
+        let mut policies = Vec::new();
+        for definition in custom_resource_definitions() {
+            policies.extend(policy::with_binding(&definition));
             let name = definition["spec"]["names"]["plural"].as_str().unwrap();
-            let path = folder.join(format!("{name}.yaml"));
-            let yaml = serde_saphyr::to_string(&definition).unwrap();
-            let expected = format!("# Generated by `{command}`.\n{yaml}");
-            if std::env::var_os("UPDATE_DOCS").is_some() {
-                std::fs::write(&path, &expected).unwrap();
-            }
-            let found = std::fs::read_to_string(&path).unwrap();
-            assert!(found == expected, "{name}.yaml is stale; run `{command}`");
+            check_generated(&format!("crds/{name}.yaml"), vec![definition]);
         }
+        check_generated("templates/policies.yaml", policies);
     }
 
     #[test]

@@ -80,6 +80,28 @@ pub fn sink(spec: &str) -> Result<String, Rejection> {
     document(spec)
 }
 
+/// Summarizes what a `Sink` reads, for its status.
+pub fn source(spec: &str) -> Option<String> {
+    const LISTED: usize = 2;
+    let spec = parse(spec).ok()?;
+    let source = spec.get("source")?;
+    if source["query"].is_string() {
+        return Some("query".into());
+    }
+    let views = source["views"].as_array().into_iter().flatten();
+    let objects = [source].into_iter().chain(views);
+    let objects: Vec<_> = objects.filter_map(|it| it["object"].as_str()).collect();
+    match objects.len() {
+        0 => None,
+        1..=LISTED => Some(objects.join(",")),
+        count => Some(format!(
+            "{},+{}",
+            objects[..LISTED].join(","),
+            count - LISTED
+        )),
+    }
+}
+
 /// Returns the document of a `SinkTenant`, whose paths lead below `root`. Adds the keys that it refers
 /// to, as far as they exist, to `used`.
 pub fn tenant(

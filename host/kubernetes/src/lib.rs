@@ -5,7 +5,7 @@
 //!   ^  ^               (Sinks, SinkTenants,    (rendezvous   (TOML          │
 //!   │  │                Secrets, Leases)        hashing)      documents)    │
 //!   │  └── own Lease                                                        │
-//!   └───── status, throttled <──────────────────────────────────────────────┘
+//!   └───── status and Events, throttled <───────────────────────────────────┘
 //! ```
 //!
 //! There is no leader: each pod computes the same admission and placement from the same resources.
@@ -23,7 +23,10 @@ mod assignment;
 mod cluster;
 mod controller;
 mod crd;
+mod dead_letters;
 mod documents;
+mod events;
+mod grants;
 mod lease;
 mod membership;
 mod mirror;
@@ -34,6 +37,10 @@ mod status;
 mod throttle;
 
 pub use controller::DRAIN_WITHIN;
+#[doc(hidden)]
+pub use controller::sink_status;
 pub use crd::custom_resource_definitions;
 pub use placement::preferred_pod;
+#[doc(hidden)]
+pub use pod::{DrainOptions, serve_with_drain};
 pub use pod::{LEASE_DURATION, PodOptions, serve};

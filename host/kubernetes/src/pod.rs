@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 
 use crate::api::{ApiServer, Kind};
 use crate::assignment::AssignmentSource;
-use crate::controller::{Channels, Controller};
+use crate::controller::{Channels, Controller, DRAIN_WITHIN};
+use crate::events;
 use crate::lease::{self, Presence};
 use crate::mirror::Mirror;
 use crate::reporter::Reporter;
@@ -21,6 +22,18 @@ pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 
 /// Events that wait for the controller. Beyond this, the watches wait.
 const EVENT_BUFFER: usize = 1024;
+
+/// How long an exiting pod keeps sending its queued Events.
+const FLUSH_WITHIN: Duration = Duration::from_secs(1);
+
+/// How a pod waits for a successor after it was asked to stop.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct DrainOptions {
+    pub timeout: Duration,
+    /// The pod's Deployment. If it is deleted or scaled to zero, no successor will come.
+    pub deployment: Option<String>,
+}
 
 /// The settings of one pod.
 #[derive(Clone, Debug)]
@@ -44,7 +57,28 @@ pub async fn serve(
     options: SupervisorOptions,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
-    check_name(&pod.name)?;
+    let drain = DrainOptions {
+        timeout: DRAIN_WITHIN,
+        deployment: None,
+    };
+    serve_with_drain(pod, drain, options, shutdown).await
+}
+
+/// As [`serve`], with other settings for the handover.
+///
+/// # Errors
+/// As [`serve`].
+#[doc(hidden)]
+pub async fn serve_with_drain(
+    pod: PodOptions,
+    drain: DrainOptions,
+    options: SupervisorOptions,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), Failure> {
+    check_name("pod", "--pod-name", &pod.name)?;
+    if let Some(deployment) = &drain.deployment {
+        check_name("Deployment", "--deployment", deployment)?;
+    }
     let mirror = Mirror::create().map_err(|error| {
         let message = format!("cannot create a temporary directory: {error}; set TMPDIR");
         Failure::usage("config", message)
@@ -70,7 +104,10 @@ pub async fn serve(
     let lease = lease::hold(api.clone(), pod.name.clone(), pod.lease_duration, announced);
     let lease = tokio::spawn(lease);
     let fleet = options.fleet.clone();
-    let controller = Controller::new(pod.name, serve, mirror, Reporter::new(api), fleet);
+    let (event_sender, event_writer) = events::channel(api.clone(), pod.name.clone());
+    let event_writer = tokio::spawn(event_writer);
+    let reporter = Reporter::new(api, event_sender);
+    let controller = Controller::new(pod.name, serve, mirror, reporter, fleet);
     let source = AssignmentSource(controller.assignments());
     let (stop, stopped) = watch::channel(false);
     let channels = Channels {
@@ -79,18 +116,19 @@ pub async fn serve(
         presence,
         stop,
     };
-    let controller = tokio::spawn(controller.run(channels, 2 * pod.lease_duration));
+    let controller = tokio::spawn(controller.run(channels, 2 * pod.lease_duration, drain));
 
     let supervised = supervise(source, options, stopped).await;
     let controlled = controller.await;
     // The controller has dropped `presence`, so this task deletes the Lease and ends.
     let released = lease.await;
+    let _ = tokio::time::timeout(FLUSH_WITHIN, event_writer).await;
     let controlled = released.and(controlled);
     controlled.map_err(|error| Failure::failed("panicked", error))??;
     supervised
 }
 
-fn check_name(name: &str) -> Result<(), Failure> {
+fn check_name(kind: &str, option: &str, name: &str) -> Result<(), Failure> {
     let is_edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_label = |label: &str| {
         label.starts_with(is_edge)
@@ -100,6 +138,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
     if name.len() <= 253 && name.split('.').all(is_label) {
         return Ok(());
     }
-    let message = "--pod-name must be a valid pod name: up to 253 characters from a-z 0-9 - and .";
+    let message =
+        format!("{option} must be a valid {kind} name: up to 253 characters from a-z 0-9 - and .");
     Err(Failure::usage("arguments", message))
 }

@@ -1,4 +1,4 @@
-//! Sends status writes and deletions of Leases, without making the controller wait for them.
+//! Sends status writes, Events and deletions of Leases, without making the controller wait for them.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::api::{ApiServer, Kind};
 use crate::cluster::{Key, Metadata};
+use crate::events::EventSender;
 use crate::throttle::{Throttle, Urgency};
 
 /// Failures are logged at most this often.
@@ -31,16 +32,18 @@ impl StatusWrite {
 
 /// Nothing is retried here: the controller asks again for as long as a resource differs.
 pub struct Reporter {
-    api: ApiServer,
+    pub api: ApiServer,
+    pub events: EventSender,
     throttle: Throttle,
     requests: JoinSet<Result<(), String>>,
     warned: Option<Instant>,
 }
 
 impl Reporter {
-    pub fn new(api: ApiServer) -> Self {
+    pub fn new(api: ApiServer, events: EventSender) -> Self {
         Self {
             api,
+            events,
             throttle: Throttle::new(Instant::now()),
             requests: JoinSet::new(),
             warned: None,

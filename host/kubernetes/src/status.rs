@@ -1,9 +1,13 @@
 //! The statuses of the custom resources. Absent fields are written as `null`, which removes them in a
 //! merge patch.
 
+mod report;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::report::{FailedVersion, SinkReport, WorkerState};
+use crate::grants::Grants;
 use crate::throttle::Urgency;
 
 /// The longest message, in bytes. A component chooses the text of its errors.
@@ -11,6 +15,12 @@ const MAX_MESSAGE: usize = 1024;
 
 const ACCEPTED: &str = "Accepted";
 const READY: &str = "Ready";
+// As kstatus recommends, these two are present only while they are true.
+const RECONCILING: &str = "Reconciling";
+const STALLED: &str = "Stalled";
+
+/// The reason and the message of a condition.
+pub type Cause = (String, String);
 
 /// Why a resource's spec is not in effect. The names are the reasons of its conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +34,7 @@ pub enum Reason {
     DuplicateId,
     QuotaExceeded,
     UpdateFailed,
+    StartFailed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +56,7 @@ impl Rejection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// `Accepted` or `Ready`.
+    /// `Accepted`, `Ready`, `Reconciling` or `Stalled`.
     #[serde(rename = "type")]
     kind: String,
     /// `True` or `False`.
@@ -78,7 +89,7 @@ pub struct SinkStatus {
     /// The generation that this status was computed from.
     observed_generation: i64,
     /// `Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with
-    /// that spec.
+    /// that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention.
     conditions: Vec<Condition>,
     /// `waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`,
     /// `finished`, `rejected` or `stopped`.
@@ -90,6 +101,21 @@ pub struct SinkStatus {
     /// The component's name and version.
     component: Option<String>,
     last_error: Option<LastError>,
+    pub lease: Option<LeaseReference>,
+    /// The objects that the sink reads, or `query`.
+    source: Option<String>,
+    /// The number of stored dead letters, as of the last count.
+    pub dead_letters: Option<usize>,
+    grants: Option<Grants>,
+}
+
+/// The Lease of the pod. This status is current only while that Lease is being renewed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LeaseReference {
+    /// The namespace of the pod and its Lease.
+    pub namespace: String,
+    /// The name of the pod and its Lease.
+    pub name: String,
 }
 
 /// Whether the tenant can be used.
@@ -98,7 +124,7 @@ pub struct SinkStatus {
 pub struct TenantStatus {
     /// The generation that this status was computed from.
     observed_generation: i64,
-    /// `Ready`: the whole spec is in effect.
+    /// `Ready`: the whole spec is in effect. `Stalled`: it is not.
     conditions: Vec<Condition>,
     /// The namespaces that belong to the tenant.
     pub namespaces: Vec<String>,
@@ -106,85 +132,24 @@ pub struct TenantStatus {
     sinks: usize,
 }
 
-/// What the supervisor knows about a sink.
-#[derive(Clone, Debug, Default)]
-pub struct WorkerState {
-    pub state: String,
-    pub is_ready: bool,
-    /// The code and the explanation.
-    pub stuck: Option<(String, String)>,
-    /// The code and the message.
-    pub last_error: Option<(String, String)>,
-    pub component: String,
-    /// The version of its latest worker.
-    pub started: Option<u64>,
-    pub failed: Option<FailedVersion>,
-}
-
-/// Why a version of a sink failed.
-#[derive(Clone, Debug)]
-pub struct FailedVersion {
-    pub content: u64,
-    pub code: String,
-    pub message: String,
-}
-
-/// Everything that a sink's status is made of.
-pub struct SinkReport<'a> {
-    pub generation: i64,
-    pub pod: &'a str,
-    /// Set if the sink is admitted.
-    pub sink_id: Option<String>,
-    /// The version that its spec describes.
-    pub desired: Result<u64, Rejection>,
-    pub worker: Option<WorkerState>,
-}
-
-impl SinkReport<'_> {
-    /// A component checks its settings only when it starts, so a valid spec can still fail.
-    fn rejection(&self) -> Option<Rejection> {
-        let desired = match &self.desired {
-            Ok(desired) => *desired,
-            Err(rejection) => return Some(rejection.clone()),
-        };
-        let WorkerState {
-            started, failed, ..
-        } = self.worker.as_ref()?;
-        let failed = failed.as_ref().filter(|it| it.content == desired)?;
-        let reason = match started {
-            Some(started) if *started != desired => Reason::UpdateFailed,
-            None if failed.code == "config" => Reason::InvalidSpec,
-            _ => return None,
-        };
-        Some(Rejection::new(reason, &failed.message))
-    }
-
-    /// Why an accepted sink is not ready, as a reason and a message.
-    fn obstacle(&self) -> Option<(String, String)> {
-        let Some(worker) = &self.worker else {
-            return Some(("Starting".into(), String::new()));
-        };
-        if worker.is_ready {
-            let is_current = worker.started == self.desired.as_ref().ok().copied();
-            let message = "the previous version runs until the new one is loaded";
-            return (!is_current).then(|| ("Updating".into(), message.into()));
-        }
-        let has_failed = matches!(&*worker.state, "failed" | "restarting");
-        let (word, message) = match (&worker.last_error, &worker.stuck) {
-            (Some((_, message)), _) if has_failed => (&worker.state, message.as_str()),
-            (_, Some((code, message))) => (code, message.as_str()),
-            _ => (&worker.state, ""),
-        };
-        Some((camel_case(word), message.into()))
-    }
-}
-
 impl SinkStatus {
     /// The status after `self`. `now` is in RFC 3339 format.
     pub fn next(&self, report: SinkReport<'_>, now: &str) -> Self {
-        let rejected = report.rejection().map(Rejection::into_cause);
+        let rejection = report.rejection();
+        let is_rejected = rejection
+            .as_ref()
+            .map(|it| it.reason != Reason::StartFailed);
+        let rejected = rejection.map(Rejection::into_cause);
         let obstacle = rejected.clone().or_else(|| report.obstacle());
-        let condition = |kind, cause| next(&self.conditions, kind, cause, report.generation, now);
+        let abnormal = match &report.worker {
+            _ if rejected.is_some() => Some(STALLED),
+            Some(worker) if worker.stuck.is_some() => Some(STALLED),
+            Some(worker) if worker.state == "paused" => None,
+            _ => Some(RECONCILING),
+        };
+        let conditions = Conditions::new(&self.conditions, report.generation, now);
+        let mut list = vec![conditions.unless(ACCEPTED, rejected)];
+        list.extend(conditions.readiness(obstacle, abnormal));
         let worker = report.worker.unwrap_or_default();
         // A worker's error outlasts a rejection, which ends with the spec.
         let last_error = match &report.desired {
@@ -201,19 +166,23 @@ impl SinkStatus {
                 time,
             }
         });
-        let state = match (&rejected, worker.started, worker.state) {
-            (Some(_), None, _) => "rejected".into(),
+        let state = match (is_rejected, worker.started, worker.state) {
+            (Some(true), None, _) => "rejected".into(),
             (.., state) if state.is_empty() => "starting".into(),
             (.., state) => state,
         };
         Self {
             observed_generation: report.generation,
-            conditions: vec![condition(ACCEPTED, rejected), condition(READY, obstacle)],
+            conditions: list,
             state: Some(state),
-            pod: Some(report.pod.into()),
+            pod: Some(report.lease.name.clone()),
             sink_id: report.sink_id,
             component: Some(worker.component).filter(|name| !name.is_empty()),
             last_error,
+            lease: Some(report.lease),
+            source: report.source,
+            dead_letters: report.dead_letters.or(self.dead_letters),
+            grants: report.grants,
         }
     }
 
@@ -221,13 +190,20 @@ impl SinkStatus {
     pub fn stopped(&self, now: &str) -> Self {
         let mut status = self.clone();
         let cause = ("Stopped".into(), "no pod runs this sink".into());
-        let generation = self.observed_generation;
-        status.conditions.retain(|it| it.kind != READY);
-        let ready = next(&self.conditions, READY, Some(cause), generation, now);
-        status.conditions.push(ready);
+        let conditions = Conditions::new(&self.conditions, self.observed_generation, now);
+        status.conditions.retain(|it| it.kind == ACCEPTED);
+        let readiness = conditions.readiness(Some(cause), Some(STALLED));
+        status.conditions.extend(readiness);
         status.state = Some("stopped".into());
         status.pod = None;
+        status.lease = None;
         status
+    }
+
+    /// Why the sink needs attention.
+    pub fn stalled(&self) -> Option<Cause> {
+        let found = self.conditions.iter().find(|it| it.kind == STALLED)?;
+        Some((found.reason.clone(), found.message.clone()))
     }
 
     /// Whether this generation of the spec was rejected.
@@ -242,6 +218,11 @@ impl SinkStatus {
             let mut outline = status.clone();
             for condition in &mut outline.conditions {
                 condition.message.clear();
+            }
+            // The CRD of 0.1.2 prunes these fields, so they would differ after every write.
+            if self.lease.is_none() {
+                (outline.lease, outline.source) = (None, None);
+                (outline.dead_letters, outline.grants) = (None, None);
             }
             (outline.last_error.take().is_some(), outline)
         };
@@ -265,9 +246,10 @@ impl TenantStatus {
         now: &str,
     ) -> Self {
         let cause = rejection.map(Rejection::into_cause);
+        let conditions = Conditions::new(&self.conditions, generation, now);
         Self {
             observed_generation: generation,
-            conditions: vec![next(&self.conditions, READY, cause, generation, now)],
+            conditions: conditions.readiness(cause, Some(STALLED)),
             namespaces,
             sinks,
         }
@@ -275,30 +257,54 @@ impl TenantStatus {
 }
 
 impl Rejection {
-    fn into_cause(self) -> (String, String) {
+    fn into_cause(self) -> Cause {
         (format!("{:?}", self.reason), self.message)
     }
 }
 
-/// A condition that is true unless there is a `cause`: a reason and a message.
-fn next(
-    previous: &[Condition],
-    kind: &str,
-    cause: Option<(String, String)>,
+/// Builds the conditions that follow `previous`.
+struct Conditions<'a> {
+    previous: &'a [Condition],
     generation: i64,
-    now: &str,
-) -> Condition {
-    let status = if cause.is_none() { "True" } else { "False" };
-    let (reason, message) = cause.unwrap_or_else(|| (kind.into(), String::new()));
-    let mut previous = previous.iter();
-    let same = previous.find(|it| it.kind == kind && it.status == status);
-    Condition {
-        kind: kind.into(),
-        status: status.into(),
-        reason,
-        message: truncated(message),
-        observed_generation: generation,
-        last_transition_time: same.map_or(now, |it| &it.last_transition_time).into(),
+    now: &'a str,
+}
+
+impl<'a> Conditions<'a> {
+    fn new(previous: &'a [Condition], generation: i64, now: &'a str) -> Self {
+        Self {
+            previous,
+            generation,
+            now,
+        }
+    }
+
+    /// `Ready`, and while there is an `obstacle`, the `abnormal` condition with the same cause.
+    fn readiness(&self, obstacle: Option<Cause>, abnormal: Option<&str>) -> Vec<Condition> {
+        let ready = self.unless(READY, obstacle.clone());
+        let abnormal = abnormal.zip(obstacle);
+        let abnormal = abnormal.map(|(kind, cause)| self.condition(kind, "True", cause));
+        [ready].into_iter().chain(abnormal).collect()
+    }
+
+    /// A condition that is true unless there is a `cause`.
+    fn unless(&self, kind: &str, cause: Option<Cause>) -> Condition {
+        match cause {
+            Some(cause) => self.condition(kind, "False", cause),
+            None => self.condition(kind, "True", (kind.into(), String::new())),
+        }
+    }
+
+    fn condition(&self, kind: &str, status: &str, (reason, message): Cause) -> Condition {
+        let mut previous = self.previous.iter();
+        let same = previous.find(|it| it.kind == kind && it.status == status);
+        Condition {
+            kind: kind.into(),
+            status: status.into(),
+            reason,
+            message: truncated(message),
+            observed_generation: self.generation,
+            last_transition_time: same.map_or(self.now, |it| &it.last_transition_time).into(),
+        }
     }
 }
 
@@ -307,7 +313,7 @@ fn truncated(mut message: String) -> String {
     message
 }
 
-fn camel_case(kebab: &str) -> String {
+pub fn camel_case(kebab: &str) -> String {
     let words = kebab.split('-').filter_map(|word| word.split_at_checked(1));
     words
         .map(|(first, rest)| first.to_uppercase() + rest)

@@ -34,6 +34,14 @@ pub struct Arguments {
     /// its sinks. Default: 15s.
     #[arg(long, value_name = "DURATION", requires = "kubernetes", value_parser = lease_duration)]
     lease_duration: Option<Duration>,
+    /// With --kubernetes: how long a pod keeps running its sinks after SIGTERM, until other pods
+    /// have taken them over. Default: 30s.
+    #[arg(long, value_name = "DURATION", requires = "kubernetes", value_parser = drain_timeout)]
+    drain_timeout: Option<Duration>,
+    /// With --kubernetes: the pod's Deployment. The pod does not wait for a successor if that is
+    /// deleted or scaled to zero.
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    deployment: Option<String>,
     /// Run only one shard of the sinks: `0/3`, `1/3` and `2/3` together run all of them.
     #[arg(long, value_name = "I/N", default_value_t)]
     shard: Shard,
@@ -50,6 +58,14 @@ fn lease_duration(text: &str) -> Result<Duration, &'static str> {
     let duration = mz_sink_config::parse_duration(text)?;
     if duration.subsec_nanos() != 0 || !(4..=600).contains(&duration.as_secs()) {
         return Err("must be a whole number of seconds from 4s to 10min");
+    }
+    Ok(duration)
+}
+
+fn drain_timeout(text: &str) -> Result<Duration, &'static str> {
+    let duration = mz_sink_config::parse_duration(text)?;
+    if duration > Duration::from_secs(3600) {
+        return Err("must be at most 1h");
     }
     Ok(duration)
 }
@@ -105,15 +121,19 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
 
 #[cfg(not(server_only))]
 async fn serve_pod(arguments: &Arguments, options: SupervisorOptions) -> Result<(), Failure> {
-    use mz_sink_kubernetes::{DRAIN_WITHIN, LEASE_DURATION, PodOptions};
+    use mz_sink_kubernetes::{DRAIN_WITHIN, DrainOptions, LEASE_DURATION, PodOptions};
 
     let pod = PodOptions {
         name: arguments.pod_name.clone().unwrap_or_default(),
         config_dir: arguments.config_dir.clone(),
         lease_duration: arguments.lease_duration.unwrap_or(LEASE_DURATION),
     };
-    let shutdown = signals::watch(DRAIN_WITHIN + STOP_WITHIN)?;
-    mz_sink_kubernetes::serve(pod, options, shutdown).await
+    let drain = DrainOptions {
+        timeout: arguments.drain_timeout.unwrap_or(DRAIN_WITHIN),
+        deployment: arguments.deployment.clone(),
+    };
+    let shutdown = signals::watch(drain.timeout + STOP_WITHIN)?;
+    mz_sink_kubernetes::serve_with_drain(pod, drain, options, shutdown).await
 }
 
 #[cfg(server_only)]

@@ -204,11 +204,11 @@ fn share() -> NonZeroU32 {
 pub struct TenantBuffer {
     /// Bytes to buffer in memory. The rest is spilled to disk.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub memory: u64,
     /// Maximum bytes to spill to disk.
     #[serde(deserialize_with = "bytes")]
-    #[schemars(with = "String")]
+    #[schemars(with = "crate::json_schema::Size")]
     pub spill: u64,
 }
 

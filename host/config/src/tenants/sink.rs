@@ -130,8 +130,10 @@ struct ComponentFile {
     /// A file in the tenant's directory, or a built-in sink. Default: the sink's name with `.wasm`.
     file: Option<PathBuf>,
     /// An image reference: `oci://REGISTRY/NAME@sha256:DIGEST`.
+    #[schemars(with = "crate::json_schema::Image")]
     image: Option<String>,
     /// The digest that the component must have: `sha256:` and 64 hex digits.
+    #[schemars(with = "crate::json_schema::Digest")]
     digest: Option<String>,
 }
 

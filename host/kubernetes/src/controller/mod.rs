@@ -10,22 +10,30 @@ use std::time::{Duration, Instant};
 use mz_sink_admin::{Fleet, Name, Record};
 use mz_sink_config::tenants::{Serve, SinkName};
 use mz_sink_runtime::Failure;
+use mz_sink_supervisor::STOP_WITHIN;
 use tokio::sync::{mpsc, watch};
 
+pub use self::observe::sink_status;
 use crate::api::{Change, WatchEvent};
 use crate::assignment::{AssignedSink, Assignment, Validation};
 use crate::cluster::{Cluster, Key};
+use crate::dead_letters::DeadLetterCount;
+use crate::events::EventRecorder;
 use crate::lease::Presence;
 use crate::mirror::Mirror;
 use crate::placement::Role;
+use crate::pod::DrainOptions;
 use crate::reporter::Reporter;
 use crate::status::{FailedVersion, Rejection};
 
-/// How long a pod that was asked to stop waits for others to take over its sinks.
+/// How long a pod that was asked to stop waits for others to take over its sinks, by default.
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long a pod keeps trying to mark its sinks as stopped before it exits.
+/// The least time for which a pod tries to mark its sinks as stopped before it exits.
 const REPORT_STOP_WITHIN: Duration = Duration::from_secs(3);
+
+/// How often a pod without a successor checks whether its Deployment will start one.
+const DEPLOYMENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The shortest time between two passes.
 const TICK: Duration = Duration::from_millis(100);
@@ -39,6 +47,10 @@ struct LocalSink {
     /// The spec that `assigned` was made from.
     spec: Arc<str>,
     assigned: AssignedSink,
+    /// The summary of what it reads.
+    source: Option<String>,
+    events: EventRecorder,
+    dead_letters: DeadLetterCount,
     /// The value of the restart annotation that has been acted on.
     restart: Option<String>,
     /// This pod's last epoch when it last ended a standby. The inner `None` is before any claim.
@@ -80,6 +92,8 @@ pub struct Controller {
     /// The tenants whose status this pod writes.
     tenants: BTreeMap<String, TenantSummary>,
     needs_plan: bool,
+    /// When the workers' events and dead letters were last checked.
+    polled: Instant,
     /// The last failure of a watch.
     watch_error: Option<String>,
 }
@@ -105,6 +119,7 @@ impl Controller {
             sinks: BTreeMap::new(),
             tenants: BTreeMap::new(),
             needs_plan: true,
+            polled: Instant::now(),
             watch_error: None,
         }
     }
@@ -117,7 +132,12 @@ impl Controller {
     ///
     /// # Errors
     /// Returns an error if joining keeps failing for `join_within`.
-    pub async fn run(mut self, mut io: Channels, join_within: Duration) -> Result<(), Failure> {
+    pub async fn run(
+        mut self,
+        mut io: Channels,
+        join_within: Duration,
+        drain: DrainOptions,
+    ) -> Result<(), Failure> {
         let is_ending = |io: &Channels| {
             *io.shutdown.borrow() || io.shutdown.has_changed().is_err() || io.stop.is_closed()
         };
@@ -145,19 +165,48 @@ impl Controller {
         }
 
         io.presence.send_replace(Presence::Draining);
-        let deadline = Instant::now() + DRAIN_WITHIN;
-        while self.can_hand_over() && !io.stop.is_closed() && Instant::now() < deadline {
-            self = self.pass(&mut io.events).await?;
-        }
+        self = self.drain(&mut io, drain).await?;
         io.stop.send_replace(true);
+        let stop_deadline = Instant::now() + STOP_WITHIN;
         while !io.stop.is_closed() {
             self.receive(&mut io.events, TICK).await;
         }
-        let deadline = Instant::now() + REPORT_STOP_WITHIN;
+        // The writes are throttled, so many sinks need the time that stopping has left over.
+        let deadline = stop_deadline.max(Instant::now() + REPORT_STOP_WITHIN);
         while self.report_stopped() && Instant::now() < deadline {
             self.receive(&mut io.events, TICK).await;
         }
         Ok(())
+    }
+
+    /// Keeps the sinks running, and their history held, until other pods have taken them over.
+    async fn drain(mut self, io: &mut Channels, options: DrainOptions) -> Result<Self, Failure> {
+        let deadline = Instant::now() + options.timeout;
+        let mut checked: Option<Instant> = None;
+        while self.can_hand_over() && !io.stop.is_closed() {
+            if Instant::now() >= deadline {
+                let sinks = self.assignment.sinks.len();
+                tracing::warn!(sinks, "stopping sinks that no other pod has taken over");
+                break;
+            }
+            if !self.has_successor() && checked.is_none_or(|at| at.elapsed() > DEPLOYMENT_INTERVAL)
+            {
+                if let Some(deployment) = &options.deployment
+                    && self.reporter.api.wants_no_pods(deployment).await
+                {
+                    tracing::info!(
+                        "the Deployment is deleted or scaled to zero, so the sinks stop"
+                    );
+                    break;
+                }
+                if checked.replace(Instant::now()).is_none() {
+                    let timeout = options.timeout;
+                    tracing::info!("waiting up to {timeout:?} for a successor; sinks continue");
+                }
+            }
+            self = self.pass(&mut io.events).await?;
+        }
+        Ok(self)
     }
 
     fn join_failure(&self) -> Failure {
@@ -177,9 +226,7 @@ impl Controller {
     }
 
     fn can_hand_over(&self) -> bool {
-        !self.assignment.sinks.is_empty()
-            && self.has_successor()
-            && self.cluster.members.is_current(Instant::now())
+        !self.assignment.sinks.is_empty() && self.cluster.members.is_current(Instant::now())
     }
 
     /// Plans and reports, and then collects events.
@@ -189,6 +236,7 @@ impl Controller {
             if self.cluster.take_change() | std::mem::take(&mut self.needs_plan) {
                 self.plan();
             }
+            self.poll_workers();
             self.observe();
             self
         });

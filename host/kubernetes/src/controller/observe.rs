@@ -1,9 +1,11 @@
 //! Compares the supervisor's sinks with their resources: passes on requests, and writes statuses.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use mz_sink_admin::{Record, Rollout, Status};
+use serde_json::{Value, json};
 
 use super::{Controller, LocalSink, record};
 use crate::admission;
@@ -11,7 +13,7 @@ use crate::api::Kind;
 use crate::cluster::SinkResource;
 use crate::placement::Role;
 use crate::reporter::StatusWrite;
-use crate::status::{FailedVersion, SinkReport, WorkerState};
+use crate::status::{FailedVersion, LeaseReference, SinkReport, SinkStatus, WorkerState};
 use crate::throttle::Urgency;
 
 /// How long a new owner that cannot start a sink leaves it running on the previous one.
@@ -20,12 +22,77 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
 /// How long a fenced owner waits before it takes the sink back, for its watches to catch up.
 const RECLAIM_AFTER: Duration = Duration::from_secs(1);
 
+/// How often the workers' events and dead letters are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 fn now_rfc3339() -> String {
     format!("{:.0}", Timestamp::now())
 }
 
+/// The status of a valid `Sink` whose current version is the one that `record` runs.
+#[doc(hidden)]
+pub fn sink_status(record: &Record) -> Value {
+    let rollout = record.rollout();
+    let failed = rollout.failed.as_ref().map(|(content, _)| *content);
+    let content = rollout
+        .started
+        .map(|it| it.content)
+        .or(failed)
+        .unwrap_or_default();
+    let status = Status::of(record);
+    let worker = worker_state(&mut None, status, rollout, Some(content), &str::to_owned);
+    let report = SinkReport {
+        generation: 1,
+        lease: LeaseReference::default(),
+        sink_id: Some(record.sink_id.clone()),
+        desired: Ok(content),
+        worker: Some(worker),
+        source: None,
+        dead_letters: None,
+        grants: None,
+    };
+    json!(SinkStatus::default().next(report, &now_rfc3339()))
+}
+
 impl Controller {
+    /// Forwards the workers' events, and starts the counts of dead letters that are due.
+    pub(super) fn poll_workers(&mut self) {
+        if self.polled.elapsed() < POLL_INTERVAL {
+            return;
+        }
+        self.polled = Instant::now();
+        let is_alone = !self.has_successor();
+        // One count at a time for each tenant, so that an unreachable store delays nobody else.
+        let mut counting = BTreeSet::new();
+        for local in self.sinks.values_mut() {
+            if let (true, Ok(name)) = (local.dead_letters.poll(), &local.admission) {
+                counting.insert(name.tenant.clone());
+            }
+        }
+        for (key, local) in &mut self.sinks {
+            let (Ok(name), Some(sink)) = (&local.admission, self.cluster.sinks.get(key)) else {
+                continue;
+            };
+            let Some(record) = record(&self.fleet, name) else {
+                continue;
+            };
+            if local.role != Role::Owner && !is_alone {
+                continue;
+            }
+            for event in local.events.of_worker(&record, self.polled) {
+                self.reporter.events.send(key, &sink.metadata, event);
+            }
+            if let Some(config) = self.validation.configs.get(name)
+                && local.dead_letters.is_due(&record)
+                && counting.insert(name.tenant.clone())
+            {
+                local.dead_letters.start(&record, config.clone());
+            }
+        }
+    }
+
     pub(super) fn observe(&mut self) {
+        let is_alone = !self.has_successor();
         let is_current = self.cluster.members.is_current(Instant::now());
         let now = now_rfc3339();
         let mut writes = Vec::new();
@@ -38,7 +105,9 @@ impl Controller {
             if let Some(record) = &record {
                 record.pause(local.assigned.is_paused);
             }
-            if local.role != Role::Owner || !is_current {
+            // While it waits for a successor, a pod applies no new spec, but its statuses stay true.
+            let is_last_owner = is_alone && local.spec == sink.spec;
+            if !(local.role == Role::Owner || is_last_owner) || !is_current {
                 continue;
             }
             let desired = match &local.admission {
@@ -50,15 +119,23 @@ impl Controller {
             let mut has_taken_over = name.is_none();
             if let Some((name, record)) = name.as_ref().zip(record) {
                 let status = Status::of(&record);
-                self.needs_plan |= local.steer(sink, &record, &status);
+                self.needs_plan |= local.role == Role::Owner && local.steer(sink, &record, &status);
                 has_taken_over = needs_no_predecessor(&record, &status);
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
-                worker = Some(local.worker_state(status, record.rollout(), content, &clean));
+                let rollout = record.rollout();
+                worker = Some(worker_state(
+                    &mut local.failed,
+                    status,
+                    rollout,
+                    content,
+                    &clean,
+                ));
             }
             // Writing the status makes the previous pod release the sink and its history.
             let previous = sink.status.pod.as_deref().filter(|pod| *pod != self.pod);
-            if previous.is_some_and(|pod| self.cluster.members.contains(pod))
+            let is_handover = previous.is_some_and(|pod| self.cluster.members.contains(pod));
+            if is_handover
                 && !has_taken_over
                 && desired.is_ok()
                 && local.since.elapsed() < HANDOVER_WITHIN
@@ -67,12 +144,24 @@ impl Controller {
             }
             let report = SinkReport {
                 generation: sink.metadata.generation,
-                pod: &self.pod,
+                lease: LeaseReference {
+                    namespace: self.reporter.api.namespace.clone(),
+                    name: self.pod.clone(),
+                },
                 sink_id: name.as_ref().map(admission::sink_id),
                 desired,
                 worker,
+                source: local.source.clone(),
+                dead_letters: local.dead_letters.count,
+                grants: name.and_then(|name| self.validation.grants.get(&name.tenant).cloned()),
             };
             let status = sink.status.next(report, &now);
+            for event in local
+                .events
+                .of_status(&sink.status, &status, is_handover, Instant::now())
+            {
+                self.reporter.events.send(key, &sink.metadata, event);
+            }
             if let Some(urgency) = sink.status.difference(&status) {
                 let write = StatusWrite::new(Kind::Sink, &sink.metadata, &status);
                 writes.push((key.clone(), urgency, write));
@@ -139,30 +228,32 @@ impl LocalSink {
         }
         reclaims
     }
+}
 
-    fn worker_state(
-        &mut self,
-        status: Status,
-        rollout: Rollout,
-        desired: Option<u64>,
-        clean: &dyn Fn(&str) -> String,
-    ) -> WorkerState {
-        if let Some((content, problem)) = rollout.failed.filter(|it| Some(it.0) == desired) {
-            self.failed = Some(FailedVersion {
-                content,
-                message: clean(&problem.detail),
-                code: problem.code,
-            });
-        }
-        WorkerState {
-            state: status.state,
-            is_ready: status.is_ready,
-            stuck: status.stuck.map(|it| (it.code, clean(&it.text))),
-            last_error: status.last_error.map(|it| (it.code, clean(&it.text))),
-            component: status.component,
-            started: rollout.started.map(|started| started.content),
-            failed: self.failed.clone(),
-        }
+/// Also updates `failed`, the last failure of a desired version.
+fn worker_state(
+    failed: &mut Option<FailedVersion>,
+    status: Status,
+    rollout: Rollout,
+    desired: Option<u64>,
+    clean: &dyn Fn(&str) -> String,
+) -> WorkerState {
+    if let Some((content, problem)) = rollout.failed.filter(|it| Some(it.0) == desired) {
+        *failed = Some(FailedVersion {
+            content,
+            message: clean(&problem.detail),
+            code: problem.code,
+        });
+    }
+    WorkerState {
+        state: status.state,
+        is_ready: status.is_ready,
+        has_frontier: status.frontier.is_some(),
+        stuck: status.stuck.map(|it| (it.code, clean(&it.text))),
+        last_error: status.last_error.map(|it| (it.code, clean(&it.text))),
+        component: status.component,
+        started: rollout.started.map(|started| started.content),
+        failed: failed.clone(),
     }
 }
 

@@ -9,6 +9,8 @@ use mz_sink_config::tenants::SinkName;
 
 use super::{Controller, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
+use crate::dead_letters::DeadLetterCount;
+use crate::events::EventRecorder;
 use crate::placement::{Placement, Role};
 use crate::status::{Reason, Rejection};
 use crate::{admission, documents};
@@ -128,6 +130,9 @@ impl Controller {
                     is_paused: sink.is_paused,
                     takeovers: 0,
                 },
+                source: None,
+                events: EventRecorder::default(),
+                dead_letters: DeadLetterCount::default(),
                 restart: sink.restart.clone(),
                 reclaimed_after: None,
                 failed: None,
@@ -135,6 +140,10 @@ impl Controller {
             if local.role != role {
                 (local.role, local.since) = (role, Instant::now());
                 local.reclaimed_after = None;
+                local.events.forget_status();
+            }
+            if local.spec != sink.spec || local.source.is_none() {
+                local.source = documents::source(&sink.spec);
             }
             // A pod that is handing over must not start a worker, which would fence the new owner.
             if role == Role::Owner {

@@ -1,7 +1,7 @@
 use super::*;
 
 /// The report of a sink whose spec is version 2.
-fn report(state: &str, started: Option<u64>, failure: Option<(&str, &str)>) -> SinkReport<'static> {
+fn report(state: &str, started: Option<u64>, failure: Option<(&str, &str)>) -> SinkReport {
     let failed = failure.map(|(code, message)| FailedVersion {
         content: 2,
         code: code.into(),
@@ -9,7 +9,10 @@ fn report(state: &str, started: Option<u64>, failure: Option<(&str, &str)>) -> S
     });
     SinkReport {
         generation: 7,
-        pod: "a",
+        lease: LeaseReference::default(),
+        source: None,
+        dead_letters: None,
+        grants: None,
         sink_id: Some("acme.orders".into()),
         desired: Ok(2),
         worker: Some(WorkerState {
@@ -83,4 +86,101 @@ fn long_messages_are_cut_between_characters() {
     let report = report("failed", Some(2), Some(("sink-permanent", &message)));
     let status = SinkStatus::default().next(report, "now");
     assert_eq!(status.conditions[1].message.len(), MAX_MESSAGE - 1);
+}
+
+/// The state, and each condition as `TYPE=STATUS/REASON`.
+fn summary(status: &SinkStatus) -> String {
+    let conditions = status.conditions.iter();
+    let conditions = conditions.map(|it| format!("{}={}/{}", it.kind, it.status, it.reason));
+    let words: Vec<_> = status.state.iter().cloned().chain(conditions).collect();
+    words.join(" ")
+}
+
+#[test]
+fn only_a_sink_that_needs_attention_is_stalled() {
+    for (state, stuck, expected) in [
+        ("running", None, "Ready=True/Ready"),
+        ("paused", None, "Ready=False/Paused"),
+        (
+            "snapshot",
+            None,
+            "Ready=False/Snapshot Reconciling=True/Snapshot",
+        ),
+        ("queued", None, "Ready=False/Queued Reconciling=True/Queued"),
+        (
+            "starting",
+            Some("failing"),
+            "Ready=False/Failing Stalled=True/Failing",
+        ),
+        (
+            "paused",
+            Some("history-lost"),
+            "Ready=False/HistoryLost Stalled=True/HistoryLost",
+        ),
+        (
+            "failed",
+            Some("history-lost"),
+            "Ready=False/HistoryLost Stalled=True/HistoryLost",
+        ),
+    ] {
+        let mut report = report(state, Some(2), None);
+        if let Some(worker) = &mut report.worker {
+            worker.stuck = stuck.map(|code| (code.into(), "why".into()));
+            worker.last_error = worker.stuck.clone();
+        }
+        let status = SinkStatus::default().next(report, "now");
+        assert_eq!(
+            summary(&status),
+            format!("{state} Accepted=True/Accepted {expected}")
+        );
+        assert_eq!(
+            summary(&status.stopped("later")),
+            "stopped Accepted=True/Accepted Ready=False/Stopped Stalled=True/Stopped"
+        );
+    }
+}
+
+#[test]
+fn a_sink_that_cannot_start_is_not_accepted() {
+    for (state, started, code, has_frontier, is_accepted) in [
+        ("failed", None, "component", false, false),
+        ("failed", None, "grants", true, false),
+        ("failed", Some(2), "no-key", true, false),
+        ("restarting", Some(2), "sink-permanent", false, false),
+        // It stays so during the next attempt, and recovers if that gets further.
+        ("starting", Some(2), "sink-permanent", false, false),
+        ("snapshot", Some(2), "sink-permanent", false, true),
+        ("restarting", Some(2), "connection", false, true),
+        ("restarting", Some(2), "unknown-object", false, true),
+        ("failed", Some(2), "sink-permanent", true, true),
+        ("failed", Some(2), "history-lost", false, true),
+    ] {
+        let mut report = report(state, started, Some((code, "why")));
+        if let Some(worker) = &mut report.worker {
+            worker.has_frontier = has_frontier;
+        }
+        let found = summary(&SinkStatus::default().next(report, "now"));
+        let accepted = if is_accepted {
+            "True/Accepted"
+        } else {
+            "False/StartFailed"
+        };
+        assert!(
+            found.starts_with(&format!("{state} Accepted={accepted} ")),
+            "{code}: {found}"
+        );
+    }
+}
+
+#[test]
+fn fields_that_an_older_crd_prunes_are_only_a_detail() {
+    let counted = |count| SinkReport {
+        dead_letters: Some(count),
+        ..report("running", Some(2), None)
+    };
+    let mut stored = SinkStatus::default().next(counted(1), "now");
+    let after = |stored: &SinkStatus| stored.difference(&stored.next(counted(2), "later"));
+    assert_eq!(after(&stored), Some(Urgency::Transition));
+    (stored.lease, stored.dead_letters) = (None, None);
+    assert_eq!(after(&stored), Some(Urgency::Detail));
 }
