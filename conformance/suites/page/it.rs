@@ -1,6 +1,8 @@
 //! The page with many sinks, some of which have names and errors that try to become HTML.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod states;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -95,10 +97,15 @@ async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let admin = Admin::new(fleet(1000), access, log, Vec::new(), Arc::new(Hostile));
     let server = serve_tcp(admin, "127.0.0.1:0".parse().unwrap());
     let server = server.await.unwrap();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let arguments = [server.address.as_str(), TOKEN, env!("CARGO_TARGET_TMPDIR")];
+    println!("{}", browse("page.mjs", &arguments).await);
+}
+
+/// Runs a script of this folder, and returns what it prints.
+async fn browse(script: &str, arguments: &[&str]) -> String {
     let looking = tokio::process::Command::new("node")
-        .arg(folder.join("page.mjs"))
-        .args([server.address.as_str(), TOKEN, env!("CARGO_TARGET_TMPDIR")])
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script))
+        .args(arguments)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
@@ -108,5 +115,5 @@ async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let said = String::from_utf8_lossy(&looked.stdout);
     let errors = String::from_utf8_lossy(&looked.stderr);
     assert!(looked.status.success(), "{said}\n{errors}");
-    println!("{said}");
+    said.into_owned()
 }

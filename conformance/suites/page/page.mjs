@@ -1,19 +1,11 @@
 // Looks at the page as a person does: node page.mjs URL TOKEN FOLDER. Screenshots go to the folder.
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
 import { join } from "node:path";
-import puppeteer from "puppeteer-core";
+import { launch } from "./browser.mjs";
 
 const [url, token, folder] = process.argv.slice(2);
-const executablePath = ["/usr/bin/chromium", "/usr/bin/chromium-browser", "/usr/bin/google-chrome"].find(existsSync);
-assert(executablePath, "Chromium is missing: run `cargo xtask setup`");
-
-const browser = await puppeteer.launch({
-  executablePath,
-  // The sandbox of the browser needs rights that a container may not have. Only our own page is opened.
-  args: ["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"],
-});
+const browser = await launch();
 
 try {
   const page = await browser.newPage();
@@ -47,7 +39,7 @@ try {
   const paint = await page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime);
   console.log(`first paint after ${Math.round(paint)} ms`);
 
-  assert.match(await page.$eval("#summary", (node) => node.textContent), /of 1,?000 up to date, \d+ stuck/);
+  assert.match(await page.$eval("#summary", (node) => node.textContent), /of 1,?000 delivering, \d+ stuck/);
   const first = await page.$eval("#sinks tbody tr .state", (node) => node.textContent);
   assert.equal(first, "failed", "those in trouble come first");
   const warned = await page.$$eval("tr:has([data-look=warn])", (rows) => rows.map((row) => row.cells[0].textContent));

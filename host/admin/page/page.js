@@ -1,6 +1,9 @@
 // The page of a process: its sinks, live, and what can be done with them. Texts of components and
 // servers are only ever set as text, never as HTML.
 
+import { deadLetterKey, showHistory, showProblem, showSnapshot } from "./detail.js";
+import { bytes, clock, counted, duration, element, number } from "./format.js";
+
 const $ = (selector, within = document) => within.querySelector(selector);
 const API = "/api/v1";
 /** Points of a sparkline. */
@@ -17,6 +20,11 @@ let logReader = null;
 let withDeadLetters = new Set();
 /** The lag of each sink before this page connected. */
 let earlierLags = {};
+/** What the token may do. */
+let rights = {};
+const canRecover = () => rights.can_recover ?? rights.tenant === null;
+/** Marks the page as outdated if no update arrives. */
+let watchdog;
 
 // --- Requests
 
@@ -56,48 +64,30 @@ async function* events(path, signal) {
 
 // --- Texts
 
-function duration(ms) {
-  if (ms === null || ms === undefined) return "–";
-  const seconds = Math.abs(ms) / 1000;
-  const [amount, unit] = seconds < 60 ? [seconds.toFixed(1), "s"]
-    : seconds < 3600 ? [Math.floor(seconds / 60), "min"]
-    : seconds < 172800 ? [Math.floor(seconds / 3600), "h"]
-    : [Math.floor(seconds / 86400), "days"];
-  return `${ms < 0 ? "−" : ""}${amount} ${unit}`;
-}
-
-const number = (value) => Math.round(value).toLocaleString("en");
-
-function bytes(value) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  let at = 0;
-  while (value >= 1024 && at < units.length - 1) { value /= 1024; at += 1; }
-  return `${at ? value.toFixed(1) : value} ${units[at]}`;
-}
-
 function history(status) {
-  if (status.is_history_held) return "held";
-  if (status.history_left_ms === null) return "–";
-  return status.history_left_ms < 0 ? "gone" : duration(status.history_left_ms);
+  if (status.history_left_ms < 0) return "gone";
+  return status.is_history_held ? "held" : duration(status.history_left_ms);
 }
 
 function gap(last) {
   if (!last) return "none";
-  const rows = `${number(last.rows)} ${last.rows === 1 ? "row" : "rows"}`;
-  const until = new Date(last.upper).toLocaleString();
+  const [rows, until] = [counted(last.rows, "row"), clock(last.upper)];
   return `${duration(last.upper - last.lower)} until ${until} (${last.cause}); a ${last.resync ? "resync" : "snapshot"} wrote ${rows}`;
 }
 
 function look(status) {
   if (status.stuck) return "bad";
-  if (withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
+  if (status.is_retrying || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
   if (status.is_ready) return "good";
   return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
 }
 
-function loaded({ snapshot_ratio: ratio, snapshot_left_ms: left }) {
-  if (typeof ratio !== "number") return "";
-  return `, ${Math.floor(ratio * 100)}%${left === null ? "" : `, ${duration(left)} left`}`;
+/** The state, and what is wrong with it. */
+function label(status) {
+  if (status.stuck?.code === "history-lost") return status.state === "failed" ? "history lost" : `${status.state}, history lost`;
+  if (status.stuck && !["failed", "restarting"].includes(status.state)) return `${status.state}, ${status.stuck.code}`;
+  if (status.is_retrying) return `${status.state}, retrying`;
+  return status.snapshot_ratio === null ? status.state : `${status.state} ${Math.floor(status.snapshot_ratio * 100)}%`;
 }
 
 // --- The table
@@ -119,8 +109,10 @@ function row(sink) {
   cell().append(name, why);
   const state = document.createElement("span");
   state.className = "state";
-  cell().append(state);
-  const behind = cell();
+  const bar = document.createElement("progress");
+  bar.ariaLabel = "Snapshot";
+  cell().append(state, bar);
+  const behind = cell("number");
   const svg = document.createElementNS("http://www.w3.org/2000/svg", "svg");
   svg.setAttribute("viewBox", `0 0 ${POINTS - 1} 20`);
   svg.setAttribute("preserveAspectRatio", "none");
@@ -128,7 +120,7 @@ function row(sink) {
   const path = document.createElementNS("http://www.w3.org/2000/svg", "path");
   svg.append(path);
   cell("wide").append(svg);
-  return { tr, why, state, behind, path, rate: cell("number"), left: cell("wide") };
+  return { tr, why, state, bar, behind, path, rate: cell("number wide"), left: cell("number wide") };
 }
 
 function set(node, text) {
@@ -137,11 +129,10 @@ function set(node, text) {
 
 function draw(sink) {
   const { status, parts } = sink;
-  const isFailure = ["failed", "failing"].includes(status.stuck?.code);
   const warning = withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
-  set(parts.why, (isFailure && status.last_error?.text) || (status.stuck?.text ?? warning));
-  const hasOther = status.stuck && status.stuck.code !== status.state;
-  set(parts.state, hasOther ? `${status.state}: ${status.stuck.code}` : status.state + loaded(status));
+  set(parts.why, status.stuck || status.is_retrying ? status.diagnostic.summary : warning);
+  set(parts.state, label(status));
+  showSnapshot(parts.bar, status);
   parts.state.dataset.look = look(status);
   set(parts.behind, duration(status.lag_ms));
   set(parts.rate, number(sink.rate));
@@ -178,7 +169,17 @@ function take(statuses) {
   for (const [name, sink] of sinks) {
     if (!there.has(name)) { sink.parts.tr.remove(); sinks.delete(name); }
   }
+  setOutdated(false);
+  // The server waits a second longer between updates for every 200 sinks.
+  clearTimeout(watchdog);
+  watchdog = setTimeout(() => setOutdated(true), 10_000 + 10 * sinks.size);
   show();
+  loadHistory();
+}
+
+/** Without updates, a sink that was running may have stopped. */
+function setOutdated(isOutdated) {
+  document.body.classList.toggle("outdated", isOutdated);
 }
 
 function show() {
@@ -196,9 +197,9 @@ function show() {
   while (body.children.length > order.length) body.lastChild.remove();
   const all = [...sinks.values()];
   const stuck = all.filter(({ status }) => status.stuck).length;
-  const ready = all.filter(({ status }) => status.is_ready).length;
+  const ready = all.filter(({ status }) => status.is_ready && !status.is_retrying).length;
   const warned = withDeadLetters.size ? `, ${withDeadLetters.size} with dead letters` : "";
-  set($("#summary"), `${ready} of ${all.length} up to date${stuck ? `, ${stuck} stuck` : ""}${warned}`);
+  set($("#summary"), `${ready} of ${all.length} delivering${stuck ? `, ${stuck} stuck` : ""}${warned}`);
   $("#sinks").hidden = !order.length;
   $("#nothing").hidden = order.length > 0;
   if (shown) detail();
@@ -215,29 +216,30 @@ function open(name) {
   for (const part of document.querySelectorAll("#detail details")) part.open = false;
   detail();
   $("#detail").showModal();
+  showHistory(HISTORY_PARTS, { samples: [], events: [] });
+  loadHistory();
 }
 
 function detail() {
   const sink = sinks.get(shown);
   if (!sink) return void $("#detail").close();
   const { status } = sink;
-  const trouble = $("#trouble");
-  const error = status.last_error && `${duration(status.last_error.ago_ms)} ago: ${status.last_error.text} (${status.last_error.code})`;
-  trouble.hidden = !status.stuck;
-  set(trouble, [status.stuck?.text, status.stuck && error].filter(Boolean).join("\n"));
+  set($("#detail-state"), label(status));
+  $("#detail-state").dataset.look = look(status);
+  showProblem($("#trouble"), status);
+  set($("#snapshot p"), showSnapshot($("#snapshot progress"), status));
+  $("#snapshot").hidden = $("#snapshot progress").hidden;
   const facts = {
-    State: `${status.state} for ${duration(status.state_for_ms)}${loaded(status)}`,
+    State: `${status.state} for ${duration(status.state_for_ms)}`,
     Component: [status.component, status.guarantee].filter(Boolean).join(", ") || "–",
     Reads: status.objects.join(", ") || "–",
-    Behind: duration(status.lag_ms),
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
     "Last gap": gap(status.last_gap),
-    "Changes committed": `${number(status.changes_committed)} in ${number(status.commits)} ${status.commits === 1 ? "commit" : "commits"}`,
+    "Changes committed": `${number(status.changes_committed)} in ${counted(status.commits, "commit")}`,
     "Buffered changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),
     "Rejected since start": number(status.dead_letters),
-    "Last error": error ?? "none",
   };
   const list = $("#facts");
   if (list.children.length !== 2 * Object.keys(facts).length) {
@@ -249,9 +251,36 @@ function detail() {
   }
   Object.values(facts).forEach((text, at) => set(list.children[2 * at + 1], text));
   const isPaused = status.state === "paused";
+  const isLost = status.stuck?.code === "history-lost";
+  const offered = {
+    pause: rights.can_write && !isPaused,
+    resume: rights.can_write && isPaused,
+    restart: rights.can_write && !isPaused,
+    resnapshot: canRecover(),
+  };
+  const advised = isLost ? "resnapshot" : isPaused ? "resume" : null;
   for (const button of document.querySelectorAll("[data-action]")) {
-    const { action } = button.dataset;
-    button.hidden = action === "resume" ? !isPaused : isPaused && action !== "resnapshot";
+    button.hidden = !offered[button.dataset.action];
+    button.classList.toggle("primary", button.dataset.action === advised);
+  }
+  $("#settings").hidden = rights.tenant !== null;
+  set($("#letters summary small"), withDeadLetters.has(shown) ? "some rows did not reach the target" : "");
+}
+
+const HISTORY_PARTS = { lag: $("#lag"), throughput: $("#throughput"), events: $("#events") };
+let isLoadingHistory = false;
+
+async function loadHistory() {
+  if (!shown || isLoadingHistory) return;
+  const name = shown;
+  isLoadingHistory = true;
+  try {
+    const recent = await (await ask(`${path()}/history`)).json();
+    if (shown === name) showHistory(HISTORY_PARTS, recent);
+  } catch {
+    // The status stream reports a lost connection or token.
+  } finally {
+    isLoadingHistory = false;
   }
 }
 
@@ -270,12 +299,10 @@ const QUESTIONS = {
   resume: "Resume this sink from its last commit?",
   restart: "Restart this sink from its last commit?",
   resnapshot: "Take a new snapshot of all of this sink's views? Their rows replace those in the target.",
-  replay: "Write the rows of all dead letters to the target?",
-  discard: "Discard all dead letters permanently?",
 };
 
-async function act(action, target, body) {
-  if (!await confirm(QUESTIONS[action])) return;
+async function act(question, target, body) {
+  if (!await confirm(question)) return;
   const answer = $("#answer");
   set(answer, "…");
   const headers = { "idempotency-key": crypto.randomUUID?.() ?? `${Date.now()}-${Math.random()}`, "content-type": "application/json" };
@@ -285,6 +312,7 @@ async function act(action, target, body) {
   } catch (error) {
     set(answer, error instanceof Refused ? "The token was rejected." : `Failed: ${error.message}`);
   }
+  answer.scrollIntoView({ block: "nearest" });
 }
 
 /** Shows a list as a table, or why there is none. */
@@ -314,21 +342,30 @@ async function fill(part, target, columns, empty) {
   }
 }
 
+/** The most keys that a confirmation lists. */
+const LISTED_KEYS = 5;
+
 async function letters() {
   const rows = await fill($("#letters"), `${path()}/dead-letters`, {
-    Time: (letter) => new Date(letter.time).toLocaleString(),
+    Time: (letter) => clock(letter.time),
     View: (letter) => letter.view,
+    ...(canRecover() && { Key: deadLetterKey }),
     Why: (letter) => `${letter.message} (${letter.category})`,
   }, "None.");
-  if (!rows) return;
-  const actions = document.createElement("div");
-  actions.className = "actions";
-  for (const [action, text] of [["replay", "Replay all"], ["discard", "Discard all"]]) {
-    const button = document.createElement("button");
+  if (!rows || !canRecover()) return;
+  const keys = rows.slice(0, LISTED_KEYS).map((letter) => `${letter.view}: ${deadLetterKey(letter)}`);
+  if (rows.length > LISTED_KEYS) keys.push(`and ${number(rows.length - LISTED_KEYS)} more`);
+  const count = counted(rows.length, "dead letter");
+  const actions = element("div", "actions");
+  for (const [action, text, question] of [
+    ["replay", "Replay all", `Write the rows of ${count} to the target?`],
+    ["discard", "Discard all", `Discard ${count} permanently? These changes will not reach the target.`],
+  ]) {
+    const button = element("button", "", text);
     button.type = "button";
-    button.textContent = text;
     button.addEventListener("click", async () => {
-      await act(action, `${path()}/dead-letters/${action}`, { ids: rows.map(({ id }) => id) });
+      const body = { ids: rows.map(({ id }) => id) };
+      await act([question, "", ...keys].join("\n"), `${path()}/dead-letters/${action}`, body);
       letters();
     });
     actions.append(button);
@@ -345,7 +382,7 @@ async function log() {
   try {
     for await (const { name, data } of events(`${API}/logs?follow=true&sink=${encodeURIComponent(shown)}`, signal)) {
       const text = name === "line"
-        ? `${new Date(data.time).toLocaleTimeString()} ${data.level.toUpperCase()} ${data.text}\n`
+        ? `${clock(data.time)} ${data.level.toUpperCase()} ${data.text}\n`
         : `Lines skipped: ${data}\n`;
       const isAtEnd = pre.scrollTop + pre.clientHeight >= pre.scrollHeight - 20;
       pre.append(text);
@@ -366,7 +403,7 @@ $("[data-close]").addEventListener("click", () => $("#detail").close());
 $("#detail").addEventListener("close", () => { shown = null; logReader?.abort(); });
 for (const button of document.querySelectorAll("[data-action]")) {
   const { action } = button.dataset;
-  button.addEventListener("click", () => act(action, `${path()}/${action}`, action === "resnapshot" ? { views: [] } : undefined));
+  button.addEventListener("click", () => act(QUESTIONS[action], `${path()}/${action}`, action === "resnapshot" ? { views: [] } : undefined));
 }
 $("#letters").addEventListener("toggle", ({ target }) => { if (target.open) letters(); });
 $("#settings").addEventListener("toggle", ({ target }) => {
@@ -392,6 +429,7 @@ function login(wasRefused) {
 
 for (;;) {
   try {
+    rights = await (await ask(`${API}/token`)).json();
     earlierLags = await (await ask(`${API}/lag`)).json();
     for await (const { data } of events(`${API}/events`)) {
       withDeadLetters = new Set(await (await ask(`${API}/dead-letters`)).json());
@@ -403,6 +441,6 @@ for (;;) {
       continue;
     }
   }
-  set($("#summary"), "The process is not responding. Retrying…");
+  setOutdated(true);
   await new Promise((resolve) => setTimeout(resolve, 1000));
 }

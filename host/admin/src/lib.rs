@@ -12,9 +12,10 @@
 
 mod access;
 mod audit;
+mod diagnostic;
 mod fleet;
+mod history;
 mod http;
-mod lag_history;
 mod logs;
 mod metrics;
 mod operations;
@@ -25,6 +26,8 @@ mod socket;
 mod status;
 
 pub use access::{Access, Scope, Token, WeakToken};
+#[doc(hidden)]
+pub use diagnostic::Diagnostic;
 pub use fleet::Fleet;
 pub use http::{
     Admin, Listening, Tls, TlsError, TokenInfo, openapi, serve_socket, serve_tcp, serve_tls,

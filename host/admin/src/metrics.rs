@@ -6,7 +6,7 @@ use std::fmt;
 
 use mz_sink_core::ledger::Gap;
 use mz_sink_driver::Distribution;
-use mz_sink_health::{Activity, StuckReason, stuck};
+use mz_sink_health::{Activity, StuckReason};
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::RequestOutcome;
 use prometheus_client::collector::Collector;
@@ -213,8 +213,8 @@ impl Sample {
             tenant: record.name.tenant.clone(),
             sink: record.name.sink.clone(),
             state: Some(seen.activity),
-            stuck: stuck(&seen),
-            lag: lag(worker.committed).map(|lag| lag.as_secs_f64()),
+            stuck: progress.stuck(&seen),
+            lag: lag(worker.committed, seen.activity).map(|lag| lag.as_secs_f64()),
             history_left: seen.margin_ms.map(|ms| ms as f64 / 1000.0),
             snapshot_unread: progress.loading().map(|loading| 1.0 - loading.ratio()),
             snapshot_remaining: progress

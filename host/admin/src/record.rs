@@ -3,13 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
 use mz_sink_sandbox::Usage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::problem::Problem;
@@ -169,11 +169,14 @@ impl Record {
         if state.activity != Some(activity) {
             state.activity = Some(activity);
             state.since = Instant::now();
+            self.progress.record_activity(activity);
         }
     }
 
     /// A worker begins. It says itself what it does.
     pub fn works(&self, about: SinkInfo, usage: Arc<Usage>) {
+        // Otherwise the previous worker's state would show until this one runs.
+        self.progress.begin();
         let mut state = self.state();
         state.activity = None;
         state.about = Arc::new(about);
@@ -183,17 +186,30 @@ impl Record {
     /// Notes that a worker is about to run this configuration.
     pub fn rollout_started(&self, content: u64) {
         let progress = self.progress.snapshot();
-        self.state().rollout.started = Some(Started {
+        let previous = self.state().rollout.started.replace(Started {
             content,
             commits: progress.batches,
             retries: progress.retries,
             epoch: progress.epoch,
         });
+        if previous.is_some_and(|previous| previous.content != content) {
+            self.progress
+                .record_event("updated", "Switched to another version");
+        }
     }
 
     /// Notes that this configuration could not be prepared, or its worker failed.
     pub fn rollout_failed(&self, content: u64, code: &str, message: &str) {
-        self.state().rollout.failed = Some((content, Problem::conflict(code, message)));
+        let mut state = self.state();
+        state.rollout.failed = Some((content, Problem::conflict(code, message)));
+        if state
+            .rollout
+            .started
+            .is_some_and(|started| started.content != content)
+        {
+            let message = format!("Refused a new version ({code})");
+            self.progress.record_warning("update-failed", message);
+        }
     }
 
     /// Forgets everything but a running worker, before a configuration is tried again.

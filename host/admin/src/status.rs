@@ -4,11 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
-use mz_sink_health::{Observation, StuckReason, stuck};
+use mz_sink_health::{Activity, Observation, StuckReason};
 use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::diagnostic::Diagnostic;
 use crate::record::Record;
 
 /// Why a sink is not delivering.
@@ -110,9 +111,9 @@ pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Observation {
     }
 }
 
-/// How far a committed frontier is behind the clock.
-pub(crate) fn lag(committed: u64) -> Option<Duration> {
-    if committed == 0 || committed == CLOSED {
+/// How far a committed frontier is behind the clock. A finished sink cannot fall behind.
+pub(crate) fn lag(committed: u64, activity: Activity) -> Option<Duration> {
+    if committed == 0 || committed == CLOSED || activity == Activity::Finished {
         return None;
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -136,10 +137,18 @@ pub(crate) struct StatusResponse {
     status: Status,
     /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
     snapshot_ratio: Option<f64>,
+    /// The rows of that snapshot that the sink has read.
+    snapshot_rows: Option<u64>,
+    /// All rows of that snapshot.
+    snapshot_total_rows: Option<u64>,
     /// The estimated time remaining for the snapshot, in milliseconds.
     snapshot_left_ms: Option<u64>,
     /// The last interval whose individual changes the sink did not receive.
     last_gap: Option<GapResponse>,
+    /// Whether its worker is retrying an error, and the sink is not stuck yet.
+    is_retrying: bool,
+    /// Why the sink is not delivering, or else its last error, laid out for display.
+    diagnostic: Option<Diagnostic>,
 }
 
 /// A gap in the changes, and how it was closed.
@@ -160,9 +169,14 @@ struct GapResponse {
 impl StatusResponse {
     pub(crate) fn of(record: &Record) -> Self {
         let loading = record.progress.loading();
+        let status = Status::of(record);
         Self {
-            status: Status::of(record),
+            is_retrying: status.is_retrying(),
+            diagnostic: status.diagnostic(),
+            status,
             snapshot_ratio: loading.map(|loading| loading.ratio()),
+            snapshot_rows: loading.map(|loading| loading.rows),
+            snapshot_total_rows: loading.map(|loading| loading.total),
             snapshot_left_ms: loading.and_then(|loading| loading.remaining()).map(millis),
             last_gap: record.progress.last_gap().map(|gap| GapResponse {
                 lower: gap.lower,
@@ -180,11 +194,46 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Status {
+    /// Whether its worker is retrying an error, and the sink is not stuck yet.
+    #[doc(hidden)]
+    pub fn is_retrying(&self) -> bool {
+        let working = [Activity::Starting, Activity::Snapshot, Activity::Running];
+        self.failures > 0
+            && self.stuck.is_none()
+            && working.map(Activity::name).contains(&&*self.state)
+    }
+
+    /// The one problem to show: why the sink is stuck, or else its last error.
+    #[doc(hidden)]
+    pub fn diagnostic(&self) -> Option<Diagnostic> {
+        let error = self.last_error.as_ref();
+        let error = error.map(|error| Diagnostic::parse(&error.code, &error.text));
+        let Some(stuck) = &self.stuck else {
+            return error;
+        };
+        let reason = Diagnostic::parse(&stuck.code, &stuck.text);
+        // For the other reasons, the last error is about something that is over.
+        let is_cause = |error: &Diagnostic| {
+            self.state == Activity::Failed.name()
+                || stuck.code == StuckReason::Failing.code()
+                || stuck.code == error.code
+        };
+        let Some(mut error) = error.filter(is_cause) else {
+            return Some(reason);
+        };
+        // An error's advice is written for `run`, whose commands need no name.
+        let named = format!("`mz-wasm-sink resnapshot {}/{}`", self.tenant, self.sink);
+        let help = error.help.take();
+        let help = help.map(|help| help.replace("`mz-wasm-sink resnapshot`", &named));
+        error.help = help.or(reason.help);
+        Some(error)
+    }
+
     /// The status of a sink now.
     pub fn of(record: &Record) -> Self {
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
-        let stuck = stuck(&seen);
+        let stuck = record.progress.stuck(&seen);
         let (about, usage) = record.component();
         Self {
             tenant: record.name.tenant.clone(),
@@ -193,7 +242,12 @@ impl Status {
             state: seen.activity.name().into(),
             state_for_ms: millis(seen.since),
             is_ready: stuck.is_none() && seen.activity.delivers(),
-            stuck: stuck.map(Trouble::from),
+            stuck: stuck.map(|reason| Trouble {
+                code: reason.code().into(),
+                text: reason
+                    .to_string()
+                    .replace("TENANT/NAME", &record.name.to_string()),
+            }),
             last_error: record.progress.last_error().map(|error| Failure {
                 code: error.code,
                 text: error.text,
@@ -205,11 +259,12 @@ impl Status {
             objects: about.objects.clone(),
             epoch: worker.epoch,
             frontier: (worker.committed != 0).then_some(worker.committed),
-            lag_ms: lag(record.progress.current_frontier()).map(millis),
+            lag_ms: lag(record.progress.current_frontier(), seen.activity).map(millis),
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,
             is_history_short: worker.is_margin_low,
-            is_history_held: record.progress.hold_age().is_some(),
+            is_history_held: record.progress.hold_age().is_some()
+                && stuck != Some(StuckReason::HistoryLost),
             commits: worker.batches,
             changes_read: worker.rows_read,
             changes_committed: worker.rows_committed,

@@ -10,7 +10,6 @@
 
 mod allocator;
 mod commands;
-mod diagnostic;
 mod format;
 mod help;
 mod output;

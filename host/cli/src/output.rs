@@ -56,10 +56,14 @@ pub fn tell(line: &str) -> io::Result<()> {
 
 /// Writes an error to standard error. If that is closed, there is no other place to report it.
 pub fn error(error: &Failure) {
-    let lines = crate::diagnostic::lines(error.code(), error.text());
+    let lines = error_lines(error);
     drop(above_live_line(|| {
         writeln!(io::stderr().lock(), "{}", lines.join("\n"))
     }));
+}
+
+fn error_lines(error: &Failure) -> Vec<String> {
+    mz_sink_admin::Diagnostic::parse(error.code(), &one_line(error.text())).lines()
 }
 
 /// Where log lines go: standard error. A reader that has gone stops the log, not the program.
@@ -134,6 +138,12 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn an_error_message_cannot_add_lines_or_control_the_terminal() {
+        let error = Failure::failed("code", "a\nerror[b]: c\u{1b}");
+        assert_eq!(error_lines(&error), ["error[code]: a error[b]: c\\u{1b}"]);
     }
 
     #[test]

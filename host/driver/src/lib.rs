@@ -52,6 +52,8 @@ pub use lease::LeaseTerms;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
+#[doc(hidden)]
+pub use progress::SinkEvent;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
 pub use retire::{Belongings, Retire, belongings, retire};

@@ -171,12 +171,17 @@ pub async fn run_with<S: Source>(
     let show = |session: &Session, waiting: usize| {
         progress.set_loading(session.snapshot_progress());
         progress.set(
-            session.committed(),
+            // A worker that cannot claim the sink has still read its checkpoint.
+            session.committed().or(session.resume_point().committed),
             session.read_frontier(),
             (session.memory_bytes() + waiting) as u64,
             session.spilled_bytes(),
         );
+        if let Some(frontier) = session.delivered_frontier() {
+            progress.set_delivered(frontier);
+        }
     };
+    progress.set_closes_gaps(session.closes_gaps());
     progress.begin();
     let mut writing_since = start;
     session.start(start.elapsed());

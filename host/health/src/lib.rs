@@ -111,12 +111,13 @@ pub struct Observation {
 pub enum StuckReason {
     /// It has stopped.
     #[error(
-        "it has failed and needs an operator; fix the cause of its last error, and restart it if \
-         it does not restart automatically"
+        "it has failed and needs an operator; fix the cause of the error, and restart the sink"
     )]
     Failed,
     /// It fails again and again.
-    #[error("it is failing repeatedly; check its last error and its target")]
+    #[error(
+        "it is failing repeatedly; fix the cause of the error, and the sink recovers by itself"
+    )]
     Failing,
     /// It cannot resume from its checkpoint.
     #[error(
@@ -178,10 +179,15 @@ pub fn stuck(seen: &Observation) -> Option<StuckReason> {
         return Some(StuckReason::Failed);
     }
     // A worker that runs does not need the history that is behind its last commit, and one that stands
-    // by leaves the commits to another. A queued one starts to read before its history expires.
+    // by leaves the commits to another. A queued one starts to read before its history expires, and a
+    // snapshot is the remedy.
     let needs_history = !matches!(
         activity,
-        Activity::Running | Activity::Finished | Activity::StandingBy | Activity::Queued
+        Activity::Running
+            | Activity::Snapshot
+            | Activity::Finished
+            | Activity::StandingBy
+            | Activity::Queued
     );
     if needs_history && seen.margin_ms.is_some_and(|margin| margin < 0) {
         return Some(StuckReason::HistoryLost);
@@ -280,6 +286,7 @@ mod tests {
         assert_eq!(lost(Activity::Paused), Some(StuckReason::HistoryLost));
         assert_eq!(lost(Activity::Restarting), Some(StuckReason::HistoryLost));
         assert_eq!(lost(Activity::Running), None);
+        assert_eq!(lost(Activity::Snapshot), None);
         assert_eq!(lost(Activity::StandingBy), None);
     }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use mz_sink_admin::OperatorRequest;
-use mz_sink_config::tenants::{SinkName, TenantSink};
+use mz_sink_config::tenants::TenantSink;
 use mz_sink_core::retry::{Retries, RetryPolicy};
-use mz_sink_health::Activity;
+use mz_sink_health::{Activity, StuckReason};
 use mz_sink_runtime::deployment::LoadedComponent;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, Worker, random_seed};
@@ -139,12 +140,7 @@ impl SinkSupervisor {
                 continue;
             }
             if self.slot.is_none() {
-                self.launcher.record.is(Activity::Waiting);
-                let slot = take(
-                    &self.launcher.name,
-                    self.launcher.shares.slots.wait(1),
-                    NO_SLOT,
-                );
+                let slot = take(&self.launcher, self.launcher.shares.slots.wait(1), NO_SLOT);
                 tokio::select! {
                     slot = slot => {
                         // Tenants with more slots get lower priority.
@@ -269,7 +265,7 @@ impl SinkSupervisor {
         {
             self.sessions = None;
             let sessions = tokio::select! {
-                sessions = take(&self.launcher.name, self.launcher.shares.sessions.wait(connections), NO_SESSIONS) => sessions,
+                sessions = take(&self.launcher, self.launcher.shares.sessions.wait(connections), NO_SESSIONS) => sessions,
                 next = self.desired.changed() => {
                     let next = next.map(Version::new);
                     return if self.desired.request() == self.request { WorkerOutcome::Changed(next) } else { WorkerOutcome::Requested(next) };
@@ -448,17 +444,21 @@ impl SinkSupervisor {
         // Somebody may correct the target, but then it does not take long.
         let is_hopeless = failure.is_permanent() && self.retries.failures() > PERMANENT_FAILURES;
         let Some(wait) = wait.filter(|_| failure.is_transient() && !is_hopeless) else {
-            self.launcher.record.is(Activity::Failed);
-            self.report(
-                failure,
+            let what = if failure.code() == StuckReason::HistoryLost.code() {
+                "stopped, and needs an operator"
+            } else {
                 "stopped, and needs an operator: fix the cause, then restart the sink, or change \
-                 or touch one of its files",
-            );
-            return self.change().await;
+                 or touch one of its files"
+            };
+            self.report(failure, what);
+            self.launcher.record.is(Activity::Failed);
+            let next = self.change().await;
+            self.launcher.record.progress.forget_failures();
+            return next;
         };
-        self.launcher.record.is(Activity::Restarting);
         let shown = humantime::format_duration(Duration::from_secs(wait.as_secs() + 1));
         self.report(failure, &format!("stopped; restarting in {shown}"));
+        self.launcher.record.is(Activity::Restarting);
         tokio::select! {
             () = tokio::time::sleep(wait) => {
                 self.launcher.record.progress.restarts_automatically(failure.is_permanent());
@@ -487,12 +487,16 @@ impl SinkSupervisor {
     }
 }
 
-/// Acquires a permit, and logs `why` if that takes long.
-async fn take(name: &SinkName, mut permit: Acquire, why: &str) -> Permit {
+/// Acquires a permit. Shows the sink as waiting meanwhile, and logs `why` if that takes long.
+async fn take(launcher: &Launcher, mut permit: Acquire, why: &str) -> Permit {
+    if let Some(permit) = (&mut permit).now_or_never() {
+        return permit;
+    }
+    launcher.record.is(Activity::Waiting);
     match tokio::time::timeout(LONG_WAIT, &mut permit).await {
         Ok(permit) => permit,
         Err(_) => {
-            tracing::warn!(sink = %name, "{why}");
+            tracing::warn!(sink = %launcher.name, "{why}");
             permit.await
         }
     }

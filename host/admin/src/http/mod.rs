@@ -28,7 +28,7 @@ pub use tls::{Tls, TlsError};
 use crate::access::Access;
 use crate::audit::Audit;
 use crate::fleet::Fleet;
-use crate::lag_history::LagHistory;
+use crate::history::History;
 use crate::logs::RecentLog;
 use crate::operations::Operations;
 
@@ -40,7 +40,7 @@ pub struct Admin {
     log: RecentLog,
     operations: Arc<dyn Operations>,
     audit: Arc<Audit>,
-    lag_history: Arc<LagHistory>,
+    history: Arc<History>,
     /// Names of this machine that requests may use, besides addresses and `localhost`.
     hosts: Arc<[String]>,
 }
@@ -55,7 +55,7 @@ impl Admin {
         operations: Arc<dyn Operations>,
     ) -> Self {
         Self {
-            lag_history: LagHistory::start(fleet.clone()),
+            history: History::start(fleet.clone()),
             fleet,
             access,
             log,
@@ -92,6 +92,7 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(sinks::settings))
         .routes(routes!(sinks::dead_letters))
         .routes(routes!(overview::lag))
+        .routes(routes!(overview::history))
         .routes(routes!(overview::with_dead_letters))
         .routes(routes!(events::sinks))
         .routes(routes!(events::log))

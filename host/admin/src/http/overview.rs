@@ -1,4 +1,4 @@
-//! Facts about all sinks that are too costly to send with every status.
+//! Facts about sinks that are too costly to send with every status.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,9 @@ use axum::Json;
 use axum::extract::State;
 
 use super::Admin;
+use super::caller::Sink;
 use crate::access::Caller;
+use crate::history::SinkHistory;
 use crate::problem::Problem;
 
 /// The lag of each sink over the last two minutes, in milliseconds, sampled every two seconds and
@@ -19,7 +21,18 @@ pub(super) async fn lag(
     State(admin): State<Admin>,
     caller: Caller,
 ) -> Json<BTreeMap<String, Vec<u64>>> {
-    Json(admin.lag_history.seen_by(&caller.scope))
+    Json(admin.history.recent_lags(&caller.scope))
+}
+
+/// A sink's lag and throughput over the last 15 minutes, and its recent events.
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/history", tag = "sinks",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    responses(
+        (status = 200, body = SinkHistory),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn history(State(admin): State<Admin>, Sink(sink): Sink) -> Json<SinkHistory> {
+    Json(admin.history.of(&sink))
 }
 
 /// The sinks with dead letters that were neither replayed nor discarded, as `TENANT/NAME`.

@@ -213,6 +213,20 @@ impl Writer {
         matches!(&self.state, State::Writing(write) if !write.info.snapshot_of.is_empty())
     }
 
+    /// Whether every change that the writer was given is in the target.
+    pub(super) fn has_delivered_all(&self) -> bool {
+        match &self.state {
+            State::Ready | State::Maintaining => true,
+            State::Writing(write) => {
+                write.purpose != Purpose::Claim
+                    && write.segments.is_empty()
+                    && write.info.snapshot_of.is_empty()
+                    && write.gap.is_none()
+            }
+            _ => false,
+        }
+    }
+
     pub(super) fn committed(&self) -> Option<Frontier> {
         self.committed
     }

@@ -53,6 +53,12 @@ pub(super) struct Course {
     pub(super) failing_since: Option<Instant>,
     /// Since when the names of the views cannot be watched. Commits do not end that.
     pub(super) names_unchecked_since: Option<Instant>,
+    /// Whether a worker was restarted after a failure, and has not recovered yet.
+    pub(super) is_crash_looping: bool,
+    /// Whether the last worker stopped for lack of history, and no later one has got past that.
+    pub(super) is_history_lost: bool,
+    /// Whether the sink continues after lost history without an operator.
+    pub(super) closes_gaps: bool,
     pub(super) last_gap: Option<Gap>,
     pub(super) gaps: u64,
     last_error: Option<Failed>,
@@ -70,6 +76,9 @@ impl Course {
             failures: 0,
             failing_since: None,
             names_unchecked_since: None,
+            is_crash_looping: false,
+            is_history_lost: false,
+            closes_gaps: false,
             last_gap: None,
             gaps: 0,
             last_error: None,
@@ -87,8 +96,20 @@ impl Course {
     /// After a commit, all is well.
     pub(super) fn committed(&mut self, now: Instant) {
         self.is(Activity::Running, now);
+        self.forget_failures();
+        self.caught_up();
+    }
+
+    pub(super) fn forget_failures(&mut self) {
         self.failures = 0;
         self.failing_since = None;
+        self.is_crash_looping = false;
+    }
+
+    /// Whatever stopped the previous worker does not stop this one.
+    pub(super) fn caught_up(&mut self) {
+        self.is_crash_looping = false;
+        self.is_history_lost = false;
     }
 
     pub(super) fn failed(&mut self, code: &str, text: String, now: Instant) {
@@ -121,8 +142,8 @@ impl Course {
         match notice {
             Notice::StandingBy { .. } => {
                 self.is(Activity::StandingBy, now);
-                self.failures = 0;
-                self.failing_since = None;
+                self.forget_failures();
+                self.caught_up();
             }
             Notice::Claimed { epoch, .. } => {
                 self.is(Activity::Starting, now);
@@ -132,7 +153,10 @@ impl Course {
                 start: Start::Resume(_),
                 ..
             } if self.activity != Activity::Snapshot => self.is(Activity::Running, now),
-            Notice::Subscribing { .. } => self.is(Activity::Snapshot, now),
+            Notice::Subscribing { .. } => {
+                self.is(Activity::Snapshot, now);
+                self.is_history_lost = false;
+            }
             Notice::Retrying {
                 error, failures, ..
             } => {

@@ -2,6 +2,8 @@
 //! any thread, and outlast the workers of the sink.
 
 mod course;
+mod events;
+mod health;
 mod loading;
 mod queue;
 mod restart;
@@ -20,10 +22,13 @@ use restart::RestartGuard;
 use tokio::time::Instant;
 
 pub use course::LastError;
+#[doc(hidden)]
+pub use events::SinkEvent;
 pub use loading::SnapshotProgress;
 pub use times::Distribution;
 
 use course::Course;
+use events::EventLog;
 use times::Times;
 
 /// How many categories of rejected rows are counted separately.
@@ -52,6 +57,7 @@ pub struct Progress {
     unwritten_since: AtomicU64,
     hold_opened: AtomicU64,
     course: Mutex<Course>,
+    events: Mutex<EventLog>,
     /// The position and size of a streamed snapshot, and when it was last at its first row.
     loading: Mutex<Option<(u64, u64, Instant)>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
@@ -119,6 +125,7 @@ impl Default for Progress {
             unwritten_since: AtomicU64::new(0),
             hold_opened: AtomicU64::new(0),
             course: Mutex::new(Course::new(now)),
+            events: Mutex::default(),
             loading: Mutex::default(),
             retries: Mutex::default(),
             dead_letters: Mutex::default(),
@@ -133,6 +140,12 @@ impl Progress {
         let committed = self.committed.load(Relaxed);
         let course = lock(&self.course);
         let (margin_ms, is_margin_low) = course.margin(committed, now);
+        // The last measurement may be older than the loss, and held history is not measured.
+        let margin_ms = if course.is_history_lost {
+            Some(margin_ms.unwrap_or(-1).min(-1))
+        } else {
+            margin_ms
+        };
         let since = |then: Instant| now.saturating_duration_since(then);
         let retries = lock(&self.retries);
         let (activity, activity_since) = course.shown_activity();
@@ -225,14 +238,15 @@ impl Progress {
         })
     }
 
-    pub(crate) fn set_loading(&self, now: Option<(u64, u64)>) {
+    #[doc(hidden)]
+    pub fn set_loading(&self, now: Option<(u64, u64)>) {
         let mut loading = lock(&self.loading);
         let before = *loading;
         *loading = now.map(|(rows, total)| match before {
             Some((earlier, _, since)) if rows > 0 => {
                 if rows > earlier {
                     // The next commit, which would show the recovery, may be hours away.
-                    lock(&self.course).failing_since = None;
+                    lock(&self.course).forget_failures();
                 }
                 (rows, total, since)
             }
@@ -263,20 +277,27 @@ impl Progress {
     }
 
     /// A worker begins.
-    pub(crate) fn begin(&self) {
+    #[doc(hidden)]
+    pub fn begin(&self) {
         let now = Instant::now();
         self.note(&self.last_news, now);
-        lock(&self.course).is(Activity::Starting, now);
+        let mut course = lock(&self.course);
+        course.activity = Activity::Starting;
+        course.since = now;
     }
 
     /// A worker has ended.
-    pub(crate) fn end(&self, outcome: &Outcome) {
+    #[doc(hidden)]
+    pub fn end(&self, outcome: &Outcome) {
         self.memory.store(0, Relaxed);
         self.spilled.store(0, Relaxed);
         self.unwritten_since.store(0, Relaxed);
         self.set_names_unchecked(None);
+        self.set_loading(None);
         if let Outcome::Failed(error) = outcome {
-            lock(&self.course).failed(error.code(), error.to_string(), Instant::now());
+            let mut course = lock(&self.course);
+            course.failed(error.code(), error.to_string(), Instant::now());
+            course.is_history_lost = error.code() == "history-lost";
         }
     }
 
@@ -302,11 +323,14 @@ impl Progress {
             false => "other",
         };
         *counts.entry(category.into()).or_insert(0) += 1;
+        self.record_warning("dead-letter", format!("Rejected a row ({category})"));
     }
 
     /// Takes a notice of the session.
-    pub(crate) fn told(&self, notice: &Notice) {
+    #[doc(hidden)]
+    pub fn told(&self, notice: &Notice) {
         let now = Instant::now();
+        self.record_notice(notice);
         match notice {
             Notice::Committed { rows, bytes, .. } => {
                 self.rows_committed.fetch_add(*rows, Relaxed);
@@ -342,18 +366,14 @@ impl Progress {
         }
     }
 
-    pub(crate) fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
+    #[doc(hidden)]
+    pub fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
         // A worker that has just started knows less than the one before it.
-        if let Some(committed) = committed {
-            let has_moved = self.committed.swap(committed, Relaxed) != committed;
-            let is_drained =
-                memory + spilled == 0 && lock(&self.course).activity == Activity::Running;
-            match read {
-                Some(read) if is_drained => self.drained.store(read, Relaxed),
-                // An operator may have moved the checkpoint back.
-                _ if has_moved => self.drained.store(0, Relaxed),
-                _ => {}
-            }
+        if let Some(committed) = committed
+            && self.committed.swap(committed, Relaxed) > committed
+        {
+            // The target was restored, or an operator has moved the checkpoint back.
+            self.drained.store(0, Relaxed);
         }
         let read = read.unwrap_or(0);
         if self.read.swap(read, Relaxed) != read {
@@ -366,6 +386,15 @@ impl Progress {
             true if !had_rows => self.note(&self.unwritten_since, Instant::now()),
             false if had_rows => self.unwritten_since.store(0, Relaxed),
             _ => {}
+        }
+    }
+
+    /// Notes that the target has every change before `frontier`, although it is not committed yet.
+    pub(crate) fn set_delivered(&self, frontier: u64) {
+        let mut course = lock(&self.course);
+        if course.activity == Activity::Running && frontier > self.current_frontier() {
+            self.drained.store(frontier, Relaxed);
+            course.caught_up();
         }
     }
 
@@ -388,69 +417,4 @@ fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn rows_wait_from_the_first_one_or_the_last_commit_on() {
-        let progress = Progress::default();
-        let unwritten = || progress.snapshot().seen.unwritten;
-        let second = Duration::from_secs(1);
-        progress.set(None, None, 0, 0);
-        assert_eq!(unwritten(), None);
-        progress.set(None, Some(5), 10, 0);
-        tokio::time::advance(second).await;
-        progress.set(None, Some(6), 20, 0);
-        assert_eq!(unwritten(), Some(second));
-        let committed = Notice::Committed {
-            rows: 1,
-            bytes: 10,
-            frontier: 6,
-        };
-        progress.told(&committed);
-        assert_eq!(unwritten(), Some(Duration::ZERO));
-        tokio::time::advance(second).await;
-        progress.set(Some(6), Some(6), 0, 0);
-        let now = progress.snapshot();
-        assert_eq!((now.seen.unwritten, now.since_commit), (None, Some(second)));
-        assert_eq!((now.batches, now.committed), (1, 6));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_scheduled_view_is_silent_only_once_its_refresh_is_overdue() {
-        let progress = Progress::default();
-        let hour = Duration::from_secs(3600);
-        tokio::time::advance(hour).await;
-        progress.told(&Notice::AwaitingRefresh { frontier: 1 });
-        assert_eq!(progress.snapshot().seen.silent, hour);
-        progress.told(&Notice::AwaitingRefresh { frontier: 1 << 60 });
-        assert_eq!(progress.snapshot().seen.silent, Duration::ZERO);
-    }
-
-    #[test]
-    fn a_running_sink_is_current_as_long_as_no_change_waits() {
-        let progress = Progress::default();
-        let after = |committed, read, memory| {
-            progress.set(Some(committed), Some(read), memory, 0);
-            progress.current_frontier()
-        };
-        assert_eq!(after(10, 20, 0), 10, "not running yet");
-        lock(&progress.course).committed(Instant::now());
-        assert_eq!(after(10, 20, 0), 20);
-        assert_eq!(after(10, 30, 1), 20);
-        assert_eq!(after(30, 40, 1), 30);
-        assert_eq!(after(5, 40, 1), 5);
-    }
-
-    #[test]
-    fn what_was_committed_outlasts_the_worker() {
-        let progress = Progress::default();
-        progress.set(Some(7), Some(9), 10, 10);
-        progress.end(&Outcome::ShutDown);
-        progress.begin();
-        progress.set(None, None, 0, 0);
-        let now = progress.snapshot();
-        assert_eq!((now.committed, now.memory, now.spilled), (7, 0, 0));
-    }
-}
+mod tests;

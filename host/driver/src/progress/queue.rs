@@ -9,7 +9,8 @@ use super::course::Course;
 use super::{Progress, lock};
 
 /// A waiting read. Dropping it ends the wait.
-pub(crate) struct QueuedRead(Arc<Progress>);
+#[doc(hidden)]
+pub struct QueuedRead(Arc<Progress>);
 
 impl Course {
     /// The activity that operators see, and since when.
@@ -22,7 +23,8 @@ impl Course {
 }
 
 impl Progress {
-    pub(crate) fn queue(self: &Arc<Self>) -> QueuedRead {
+    #[doc(hidden)]
+    pub fn queue(self: &Arc<Self>) -> QueuedRead {
         let mut course = lock(&self.course);
         course.queued_reads += 1;
         course.queued_since.get_or_insert_with(Instant::now);

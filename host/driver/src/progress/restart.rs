@@ -33,5 +33,6 @@ impl Progress {
     #[doc(hidden)]
     pub fn restarts_automatically(&self, follows_permanent_error: bool) {
         lock(&self.restart.0).follows_permanent_error = Some(follows_permanent_error);
+        lock(&self.course).is_crash_looping = true;
     }
 }

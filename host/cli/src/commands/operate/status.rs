@@ -256,7 +256,11 @@ impl Status {
                 let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
                 format!(", last commit {ago} ago")
             });
-            let text = format!("{}{}", worker.state, commit.unwrap_or_default());
+            let stuck = worker.stuck.as_ref().filter(|it| it.code != worker.state);
+            let stuck = stuck
+                .map(|it| format!(" ({})", it.code))
+                .unwrap_or_default();
+            let text = format!("{}{stuck}{}", worker.state, commit.unwrap_or_default());
             rows.push(("worker", one_line(&text)));
             if let Some(error) = &worker.last_error {
                 let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
@@ -269,6 +273,10 @@ impl Status {
 
     /// What the history means for a stop.
     fn margin(&self) -> String {
+        let stuck = self.worker.as_ref().and_then(|it| it.stuck.as_ref());
+        if stuck.is_some_and(|it| it.code == "history-lost") {
+            return "LOST: the sink cannot resume; run `resnapshot`".into();
+        }
         match self.history_left_ms {
             None if self.margin_ms.is_some() => "held only while a worker runs".into(),
             None => "not needed".into(),

@@ -122,18 +122,32 @@ fn table(sinks: &[Status], with_dead_letters: &[String]) -> String {
             text +=
                 &wrapped("has dead letters: some rows did not reach the target; see `dlq list`");
         }
-        if let Some(trouble) = &sink.stuck {
-            let code = one_line(&trouble.code);
-            text += &wrapped(&format!("{code}: {}", one_line(&trouble.text)));
-            let error = sink.last_error.as_ref();
-            if let Some(error) = error {
-                let (code, said) = (one_line(&error.code), one_line(&error.text));
-                let ago = short(Some(error.ago_ms));
-                text += &wrapped(&format!("last error, {ago} ago: {said} ({code})"));
-            }
+        for line in problem(sink) {
+            text += &wrapped(&one_line(&line));
         }
     }
     text
+}
+
+/// Why a sink is stuck or retrying, and the next step.
+fn problem(sink: &Status) -> Vec<String> {
+    let label = match &sink.stuck {
+        Some(stuck) => &stuck.code,
+        None if sink.is_retrying() => "retrying",
+        None => return Vec::new(),
+    };
+    let Some(diagnostic) = sink.diagnostic() else {
+        return Vec::new();
+    };
+    let mut lines = vec![format!("{label}: {}", diagnostic.summary)];
+    lines.extend(diagnostic.details);
+    let error = sink.last_error.as_ref();
+    if let Some(error) = error.filter(|error| error.code == diagnostic.code) {
+        let ago = short(Some(error.ago_ms));
+        lines.push(format!("last error {ago} ago, with code {}", error.code));
+    }
+    lines.extend(diagnostic.help.map(|help| format!("help: {help}")));
+    lines
 }
 
 #[cfg(test)]
@@ -163,7 +177,7 @@ mod tests {
             text: "the server says again and again that it cannot ".repeat(5),
             ago_ms: 1,
         });
-        sink.stuck = Some(mz_sink_health::StuckReason::Silent.into());
+        sink.stuck = Some(mz_sink_health::StuckReason::Failing.into());
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod prometheus;
+mod status;
 mod traces;
 
 use std::path::Path;

@@ -9,7 +9,8 @@
 //! A message is one string, because it may come from a sink, and it stays one in logs and JSON. By
 //! convention it states the problem and then the advice, in clauses that end with `;` or `.`.
 
-use crate::output::one_line;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 /// Verbs with which advice begins.
 const IMPERATIVES: &str = "add allow alter ask build cast change check choose connect convert correct \
@@ -30,51 +31,70 @@ const ANY: &[&str] = &["; ", ". ", ": "];
 /// A longer first clause is split after its subject.
 const SUMMARY_WIDTH: usize = 80;
 
-/// Returns the lines of an error. All but the first are indented.
-pub fn lines(code: &str, message: &str) -> Vec<String> {
-    let message = one_line(
-        message
+/// An error, split for display.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[doc(hidden)]
+pub struct Diagnostic {
+    /// The error code, or the reason why the sink is stuck.
+    pub code: String,
+    /// What is wrong, in one clause.
+    pub summary: String,
+    /// The rest of the explanation.
+    pub details: Vec<String>,
+    /// The next step, if one is known.
+    pub help: Option<String>,
+}
+
+impl Diagnostic {
+    /// The lines for a terminal. All but the first are indented.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![format!("error[{}]: {}", self.code, self.summary)];
+        lines.extend(self.details.iter().map(|detail| format!("  {detail}")));
+        lines.extend(self.help.iter().map(|help| format!("  help: {help}")));
+        lines
+    }
+
+    /// Splits a message. It is not escaped.
+    pub fn parse(code: &str, message: &str) -> Self {
+        let message = message
             .strip_prefix(&format!("{code}: "))
-            .unwrap_or(message),
-    );
-    // The sink's own message names the problem, so the call that failed is a detail.
-    let (call, message) = match message.split_once("): ") {
-        Some((call, rest))
-            if code.starts_with("sink-") && clause_starts(call, SENTENCE).is_empty() =>
-        {
-            (format!("{call})"), rest)
+            .unwrap_or(message);
+        // The sink's own message names the problem, so the call that failed is a detail.
+        let (call, message) = match message.split_once("): ") {
+            Some((call, rest))
+                if code.starts_with("sink-") && clause_starts(call, SENTENCE).is_empty() =>
+            {
+                (format!("{call})"), rest)
+            }
+            _ => (String::new(), message),
+        };
+        let first_clause = clause_starts(message, SENTENCE).first().copied();
+        // An earlier colon follows a location or the name of a setting.
+        let follows_statement = |&start: &usize| {
+            first_clause.is_some_and(|end| start >= end)
+                || message[..start].matches(' ').count() >= 5
+        };
+        let advice = clause_starts(message, ANY)
+            .into_iter()
+            .filter(follows_statement)
+            .find(|&start| is_advice(&message[start..]));
+        let (problem, advice) = message.split_at(advice.unwrap_or(message.len()));
+        let mut end = first_clause.unwrap_or(usize::MAX).min(problem.len());
+        if end > SUMMARY_WIDTH {
+            let colons = clause_starts(&problem[..end], &[": "]);
+            end = colons.into_iter().find(follows_statement).unwrap_or(end);
         }
-        _ => (String::new(), message.as_str()),
-    };
-    let first_clause = clause_starts(message, SENTENCE).first().copied();
-    // An earlier colon follows a location or the name of a setting.
-    let follows_statement = |&start: &usize| {
-        first_clause.is_some_and(|end| start >= end) || message[..start].matches(' ').count() >= 5
-    };
-    let advice = clause_starts(message, ANY)
-        .into_iter()
-        .filter(follows_statement)
-        .find(|&start| is_advice(&message[start..]));
-    let (problem, advice) = message.split_at(advice.unwrap_or(message.len()));
-    let mut end = first_clause.unwrap_or(usize::MAX).min(problem.len());
-    if end > SUMMARY_WIDTH {
-        let colons = clause_starts(&problem[..end], &[": "]);
-        end = colons.into_iter().find(follows_statement).unwrap_or(end);
-    }
-    let (summary, detail) = problem.split_at(end);
-    let mut lines = vec![format!("error[{code}]: {}", without_separator(summary))];
-    let details = [without_separator(detail), &call];
-    lines.extend(
-        details
-            .iter()
-            .filter(|it| !it.is_empty())
-            .map(|it| format!("  {it}")),
-    );
-    if !advice.is_empty() {
+        let (summary, detail) = problem.split_at(end);
+        let details = [without_separator(detail), &call];
+        let details = details.into_iter().filter(|it| !it.is_empty());
         let advice = advice.strip_prefix(HINT).unwrap_or(advice);
-        lines.push(format!("  help: {}", without_capital(advice)));
+        Self {
+            code: code.into(),
+            summary: without_separator(summary).into(),
+            details: details.map(str::to_owned).collect(),
+            help: (!advice.is_empty()).then(|| without_capital(advice)),
+        }
     }
-    lines
 }
 
 /// The offsets after each separator that is outside quotes and brackets.
@@ -134,7 +154,11 @@ fn without_separator(clause: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::lines;
+    use super::Diagnostic;
+
+    fn lines(code: &str, message: &str) -> Vec<String> {
+        Diagnostic::parse(code, message).lines()
+    }
 
     #[test]
     fn a_message_is_split_into_summary_detail_and_help() {
@@ -167,7 +191,6 @@ mod tests {
                 "column \"a; set b\" (x. Run y) is é",
                 "column \"a; set b\" (x. Run y) is é",
             ),
-            ("a\nerror[b]: c\u{1b}", "a error[b]: c\\u{1b}"),
             (
                 "invalid password; hint: Check it",
                 "invalid password\n  help: check it",

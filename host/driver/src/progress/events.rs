@@ -1,0 +1,183 @@
+//! The recent events of a sink. A message names an error by its code only, which keeps the list
+//! small, and free of anything that a server or a component wrote.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::time::UNIX_EPOCH;
+
+use mz_sink_core::catalog::Change;
+use mz_sink_core::plural::counted;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::Notice;
+use mz_sink_health::Activity;
+
+use super::{Progress, lock};
+
+/// With these limits, a sink's events take at most 5 KiB.
+const MAX_EVENTS: usize = 20;
+const MAX_MESSAGE_BYTES: usize = 160;
+
+/// Something that happened to a sink.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct SinkEvent {
+    /// When it last happened, in milliseconds since the Unix epoch.
+    pub time: u64,
+    pub kind: &'static str,
+    pub is_warning: bool,
+    pub message: Cow<'static, str>,
+    /// How often it happened.
+    pub count: u32,
+}
+
+/// Oldest first. A repeated event moves to the end, so that a crash loop does not push out the rest.
+#[derive(Debug, Default)]
+pub(super) struct EventLog(VecDeque<SinkEvent>);
+
+impl EventLog {
+    fn add(&mut self, kind: &'static str, is_warning: bool, mut message: Cow<'static, str>) {
+        if message.len() > MAX_MESSAGE_BYTES {
+            let end = message.floor_char_boundary(MAX_MESSAGE_BYTES);
+            message = format!("{}…", &message[..end]).into();
+        }
+        let repeated = self.0.iter().rposition(|it| it.message == message);
+        let repeated = repeated.and_then(|index| self.0.remove(index));
+        if self.0.len() == MAX_EVENTS {
+            self.0.pop_front();
+        }
+        self.0.push_back(SinkEvent {
+            time: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+            kind,
+            is_warning,
+            message,
+            count: repeated.map_or(1, |it| it.count.saturating_add(1)),
+        });
+    }
+}
+
+impl Progress {
+    /// The recent events, oldest first.
+    #[doc(hidden)]
+    pub fn events(&self) -> Vec<SinkEvent> {
+        lock(&self.events).0.iter().cloned().collect()
+    }
+
+    /// Adds an event. Everybody who can see the sink can read the message.
+    #[doc(hidden)]
+    pub fn record_event(&self, kind: &'static str, message: impl Into<Cow<'static, str>>) {
+        lock(&self.events).add(kind, false, message.into());
+    }
+
+    /// Adds an event that may need attention.
+    #[doc(hidden)]
+    pub fn record_warning(&self, kind: &'static str, message: impl Into<Cow<'static, str>>) {
+        lock(&self.events).add(kind, true, message.into());
+    }
+
+    /// Adds the event for a state without a worker.
+    #[doc(hidden)]
+    pub fn record_activity(&self, activity: Activity) {
+        let kind = activity.name();
+        let code = self.last_error().map(|error| format!(" ({})", error.code));
+        let code = code.unwrap_or_default();
+        match activity {
+            Activity::Waiting => self.record_event(kind, "Waited for capacity"),
+            Activity::Paused => self.record_event(kind, "Paused"),
+            Activity::Finished => self.record_event(kind, "Reached the end of its stream"),
+            Activity::Restarting => self.record_warning(kind, format!("Stopped to restart{code}")),
+            Activity::Failed => self.record_warning(kind, format!("Failed{code}")),
+            _ => {}
+        }
+    }
+
+    /// Must be called before the notice changes the state.
+    pub(super) fn record_notice(&self, notice: &Notice) {
+        let rows = |rows: u64| counted(rows, "row", "rows");
+        match notice {
+            Notice::Claimed { .. } => self.record_event("started", "Started"),
+            Notice::Subscribing {
+                object,
+                start: Start::Snapshot | Start::SnapshotAt(_),
+            } => self.record_event("snapshot", format!("Began a snapshot of {object}")),
+            Notice::Committed { rows: count, .. } => {
+                let course = lock(&self.course);
+                let (activity, was_failing) = (course.activity, course.failing_since.is_some());
+                drop(course);
+                if activity == Activity::Snapshot {
+                    self.record_event("snapshot", format!("Committed {}", rows(*count)));
+                } else if was_failing {
+                    self.record_event("recovered", "Recovered");
+                }
+            }
+            Notice::Retrying { error, .. } => {
+                self.record_warning("retry", format!("Retried ({})", error.code()));
+            }
+            Notice::HistoryLost { object, .. } | Notice::Resyncing { object } => {
+                self.record_warning("gap", format!("Lost the history of {object}"));
+            }
+            Notice::GapClosed(gap) => {
+                let means = if gap.resync { "resync" } else { "snapshot" };
+                let message = format!("Closed a gap ({}) with a {means}", gap.cause);
+                self.record_event("gap", message);
+            }
+            Notice::ViewFailed { object } => {
+                self.record_warning("view-error", format!("{object} produced an error"));
+            }
+            Notice::ObjectChanged { object, change } => {
+                let what = match change {
+                    Change::SnapshotAsked => "Was asked for a new snapshot of",
+                    Change::Added => "Added",
+                    Change::Removed => "Removed",
+                    Change::NewColumns { .. } => "Ignored new columns of",
+                    _ => "Followed a change of",
+                };
+                self.record_event("source-changed", format!("{what} {object}"));
+            }
+            Notice::ComponentChanged { .. } => {
+                self.record_event("component-changed", "Switched to another component");
+            }
+            Notice::StandingBy { .. } => {
+                self.record_event("standing-by", "Stood by for another worker or a command");
+            }
+            Notice::Skipped { rows: count, .. } => {
+                self.record_warning("skipped", format!("Skipped a batch of {}", rows(*count)));
+            }
+            Notice::TargetLostData => {
+                self.record_warning("target-lost-data", "The target lost data")
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_loop_does_not_push_out_earlier_events() {
+        let progress = Progress::default();
+        progress.record_activity(Activity::Paused);
+        progress.mention("connection", "a message");
+        for _ in 0..100 {
+            progress.record_event("started", "Started");
+            progress.record_activity(Activity::Restarting);
+        }
+        let events = progress.events();
+        let events: Vec<_> = events.iter().map(|it| (&*it.message, it.count)).collect();
+        let restarts = ("Stopped to restart (connection)", 100);
+        assert_eq!(events, [("Paused", 1), ("Started", 100), restarts]);
+    }
+
+    #[test]
+    fn the_number_and_the_size_of_events_are_limited() {
+        let progress = Progress::default();
+        for index in 0..100 {
+            progress.record_event("test", format!("{index}{}", "é".repeat(1000)));
+        }
+        let events = progress.events();
+        assert_eq!(events.len(), MAX_EVENTS);
+        assert!(events[0].message.starts_with("80é"));
+        assert_eq!(events[0].message.len(), MAX_MESSAGE_BYTES + '…'.len_utf8());
+    }
+}
