@@ -171,12 +171,17 @@ pub async fn run_with<S: Source>(
     let show = |session: &Session, waiting: usize| {
         progress.set_loading(session.snapshot_progress());
         progress.set(
-            session.committed(),
+            // A worker that cannot claim the sink has still read its checkpoint.
+            session.committed().or(session.resume_point().committed),
             session.read_frontier(),
             (session.memory_bytes() + waiting) as u64,
             session.spilled_bytes(),
         );
+        if let Some(frontier) = session.delivered_frontier() {
+            progress.set_delivered(frontier);
+        }
     };
+    progress.set_closes_gaps(session.closes_gaps());
     progress.begin();
     let mut writing_since = start;
     session.start(start.elapsed());
@@ -291,7 +296,10 @@ pub async fn run_with<S: Source>(
             }
         }
         show(&session, disk.waiting());
-        let has_room = disk.waiting() <= most_waiting;
+        // Pausing is safe only while the sink has work whose result will wake this loop.
+        let is_reading_ahead = session.is_writing() && rows_to.is_none();
+        let yields_disk = is_reading_ahead && spill.is_scarce() && session.spilled_bytes() > 0;
+        let has_room = disk.waiting() <= most_waiting && !yields_disk;
         let wake = session.poll_timeout().map(|at| {
             start
                 .checked_add(at)

@@ -172,6 +172,12 @@ impl Session {
         self.reader.wants_rows(connection, &self.config)
     }
 
+    /// Whether a call of the sink is under way or is waiting to be retried.
+    #[doc(hidden)]
+    pub fn is_writing(&self) -> bool {
+        self.writer.is_busy()
+    }
+
     /// The committed frontier.
     pub fn committed(&self) -> Option<Frontier> {
         self.writer.committed()
@@ -200,6 +206,25 @@ impl Session {
     /// The frontier below which everything of every view has been read.
     pub fn read_frontier(&self) -> Option<Frontier> {
         self.reader.closed()
+    }
+
+    /// The read frontier, if the target has every change before it. Empty buffers do not show that,
+    /// because a write that fails for good drops its rows.
+    #[doc(hidden)]
+    pub fn delivered_frontier(&self) -> Option<Frontier> {
+        let is_delivered = self.ending.is_none()
+            && self.writer.has_delivered_all()
+            && self.reader.expired.is_empty()
+            && !self.reader.has_snapshot()
+            && self.memory_bytes() == 0
+            && self.spilled_bytes() == 0;
+        self.reader.closed().filter(|_| is_delivered)
+    }
+
+    /// Whether the session continues after lost history without an operator.
+    #[doc(hidden)]
+    pub fn closes_gaps(&self) -> bool {
+        self.reader.policy().resyncs || self.config.on_history_loss != OnHistoryLoss::Stall
     }
 
     /// During a streamed snapshot: how many rows the sink has pulled, and how many there are.

@@ -200,6 +200,12 @@ impl Writer {
         matches!(self.state, State::Ready)
     }
 
+    /// Whether the sink is being called, or will be after a backoff.
+    pub(super) fn is_busy(&self) -> bool {
+        use State::{Opened, Ready, Stopped, Unopened};
+        !matches!(self.state, Unopened | Opened | Ready | Stopped)
+    }
+
     /// Whether a call to the sink may have effects that are not known yet.
     pub(super) fn is_in_flight(&self) -> bool {
         matches!(
@@ -211,6 +217,20 @@ impl Writer {
     /// Whether the sink is writing a snapshot right now.
     pub(super) fn is_writing_snapshot(&self) -> bool {
         matches!(&self.state, State::Writing(write) if !write.info.snapshot_of.is_empty())
+    }
+
+    /// Whether every change that the writer was given is in the target.
+    pub(super) fn has_delivered_all(&self) -> bool {
+        match &self.state {
+            State::Ready | State::Maintaining => true,
+            State::Writing(write) => {
+                write.purpose != Purpose::Claim
+                    && write.segments.is_empty()
+                    && write.info.snapshot_of.is_empty()
+                    && write.gap.is_none()
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn committed(&self) -> Option<Frontier> {
