@@ -14,6 +14,10 @@ replicas: 2
 # How long a pod may go without renewing its Lease before others take over its sinks.
 leaseDurationSeconds: 15
 
+# How long a pod keeps running its sinks after SIGTERM, until other pods have taken them over. It
+# should cover the start of a new pod, and of a new node if the cluster has to add one.
+drainSeconds: 120
+
 # The settings of serve.toml, for each pod.
 serve:
   sinks: 2000

@@ -10,7 +10,7 @@ groups:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} is not delivering: {{ $labels.reason }}"
           runbook: host/docs/operations.md#mzsinkstuck
       - alert: MzSinkHistoryEnds
-        expr: mz_sink_history_left_seconds < 1800 and on (tenant, sink) (mz_sink_state{state=~"paused|restarting|failed"} == 1 or mz_sink_stuck == 1)
+        expr: 0 < mz_sink_history_left_seconds < 1800 and on (tenant, sink) (mz_sink_state{state=~"paused|restarting|failed"} == 1 or mz_sink_stuck == 1)
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} needs a new snapshot in {{ $value | humanizeDuration }}"
@@ -23,7 +23,7 @@ groups:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} is still paused"
           runbook: host/docs/operations.md#mzsinkpausedlong
       - alert: MzSinkLagging
-        expr: mz_sink_lag_seconds > 300 and on (tenant, sink) mz_sink_state{state="running"} == 1
+        expr: mz_sink_lag_seconds > 300 unless ignoring (state) mz_sink_state{state=~"paused|standing-by"}
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -42,3 +42,12 @@ groups:
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} has used {{ $value | humanizePercentage }} of its memory"
           runbook: host/docs/operations.md#mzsinknearmemorylimit
+      # The other alerts need a running process. A deleted pod leaves no `up` series behind, so the
+      # first part finds jobs that had sinks in the last day, and the second part single processes.
+      - alert: MzSinkDown
+        expr: (group by (job) (last_over_time(mz_sink_commits_total[1d])) unless on (job) up == 1) or (up == 0 and on (job, instance) last_over_time(mz_sink_commits_total[1d]))
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }} is down, so its sinks may have stopped and their statuses are stale"
+          runbook: host/docs/operations.md#mzsinkdown

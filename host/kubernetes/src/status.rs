@@ -134,7 +134,7 @@ pub struct TenantStatus {
 
 impl SinkStatus {
     /// The status after `self`. `now` is in RFC 3339 format.
-    pub fn next(&self, report: SinkReport<'_>, now: &str) -> Self {
+    pub fn next(&self, report: SinkReport, now: &str) -> Self {
         let rejection = report.rejection();
         let is_rejected = rejection
             .as_ref()

@@ -1,4 +1,5 @@
 {{- $scheme := empty .Values.admin.tlsSecret | ternary "HTTP" "HTTPS" -}}
+{{- $drain := int (.Values.drainSeconds | default 120) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -26,8 +27,8 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: mz-wasm-sink
-      # On SIGTERM, a pod has 30 s to hand over its sinks and 65 s to stop the rest.
-      terminationGracePeriodSeconds: 100
+      # On SIGTERM, a pod has drainSeconds to hand over its sinks and 65 s to stop the rest.
+      terminationGracePeriodSeconds: {{ add $drain 70 }}
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -47,6 +48,8 @@ spec:
             - --kubernetes
             - --pod-name=$(POD_NAME)
             - --lease-duration={{ int .Values.leaseDurationSeconds }}s
+            - --drain-timeout={{ $drain }}s
+            - --deployment=mz-wasm-sink
             - --config-dir=/etc/mz-wasm-sink
             - --listen=0.0.0.0:{{ int .Values.admin.port }}
             - --log-format=json

@@ -18,6 +18,9 @@ rules:
   - apiGroups: [sink.materialize.com]
     resources: [sinks/status, sinktenants/status]
     verbs: [patch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -32,6 +35,10 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [deployments]
+    resourceNames: [mz-wasm-sink]
+    verbs: [get]
 {{- range $kind := list "ClusterRole" "Role" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -78,4 +85,16 @@ metadata:
 rules:
   - apiGroups: [sink.materialize.com]
     resources: [sinks]
+    verbs: [get, list, watch]
+---
+# For whoever checks that a Sink's status is current. The chart binds it to nobody.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: mz-wasm-sink-leases
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "sink.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
     verbs: [get, list, watch]

@@ -243,3 +243,38 @@ fn a_tenant_needs_its_secrets_and_shared_stores() {
         assert_eq!(of_sink.reason, Reason::TenantNotReady);
     }
 }
+
+/// The end-to-end tests give the same cases to an API server.
+#[test]
+fn the_program_agrees_with_the_rules_of_the_crds() {
+    let path = "../../conformance/fixtures/kubernetes/specs.yaml";
+    let cases = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    let generous =
+        json!({ "allow_queries": true, "registries": { "a": { "url": "oci://r.test/a" } } });
+    for case in serde_saphyr::from_str::<Vec<Value>>(&cases).unwrap() {
+        let of_tenant = case.get("tenant").unwrap_or(&generous).clone();
+        let of_sink = case.get("sink").cloned().unwrap_or(json!({}));
+        let validation = assign(&mut Mirror::create().unwrap(), of_tenant, of_sink).validate();
+        let is_valid = validation.sinks[&name()].is_ok();
+        assert_eq!(
+            is_valid,
+            case["error"].is_null(),
+            "{case}: {:?}",
+            (validation.tenants, validation.sinks)
+        );
+    }
+}
+
+#[test]
+fn the_source_is_summarized() {
+    let views = ["a", "b", "c", "d"].map(|object| json!({ "object": object }));
+    for (section, expected) in [
+        (json!({ "object": "a" }), Some("a")),
+        (json!({ "views": views }), Some("a,b,+2")),
+        (json!({ "query": "SELECT 'a secret'" }), Some("query")),
+        (json!(1), None),
+    ] {
+        let spec = json!({ "source": section }).to_string();
+        assert_eq!(source(&spec).as_deref(), expected);
+    }
+}

@@ -50,6 +50,14 @@ impl Cluster {
     /// # Errors
     /// Returns an error if it cannot be started.
     pub async fn start_pod(&self, name: &str) -> Result<Pod> {
+        self.start_pod_with(name, "").await
+    }
+
+    /// As [`Self::start_pod`], with `--NAME=VALUE` in place of the chart's argument of that name.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be started.
+    pub async fn start_pod_with(&self, name: &str, replacement: &str) -> Result<Pod> {
         let template = self.pod_template().await?;
         let (spec, container) = (&template["spec"], &template["spec"]["containers"][0]);
         let folder = self.plane.file(name);
@@ -114,6 +122,9 @@ impl Cluster {
             );
             for (variable, value) in &variables {
                 argument = argument.replace(&format!("$({variable})"), value);
+            }
+            if argument.split('=').next() == replacement.split('=').next() {
+                argument = replacement.into();
             }
             arguments.push(argument);
         }

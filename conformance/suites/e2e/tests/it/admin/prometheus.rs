@@ -155,3 +155,37 @@ async fn every_query_has_an_answer_in_a_real_prometheus() {
         assert_eq!(found, usize::from(name == "MzSinkStuck"), "{name}: {query}");
     }
 }
+
+#[test]
+fn an_alert_fires_when_the_processes_are_gone() {
+    let folder = e2e::folder().unwrap();
+    let series = |name: &str, job: &str, instance: &str, values: &str| {
+        let series = format!("{name}{{job='{job}',instance='{instance}'}}");
+        serde_json::json!({ "series": series, "values": values })
+    };
+    let mut input = vec![series("up", "unrelated", "a", "0x60")];
+    for (job, instance, up) in [
+        ("deleted", "a", "1x5 stale"),
+        ("crashed", "a", "1x5 0x60"),
+        ("crashed", "b", "1x60"),
+        ("replaced", "a", "1x5 stale"),
+        ("replaced", "b", "1x60"),
+    ] {
+        input.push(series("up", job, instance, up));
+        input.push(series("mz_sink_commits_total", job, instance, "1x5 stale"));
+    }
+    let firing = ["crashed", "deleted"]
+        .map(|job| serde_json::json!({ "labels": format!("{{job='{job}'}}"), "value": 1 }));
+    let check = serde_json::json!({
+        "expr": "count by (job) (ALERTS{alertname='MzSinkDown',alertstate='firing'})",
+        "eval_time": "30m",
+        "exp_samples": firing,
+    });
+    let test = serde_json::json!({
+        "rule_files": [ALERTS],
+        "tests": [{ "interval": "1m", "input_series": input, "promql_expr_test": [check] }],
+    });
+    let path = folder.path().join("test.json");
+    std::fs::write(&path, test.to_string()).unwrap();
+    promtool(&["test", "rules", path.to_str().unwrap()]);
+}

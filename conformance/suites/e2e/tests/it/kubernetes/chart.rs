@@ -37,6 +37,8 @@ async fn roles_grant_no_more_than_is_used(cluster: &Cluster) {
         ("list secrets -n default", false),
         ("delete leases -n kube-system", false),
         ("patch sinktenants", false),
+        ("list events -n default", false),
+        ("get deployments/other", false),
         ("patch sinks -n default", false),
     ] {
         let words = ["auth", "can-i", &account]

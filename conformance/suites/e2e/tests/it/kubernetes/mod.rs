@@ -2,7 +2,10 @@
 //! scaling.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod admission;
 mod chart;
+mod gitops;
+mod pods;
 mod resources;
 
 use e2e::kubernetes::{Cluster, namespace};
@@ -13,7 +16,16 @@ use e2e::{Host, PATIENCE, folder};
 #[ignore = "needs a real control plane: cargo xtask test --only kubernetes"]
 async fn the_chart_runs_sinks_and_reports_bad_resources() {
     let cluster = Cluster::start(15).await.unwrap();
-    tokio::join!(chart::check(&cluster), resources::check(&cluster));
+    let fixture = resources::Fixture::new(&cluster).await;
+    let without_pods = async {
+        chart::check(&cluster).await;
+        admission::check(&cluster).await;
+    };
+    let ((), pod) = tokio::join!(without_pods, fixture.check());
+    let pod = fixture
+        .a_stale_status_is_detectable_and_corrected(pod)
+        .await;
+    fixture.the_last_pod_reports_its_end(pod).await;
     released_resources_are_accepted(&cluster).await;
 }
 
@@ -50,6 +62,8 @@ async fn bad_arguments_and_an_absent_api_server_are_reported() {
         ("--pod-name a --shard 0/2", 2, "cannot be used with"),
         ("--pod-name A/b", 2, "must be a valid pod name"),
         ("--pod-name a --lease-duration 1s", 2, "from 4s to 10min"),
+        ("--pod-name a --drain-timeout 2h", 2, "at most 1h"),
+        ("--pod-name a --deployment a/b", 2, "valid Deployment name"),
         (
             "--pod-name a --lease-duration 4s",
             1,

@@ -5,69 +5,160 @@ use e2e::kubernetes::{Cluster, Pod, eventually, namespace, ready, secret, sink, 
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
-struct Fixture<'a> {
-    cluster: &'a Cluster,
+use super::admission;
+use super::gitops::HealthChecks;
+
+pub struct Fixture<'a> {
+    pub cluster: &'a Cluster,
+    pub health: HealthChecks<'a>,
     world: World,
     target: Client,
     state_url: String,
     tenant: Value,
     /// The sink `shop/orders`, which reads a table without `RETAIN HISTORY`.
-    orders: Value,
+    pub orders: Value,
 }
 
-pub async fn check(cluster: &Cluster) {
-    let world = World::simulated(materialize_sim::Options::default())
-        .await
-        .unwrap();
-    let create = [
-        "CREATE TABLE t (k int, v text)",
-        "INSERT INTO t VALUES (0, 'a')",
+/// A resource, with the reason and a part of the message that its status must get.
+type Case = (Value, &'static str, &'static str);
+
+fn bad(name: &str, field: &str, value: Value) -> Value {
+    let mut sink = sink("shop", name, "t");
+    sink["spec"][field] = value;
+    sink
+}
+
+fn other_tenant(tenant: &Value, name: &str, field: &str, value: Value) -> Value {
+    let mut tenant = tenant.clone();
+    tenant["metadata"]["name"] = name.into();
+    tenant["spec"]["namespaces"] = json!([]);
+    tenant["spec"][field] = value;
+    tenant
+}
+
+/// Invalid resources that only the CRDs of release 0.1.2 accept.
+fn stored_earlier(tenant: &Value) -> Vec<Case> {
+    let both = json!({ "object": "materialize.public.t", "views": [{ "object": "a" }] });
+    let sinks = [
+        (
+            bad("invalid", "commit", json!({ "interval": "soon" })),
+            "spec.commit.interval",
+        ),
+        (bad("typo", "sorce", json!({})), "unknown field `sorce`"),
+        (
+            bad("wide", "grants", json!({ "http": ["https://a.test"] })),
+            "only the operator",
+        ),
+        (
+            bad("thief", "secrets", tenant["spec"]["secrets"].clone()),
+            "only the operator",
+        ),
+        (
+            bad("file", "component", json!({ "file": "/etc/passwd" })),
+            "cannot name a file",
+        ),
+        (bad("both", "source", both), "conflicts"),
+        (sink("shop", "dotted.name", "t"), "the name must be"),
     ];
-    world.sql(&create).await.unwrap();
-    let target = postgres_server::database().await.unwrap();
-    let state_url = postgres_server::database().await.unwrap().url();
-    let mut tenant = tenant("shop", world.url(), &target.url());
-    tenant["spec"]["namespaces"] = json!(["shop", "shop-staging"]);
-    tenant["spec"]["grants"] = json!({ "http": ["https://a.test", { "url": "https://b.test" }] });
-    let mut orders = sink("shop", "orders", "t");
-    orders["spec"]["sink"] = json!({ "on_violation": "reject" });
-    let mut resources = ["shop", "shop-staging", "blog", "nobody"]
-        .map(namespace)
+    let mut cases = sinks
+        .map(|(sink, message)| (sink, "InvalidSpec", message))
         .to_vec();
-    resources.extend([secret("shop", &state_url), tenant.clone(), orders.clone()]);
-    cluster.plane.apply(&resources).await.unwrap();
-    let fixture = Fixture {
-        cluster,
-        world,
-        target: target.connect().await.unwrap(),
-        state_url,
-        tenant,
-        orders,
-    };
-    let mut pod = cluster.start_pod("first").await.unwrap();
-    pod.ready().await.unwrap();
-    fixture
-        .kubectl_shows_the_sink_and_metrics_need_the_token(&pod)
-        .await;
-    fixture.bad_resources_disturb_nothing_else().await;
-    fixture
-        .a_bad_update_leaves_the_previous_version_running()
-        .await;
-    fixture.pause_and_restart_are_declared(&pod).await;
-    let pod = fixture.dead_letters_and_history_outlast_the_pod(pod).await;
-    fixture
-        .deletion_keeps_the_data_and_the_last_pod_reports_its_end(pod)
-        .await;
+    let local = other_tenant(tenant, "local", "checkpoint", json!({}));
+    cases.push((local, "StateNotShared", "lost with the pod"));
+    cases
 }
 
-impl Fixture<'_> {
+impl<'a> Fixture<'a> {
+    pub async fn new(cluster: &'a Cluster) -> Self {
+        let world = World::simulated(materialize_sim::Options::default())
+            .await
+            .unwrap();
+        let create = [
+            "CREATE TABLE t (k int, v text)",
+            "INSERT INTO t VALUES (0, 'a')",
+        ];
+        world.sql(&create).await.unwrap();
+        let target = postgres_server::database().await.unwrap();
+        let state_url = postgres_server::database().await.unwrap().url();
+        let mut tenant = tenant("shop", world.url(), &target.url());
+        tenant["spec"]["namespaces"] = json!(["shop", "shop-staging"]);
+        tenant["spec"]["grants"] =
+            json!({ "http": ["https://a.test", { "url": "https://b.test" }] });
+        let mut orders = sink("shop", "orders", "t");
+        orders["spec"]["sink"] = json!({ "on_violation": "reject" });
+        let mut resources = ["shop", "shop-staging", "blog", "nobody"]
+            .map(namespace)
+            .to_vec();
+        resources.extend([secret("shop", &state_url), tenant.clone(), orders.clone()]);
+        resources.extend(stored_earlier(&tenant).into_iter().map(|case| case.0));
+        admission::store_before_upgrade(cluster, &resources).await;
+        Self {
+            cluster,
+            health: HealthChecks::start(cluster).await,
+            world,
+            target: target.connect().await.unwrap(),
+            state_url,
+            tenant,
+            orders,
+        }
+    }
+
+    /// Returns the only pod.
+    pub async fn check(&self) -> Pod {
+        let unseen = self.cluster.current(&self.orders).await.unwrap();
+        assert_eq!(unseen["status"], json!({ "observedGeneration": -1 }));
+        assert_eq!(self.health.of(&self.orders).await, "Progressing InProgress");
+        let mut pod = self.cluster.start_pod("first").await.unwrap();
+        pod.ready().await.unwrap();
+        self.kubectl_shows_the_sink_and_metrics_need_the_token(&pod)
+            .await;
+        self.bad_resources_disturb_nothing_else().await;
+        self.a_bad_update_leaves_the_previous_version_running()
+            .await;
+        self.pause_and_restart_are_declared(&pod).await;
+        let pod = self.dead_letters_and_history_outlast_the_pod(pod).await;
+        self.deletion_keeps_the_data(&pod).await;
+        pod
+    }
+
+    /// Waits for an Event of a Sink whose type, reason and message begin with `expected`.
+    pub async fn event(&self, sink: &str, expected: &str) {
+        let path =
+            format!("/api/v1/namespaces/shop/events?fieldSelector=involvedObject.name={sink}");
+        let found = async || {
+            let list = self.cluster.plane.get(&path).await?;
+            let events = list["items"].as_array().unwrap().iter();
+            let fields = |event: &Value| {
+                ["type", "reason", "message"]
+                    .map(|it| event[it].as_str().unwrap())
+                    .join(" ")
+            };
+            let events: Vec<_> = events.map(fields).collect();
+            let is_found = events.iter().any(|event| event.starts_with(expected));
+            Ok(is_found
+                .then_some(())
+                .ok_or(format!("no {expected} in {events:#?}")))
+        };
+        eventually(found).await.unwrap();
+    }
+
+    async fn shows_dead_letters(&self, count: u32) {
+        let counted = async || {
+            let status = self.cluster.current(&self.orders).await?["status"].take();
+            Ok((status["deadLetters"] == count)
+                .then_some(())
+                .ok_or(status.to_string()))
+        };
+        eventually(counted).await.unwrap();
+    }
+
     async fn apply(&self, resource: &Value, reason: &str) -> Value {
         let resources = std::slice::from_ref(resource);
         self.cluster.plane.apply(resources).await.unwrap();
         self.cluster.wait_for(resource, reason).await.unwrap()
     }
 
-    async fn kubectl(&self, arguments: &str) -> String {
+    pub async fn kubectl(&self, arguments: &str) -> String {
         let arguments: Vec<_> = arguments.split(' ').collect();
         self.cluster.plane.kubectl(&arguments).await.unwrap()
     }
@@ -81,7 +172,7 @@ impl Fixture<'_> {
     }
 
     /// Inserts a row, and waits for it in the target.
-    async fn delivers(&self, key: u32) {
+    pub async fn delivers(&self, key: u32) {
         let insert = format!("INSERT INTO t VALUES ({key}, 'a')");
         self.world.sql(&[&insert]).await.unwrap();
         self.until(&format!("SELECT FROM orders WHERE k = {key}"))
@@ -98,12 +189,20 @@ impl Fixture<'_> {
         self.kubectl("wait -n shop sink/orders --for=condition=Ready --timeout=120s")
             .await;
         self.delivers(1).await;
-        let table = self.kubectl("get sinks -n shop").await;
-        let words: Vec<_> = table.split_whitespace().take(11).collect();
+        self.shows_dead_letters(0).await;
+        let table = self.kubectl("get sink orders -n shop").await;
+        let words: Vec<_> = table.split_whitespace().take(16).collect();
         assert_eq!(
             words.join(" "),
-            "NAME READY STATE REASON POD AGE orders True running Ready first"
+            "NAME READY STATE REASON POD SOURCE DEAD LETTERS AGE \
+             orders True running Ready first materialize.public.t 0"
         );
+        assert_eq!(self.health.of(&self.orders).await, "Healthy Current");
+        assert_eq!(self.health.argo(&self.tenant).await, "Healthy");
+        self.event("orders", "Normal Snapshot Began a snapshot")
+            .await;
+        let described = self.kubectl("describe sink orders -n shop").await;
+        assert!(described.contains("Began a snapshot"), "{described}");
 
         let volume = json!({ "secret": { "secretName": "mz-wasm-sink-admin" } });
         let (_, token) = self.cluster.volume_files(&volume).await.unwrap().remove(0);
@@ -119,60 +218,27 @@ impl Fixture<'_> {
             self.cluster.current(&self.orders).await.unwrap(),
             self.epoch().await,
         );
-        let bad = |name: &str, field: &str, value: Value| {
-            let mut sink = sink("shop", name, "t");
-            sink["spec"][field] = value;
-            sink
-        };
         let mut blog = self.tenant.clone();
         blog["metadata"]["name"] = "blog".into();
         blog["spec"]["namespaces"] = json!(["blog"]);
         blog["spec"]["secrets"]["state"]["file"]["secretKeyRef"]["name"] = "blog".into();
-        let other_tenant = |name: &str, field: &str, value: Value| {
-            let mut tenant = self.tenant.clone();
-            tenant["metadata"]["name"] = name.into();
-            tenant["spec"]["namespaces"] = json!([]);
-            tenant["spec"][field] = value;
-            tenant
-        };
         let posts = sink("blog", "posts", "t");
         // Deeper than a JSON parser accepts, so it could break the watch for everybody.
         let deep = (0..200).fold(json!(1), |inner, _| json!({ "a": inner }));
         let cases = [
-            (
-                bad("invalid", "commit", json!({ "interval": "soon" })),
-                "InvalidSpec",
-                "spec.commit.interval",
-            ),
-            (
-                bad("typo", "sorce", json!({})),
-                "InvalidSpec",
-                "unknown field `sorce`",
-            ),
             (
                 bad("settings", "sink", json!({ "on_nul": 1 })),
                 "InvalidSpec",
                 "sink.on_nul",
             ),
             (
-                bad("wide", "grants", json!({ "http": ["https://a.test"] })),
-                "InvalidSpec",
-                "only the operator",
-            ),
-            (
-                bad("thief", "secrets", self.tenant["spec"]["secrets"].clone()),
-                "InvalidSpec",
-                "only the operator",
-            ),
-            (
-                bad("file", "component", json!({ "file": "/etc/passwd" })),
-                "InvalidSpec",
-                "cannot name a file",
-            ),
-            (
-                sink("shop", "dotted.name", "t"),
-                "InvalidSpec",
-                "the name must be",
+                bad(
+                    "keyless",
+                    "source",
+                    json!({ "object": "materialize.public.t", "key": "none" }),
+                ),
+                "StartFailed",
+                "none",
             ),
             (
                 sink("nobody", "orders", "t"),
@@ -191,12 +257,7 @@ impl Fixture<'_> {
             ),
             (posts.clone(), "TenantNotReady", "SecretNotFound"),
             (
-                other_tenant("local", "checkpoint", json!({})),
-                "StateNotShared",
-                "lost with the pod",
-            ),
-            (
-                other_tenant("rival", "namespaces", json!(["shop"])),
+                other_tenant(&self.tenant, "rival", "namespaces", json!(["shop"])),
                 "NamespaceConflict",
                 "SinkTenant shop",
             ),
@@ -207,7 +268,7 @@ impl Fixture<'_> {
             .collect();
         resources.push(bad("deep", "sink", deep));
         self.cluster.plane.apply(&resources).await.unwrap();
-        for (resource, reason, expected) in &cases {
+        for (resource, reason, expected) in cases.iter().chain(&stored_earlier(&self.tenant)) {
             let found = self.cluster.wait_for(resource, reason).await.unwrap();
             let message = ready(&found)["message"].as_str().unwrap();
             assert!(
@@ -215,7 +276,13 @@ impl Fixture<'_> {
                 "{message}"
             );
             assert!(!found["status"].to_string().contains(&self.state_url));
+            assert_eq!(self.health.argo(resource).await, "Degraded");
         }
+        self.event("keyless", "Warning Stalled StartFailed").await;
+        self.event("keyless", "Warning Failed Failed (no-key)")
+            .await;
+        let rejected = self.cluster.current(&cases[0].0).await.unwrap();
+        assert_eq!(rejected["status"]["grants"]["postgres"], json!(["main"]));
         self.kubectl("wait -n shop sink/deep --for=condition=Accepted=False --timeout=120s")
             .await;
         self.kubectl("delete -n shop sink/deep").await;
@@ -237,7 +304,7 @@ impl Fixture<'_> {
 
     async fn a_bad_update_leaves_the_previous_version_running(&self) {
         for (key, field, value, reason) in [
-            (3, "commit", json!({ "interval": "soon" }), "InvalidSpec"),
+            (3, "commit", json!({ "max_bytes": "1TiB" }), "InvalidSpec"),
             (4, "sink", json!({ "on_nul": 1 }), "UpdateFailed"),
         ] {
             let mut changed = self.orders.clone();
@@ -259,6 +326,7 @@ impl Fixture<'_> {
         let mut paused = self.orders.clone();
         paused["spec"]["state"] = "paused".into();
         self.apply(&paused, "Paused").await;
+        assert_eq!(self.health.of(&paused).await, "Suspended Current");
         self.world
             .sql(&["INSERT INTO t VALUES (5, 'a')"])
             .await
@@ -282,16 +350,8 @@ impl Fixture<'_> {
             .sql(&["INSERT INTO t VALUES (6, 'bad')"])
             .await
             .unwrap();
-        self.delivers(7).await;
-        let mut second = self.cluster.start_pod("second").await.unwrap();
-        second.ready().await.unwrap();
-        first.terminate().await.unwrap();
-        self.delivers(8).await;
-        let log = second.host.output();
-        assert!(
-            log.contains("resuming") && !log.contains("with a snapshot"),
-            "{log}"
-        );
+        let second = self.a_lone_pod_waits_for_its_successor(first).await;
+        self.shows_dead_letters(1).await;
 
         let listed = second.exec("dlq list shop/orders").await.unwrap().output;
         assert!(listed.contains("1 dead letter:"), "{listed}");
@@ -309,7 +369,7 @@ impl Fixture<'_> {
         second
     }
 
-    async fn deletion_keeps_the_data_and_the_last_pod_reports_its_end(&self, pod: Pod) {
+    async fn deletion_keeps_the_data(&self, pod: &Pod) {
         self.kubectl("delete -n shop-staging sink/orders").await;
         self.kubectl("delete -n shop sink/orders").await;
         let stopped = async || {
@@ -322,13 +382,6 @@ impl Fixture<'_> {
 
         self.apply(&self.orders, "Ready").await;
         self.delivers(10).await;
-        pod.terminate().await.unwrap();
-        let found = self
-            .cluster
-            .wait_for(&self.orders, "Stopped")
-            .await
-            .unwrap();
-        assert_eq!(found["status"]["pod"], Value::Null);
-        assert_eq!(self.kubectl("get leases -o name").await, "");
+        self.shows_dead_letters(0).await;
     }
 }
