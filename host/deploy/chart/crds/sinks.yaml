@@ -30,6 +30,14 @@ spec:
       name: Pod
       priority: 0
       type: string
+    - jsonPath: .status.source
+      name: Source
+      priority: 0
+      type: string
+    - jsonPath: .status.deadLetters
+      name: Dead letters
+      priority: 0
+      type: integer
     - jsonPath: .status.component
       name: Component
       priority: 1
@@ -59,18 +67,45 @@ spec:
                     description: >-
                       Time between commits while nothing changes. These commits only advance the
                       frontier.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   interval:
                     description: Minimum time between commits. Zero commits whenever a timestamp is complete.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   maintenance_interval:
                     description: Minimum time between maintenance calls, if the sink implements maintenance.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be at least 1s
+                      rule: >-
+                        self != '0' && (!self.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') ||
+                        duration(self.replace('min', 'm')) >= duration('1s'))
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   max_bytes:
                     description: >-
                       Maximum size of a commit, in bytes. A timestamp is never split, so a single one
                       may be larger.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               component:
@@ -78,28 +113,70 @@ spec:
                 properties:
                   builtin:
                     description: "A built-in sink, as an alternative to an image: postgres, turbopuffer, opensearch, webhook, redis, redis-streams."
+                    enum:
+                    - postgres
+                    - turbopuffer
+                    - opensearch
+                    - webhook
+                    - redis
+                    - redis-streams
+                    - builtin:postgres
+                    - builtin:turbopuffer
+                    - builtin:opensearch
+                    - builtin:webhook
+                    - builtin:redis
+                    - builtin:redis-streams
                     type: string
                   digest:
                     description: "The digest that the component must have: `sha256:` and 64 hex digits."
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: "must be sha256: followed by 64 lowercase hex digits"
+                      rule: self.matches(r'^sha256:[0-9a-f]{64}$')
                   image:
                     description: "An image reference: `oci://REGISTRY/NAME@sha256:DIGEST`."
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be oci://REGISTRY/NAME@sha256:DIGEST, with 64 lowercase hex digits
+                      rule: self.matches(r'^oci://[^@]+/[^@]+@sha256:[0-9a-f]{64}$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+                x-kubernetes-validations:
+                - message: set either builtin or image
+                  optionalOldSelf: true
+                  rule: >-
+                    (has(self.builtin) != has(self.image)) || (oldSelf.hasValue() &&
+                    !(has(oldSelf.value().builtin) != has(oldSelf.value().image)))
               retry:
                 description: How failures are retried.
                 properties:
                   attempts:
                     description: Maximum number of consecutive retries.
-                    minimum: 0
+                    maximum: 1000
+                    minimum: 1
                     type: integer
                   max_backoff:
                     description: Maximum backoff before any retry.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   min_backoff:
                     description: Maximum backoff before the first retry.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   on_failure:
                     description: What to do when all retries of a write have failed.
                     enum:
@@ -111,9 +188,29 @@ spec:
                     description: >-
                       A commit without rows resets the retry count only if the last failure was at
                       least this long ago.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+                x-kubernetes-validations:
+                - message: max_backoff must not be less than min_backoff
+                  optionalOldSelf: true
+                  rule: >-
+                    (!(has(self.min_backoff) && has(self.max_backoff) &&
+                    self.min_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') &&
+                    self.max_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$')) || duration(self.min_backoff.replace('min', 'm')) <=
+                    duration(self.max_backoff.replace('min', 'm'))) || (oldSelf.hasValue() &&
+                    !(!(has(oldSelf.value().min_backoff) && has(oldSelf.value().max_backoff) &&
+                    oldSelf.value().min_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') &&
+                    oldSelf.value().max_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$')) ||
+                    duration(oldSelf.value().min_backoff.replace('min', 'm')) <=
+                    duration(oldSelf.value().max_backoff.replace('min', 'm'))))
               sink:
                 description: The settings of the component. `mz-wasm-sink inspect` lists them.
                 type: object
@@ -130,7 +227,17 @@ spec:
                     - diff
                     type: string
                   hold_limit:
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be between 1s and 24h
+                      rule: >-
+                        self != '0' && (!self.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') ||
+                        duration(self.replace('min', 'm')) >= duration('1s')) &&
+                        (!self.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') || duration(self.replace('min', 'm')) <= duration('24h'))
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   key:
                     description: The column, or the list of columns, that identifies a row.
                     x-kubernetes-preserve-unknown-fields: true
@@ -146,6 +253,7 @@ spec:
                     type: string
                   object:
                     description: A table, source, view or materialized view.
+                    minLength: 1
                     type: string
                   on_history_loss:
                     description: What to do when the history since the last commit is lost.
@@ -183,6 +291,7 @@ spec:
                     type: string
                   query:
                     description: One SELECT to read, as an alternative to `object`. It requires `name`.
+                    minLength: 1
                     type: string
                   refollow:
                     type: boolean
@@ -203,14 +312,36 @@ spec:
                           type: string
                         object:
                           description: A table, source, view or materialized view.
+                          minLength: 1
                           type: string
                       required:
                       - object
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
                     type: array
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+                x-kubernetes-validations:
+                - message: set exactly one of object, views and query
+                  optionalOldSelf: true
+                  rule: >-
+                    ([has(self.object), has(self.query), (has(self.views) && size(self.views) >
+                    0)].exists_one(it, it)) || (oldSelf.hasValue() && !([has(oldSelf.value().object),
+                    has(oldSelf.value().query), (has(oldSelf.value().views) &&
+                    size(oldSelf.value().views) > 0)].exists_one(it, it)))
+                - message: a query needs a name for the sink to use; set name
+                  optionalOldSelf: true
+                  rule: >-
+                    (!has(self.query) || (has(self.name) && size(self.name) > 0)) ||
+                    (oldSelf.hasValue() && !(!has(oldSelf.value().query) || (has(oldSelf.value().name) &&
+                    size(oldSelf.value().name) > 0)))
+                - message: name does not apply to views; move it into each entry
+                  optionalOldSelf: true
+                  rule: >-
+                    (!((has(self.views) && size(self.views) > 0) && has(self.name))) ||
+                    (oldSelf.hasValue() && !(!((has(oldSelf.value().views) && size(oldSelf.value().views) > 0)
+                    && has(oldSelf.value().name))))
               state:
                 description: "Whether the sink should run. Default: running."
                 enum:
@@ -223,13 +354,15 @@ spec:
             type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
+            default:
+              observedGeneration: -1
             description: What the sink's pod last reported.
             properties:
               component:
                 description: The component's name and version.
                 type: string
               conditions:
-                description: "`Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with that spec."
+                description: "`Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention."
                 items:
                   description: An aspect of the resource's state.
                   properties:
@@ -249,7 +382,7 @@ spec:
                       description: "`True` or `False`."
                       type: string
                     type:
-                      description: "`Accepted` or `Ready`."
+                      description: "`Accepted`, `Ready`, `Reconciling` or `Stalled`."
                       type: string
                   required:
                   - type
@@ -260,6 +393,39 @@ spec:
                   - lastTransitionTime
                   type: object
                 type: array
+              deadLetters:
+                description: The number of stored dead letters, as of the last count.
+                minimum: 0
+                type: integer
+              grants:
+                description: The names that the tenant's Sinks can use.
+                properties:
+                  objects:
+                    description: The patterns of the objects that they may read.
+                    items:
+                      type: string
+                    type: array
+                  postgres:
+                    description: The PostgreSQL connections.
+                    items:
+                      type: string
+                    type: array
+                  redis:
+                    description: The Redis connections.
+                    items:
+                      type: string
+                    type: array
+                  secrets:
+                    description: The secrets that they may send over HTTP.
+                    items:
+                      type: string
+                    type: array
+                  signing:
+                    description: The request signing rules.
+                    items:
+                      type: string
+                    type: array
+                type: object
               lastError:
                 description: The most recent error. The sink may have recovered since.
                 properties:
@@ -277,6 +443,21 @@ spec:
                 - message
                 - time
                 type: object
+              lease:
+                description: >-
+                  The Lease of the pod. This status is current only while that Lease is being
+                  renewed.
+                properties:
+                  name:
+                    description: The name of the pod and its Lease.
+                    type: string
+                  namespace:
+                    description: The namespace of the pod and its Lease.
+                    type: string
+                required:
+                - namespace
+                - name
+                type: object
               observedGeneration:
                 description: The generation that this status was computed from.
                 type: integer
@@ -286,6 +467,9 @@ spec:
               sinkId:
                 description: The id of the sink in its target, its checkpoint and its dead letters.
                 type: string
+              source:
+                description: The objects that the sink reads, or `query`.
+                type: string
               state:
                 description: "`waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`, `finished`, `rejected` or `stopped`."
                 type: string
@@ -293,6 +477,13 @@ spec:
         required:
         - spec
         type: object
+        x-kubernetes-preserve-unknown-fields: true
+        x-kubernetes-validations:
+        - message: the name must have at most 60 characters, and no dots
+          optionalOldSelf: true
+          rule: >-
+            (self.metadata.name.matches('^[^.]{1,60}$')) || (oldSelf.hasValue() &&
+            !(oldSelf.value().metadata.name.matches('^[^.]{1,60}$')))
     served: true
     storage: true
     subresources:

@@ -52,10 +52,18 @@ spec:
                 properties:
                   memory:
                     description: Bytes to buffer in memory. The rest is spilled to disk.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   spill:
                     description: Maximum bytes to spill to disk.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               capabilities:
@@ -104,6 +112,7 @@ spec:
                           required:
                           - secretKeyRef
                           type: object
+                          x-kubernetes-preserve-unknown-fields: true
                         client_cert_file:
                           properties:
                             secretKeyRef:
@@ -123,6 +132,7 @@ spec:
                           required:
                           - secretKeyRef
                           type: object
+                          x-kubernetes-preserve-unknown-fields: true
                         client_key_file:
                           properties:
                             secretKeyRef:
@@ -142,6 +152,7 @@ spec:
                           required:
                           - secretKeyRef
                           type: object
+                          x-kubernetes-preserve-unknown-fields: true
                         headers:
                           items:
                             type: string
@@ -159,6 +170,7 @@ spec:
                           properties:
                             received_per_second:
                               description: Bytes of response bodies, as sent by the server.
+                              pattern: ^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$
                               type: string
                             requests_per_second:
                               description: Requests.
@@ -166,6 +178,7 @@ spec:
                               type: integer
                             sent_per_second:
                               description: Bytes of request bodies.
+                              pattern: ^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$
                               type: string
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
@@ -209,14 +222,22 @@ spec:
                 properties:
                   received_per_second:
                     description: Bytes of response bodies, as sent by the server.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   requests_per_second:
                     description: Requests.
                     minimum: 1
                     type: integer
                   sent_per_second:
                     description: Bytes of request bodies.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               ledger:
@@ -224,7 +245,11 @@ spec:
                 properties:
                   max_size:
                     description: The maximum size of a sink's ledger.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   store:
                     description: "`postgres:NAME`: tables, accessed through that connection."
                     type: string
@@ -235,19 +260,37 @@ spec:
                 properties:
                   call_timeout:
                     description: Timeout for one call.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   component:
                     description: Limits on the component's structure and compilation.
                     properties:
                       compile_memory:
                         description: Memory of the compiler process, in bytes.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                       compile_timeout:
                         description: CPU time of the compiler process, in whole seconds.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                          rule: >-
+                            self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                       compiled_size:
                         description: Size of the compiled component, in bytes.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                       definitions:
                         description: >-
                           Imports, exports, aliases and functions between instances, counted for each
@@ -260,7 +303,12 @@ spec:
                         type: integer
                       fetch_timeout:
                         description: Timeout for fetching the component from a registry.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                          rule: >-
+                            self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                       functions:
                         description: Functions with a body.
                         minimum: 0
@@ -271,7 +319,11 @@ spec:
                         type: integer
                       instance_size:
                         description: Host memory for all instances in bytes, excluding linear memories and tables.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                       instances:
                         description: Instances of modules and components.
                         minimum: 0
@@ -290,7 +342,11 @@ spec:
                         type: integer
                       size:
                         description: Size of the file, in bytes.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                       table_elements:
                         description: Elements of all tables, initially and after growth.
                         minimum: 0
@@ -307,26 +363,43 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   cpu_timeout:
                     description: CPU time per call, including the host's work on behalf of the sink.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   dead_letter_file:
                     description: >-
                       Size of the dead-letter file, or of the sink's rows in the dead-letter table,
                       in bytes.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   handles:
                     description: Open resource handles.
                     minimum: 0
                     type: integer
                   host_memory:
                     description: "Host memory for the sink in bytes: requests, responses, and rows in transit."
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   http_exchanges:
                     description: HTTP exchanges that the sink has started but not awaited.
                     minimum: 0
                     type: integer
                   http_headers:
                     description: Size of a request's URL and headers, or of a response's headers, in bytes.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   http_in_flight:
                     description: Concurrent HTTP exchanges. Additional ones are queued.
                     minimum: 0
@@ -336,51 +409,97 @@ spec:
                     properties:
                       received_per_second:
                         description: Bytes of response bodies, as sent by the server.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                       requests_per_second:
                         description: Requests.
                         minimum: 1
                         type: integer
                       sent_per_second:
                         description: Bytes of request bodies.
+                        maxLength: 1024
                         type: string
+                        x-kubernetes-validations:
+                        - message: must be a size with a unit, such as 64MiB
+                          rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   http_request:
                     description: Size of a request body, in bytes.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   http_response:
                     description: Size of a response body, in bytes.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   http_timeout:
                     description: Timeout for an HTTP exchange.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   idle_timeout:
                     description: Timeout for a call that reads no new rows.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                   log_lines_per_second:
                     description: Log lines per second.
                     minimum: 0
                     type: integer
                   log_per_day:
                     description: Bytes of log output per day.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   memory:
                     description: "The sink's memory in bytes: its linear memories and tables."
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   postgres_result:
                     description: Size of one statement's result, in bytes.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   postgres_transactions:
                     description: Concurrent PostgreSQL transactions.
                     minimum: 0
                     type: integer
                   random:
                     description: Random bytes per call.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   reject_bytes:
                     description: Bytes of dead letters that one write may produce.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   reject_rows:
                     description: Rows that the sink may reject in one write.
                     minimum: 0
@@ -393,10 +512,19 @@ spec:
                     description: >-
                       If the sink's memory exceeds this many bytes, it gets a new instance before its
                       next write.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size with a unit, such as 64MiB
+                      rule: self.matches(r'^[0-9.]+[\pZ\pC]*(?i:b|[kmgtpe]i?b?)$')
                   stop_within:
                     description: How long the host waits for the sink to finish after a stop request.
+                    maxLength: 1024
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               materialize:
@@ -425,6 +553,7 @@ spec:
                     required:
                     - secretKeyRef
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   url:
                     description: A PostgreSQL URL.
                     type: string
@@ -448,15 +577,42 @@ spec:
                   properties:
                     idle_timeout:
                       description: How long a transaction may be idle between statements.
+                      pattern: >-
+                        ^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$
                       type: string
                     lock_timeout:
                       description: Timeout for acquiring a lock.
+                      pattern: >-
+                        ^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$
                       type: string
+                    password_file:
+                      description: The password, if it is not in the URL.
+                      properties:
+                        secretKeyRef:
+                          description: >-
+                            The Secret key that holds the content. The Secret must be in the pods'
+                            namespace.
+                          properties:
+                            key:
+                              type: string
+                            name:
+                              type: string
+                          required:
+                          - name
+                          - key
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - secretKeyRef
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     password_secret:
                       description: The secret that holds the password, if it is not in the URL.
                       type: string
                     statement_timeout:
                       description: Timeout for one statement, or for one chunk of a COPY.
+                      pattern: >-
+                        ^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$
                       type: string
                     url:
                       description: A PostgreSQL URL.
@@ -492,6 +648,7 @@ spec:
                       required:
                       - secretKeyRef
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     password_secret:
                       description: The secret that holds the user's password or token.
                       type: string
@@ -520,6 +677,7 @@ spec:
                       required:
                       - secretKeyRef
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     url:
                       description: The prefix of its image names, such as `oci://ghcr.io/acme`.
                       type: string
@@ -558,6 +716,7 @@ spec:
                       required:
                       - secretKeyRef
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     header:
                       description: "The only header that may carry it. Default: `authorization`."
                       type: string
@@ -652,6 +811,7 @@ spec:
                     required:
                     - secretKeyRef
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
             required:
@@ -659,11 +819,32 @@ spec:
             - materialize
             type: object
             x-kubernetes-preserve-unknown-fields: true
+            x-kubernetes-validations:
+            - message: >-
+                checkpoints in files would be lost with the pod; set checkpoint.store to
+                postgres:NAME
+              optionalOldSelf: true
+              rule: >-
+                (size(self.?checkpoint.?store.orValue('')) > 0 &&
+                !self.?checkpoint.?store.orValue('').startsWith('file:')) || (oldSelf.hasValue() &&
+                !(size(oldSelf.value().?checkpoint.?store.orValue('')) > 0 &&
+                !oldSelf.value().?checkpoint.?store.orValue('').startsWith('file:')))
+            - message: >-
+                dead letters in files would be lost with the pod; set dead_letter.store to
+                postgres:NAME
+              optionalOldSelf: true
+              rule: >-
+                (!self.?checkpoint.?store.orValue('').startsWith('materialize:') ||
+                size(self.?dead_letter.?store.orValue('')) > 0) || (oldSelf.hasValue() &&
+                !(!oldSelf.value().?checkpoint.?store.orValue('').startsWith('materialize:') ||
+                size(oldSelf.value().?dead_letter.?store.orValue('')) > 0))
           status:
+            default:
+              observedGeneration: -1
             description: Whether the tenant can be used.
             properties:
               conditions:
-                description: "`Ready`: the whole spec is in effect."
+                description: "`Ready`: the whole spec is in effect. `Stalled`: it is not."
                 items:
                   description: An aspect of the resource's state.
                   properties:
@@ -683,7 +864,7 @@ spec:
                       description: "`True` or `False`."
                       type: string
                     type:
-                      description: "`Accepted` or `Ready`."
+                      description: "`Accepted`, `Ready`, `Reconciling` or `Stalled`."
                       type: string
                   required:
                   - type
@@ -710,6 +891,13 @@ spec:
         required:
         - spec
         type: object
+        x-kubernetes-preserve-unknown-fields: true
+        x-kubernetes-validations:
+        - message: the name must have at most 60 characters, and no dots
+          optionalOldSelf: true
+          rule: >-
+            (self.metadata.name.matches('^[^.]{1,60}$')) || (oldSelf.hasValue() &&
+            !(oldSelf.value().metadata.name.matches('^[^.]{1,60}$')))
     served: true
     storage: true
     subresources:
