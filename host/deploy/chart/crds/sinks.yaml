@@ -206,11 +206,8 @@ spec:
                     self.min_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') &&
                     self.max_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$')) || duration(self.min_backoff.replace('min', 'm')) <=
                     duration(self.max_backoff.replace('min', 'm'))) || (oldSelf.hasValue() &&
-                    !(!(has(oldSelf.value().min_backoff) && has(oldSelf.value().max_backoff) &&
-                    oldSelf.value().min_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$') &&
-                    oldSelf.value().max_backoff.matches('^([0-9]{1,5}(ms|s|m|min|h)){1,4}$')) ||
-                    duration(oldSelf.value().min_backoff.replace('min', 'm')) <=
-                    duration(oldSelf.value().max_backoff.replace('min', 'm'))))
+                    has(oldSelf.value().min_backoff) && oldSelf.value().min_backoff == self.min_backoff &&
+                    has(oldSelf.value().max_backoff) && oldSelf.value().max_backoff == self.max_backoff)
               sink:
                 description: The settings of the component. `mz-wasm-sink inspect` lists them.
                 type: object
@@ -482,8 +479,8 @@ spec:
         - message: the name must have at most 60 characters, and no dots
           optionalOldSelf: true
           rule: >-
-            (self.metadata.name.matches('^[^.]{1,60}$')) || (oldSelf.hasValue() &&
-            !(oldSelf.value().metadata.name.matches('^[^.]{1,60}$')))
+            (size(self.metadata.name) <= 60 && !self.metadata.name.contains('.')) ||
+            (oldSelf.hasValue() && true)
     served: true
     storage: true
     subresources:

@@ -896,8 +896,8 @@ spec:
         - message: the name must have at most 60 characters, and no dots
           optionalOldSelf: true
           rule: >-
-            (self.metadata.name.matches('^[^.]{1,60}$')) || (oldSelf.hasValue() &&
-            !(oldSelf.value().metadata.name.matches('^[^.]{1,60}$')))
+            (size(self.metadata.name) <= 60 && !self.metadata.name.contains('.')) ||
+            (oldSelf.hasValue() && true)
     served: true
     storage: true
     subresources:

@@ -106,7 +106,8 @@ impl Controller {
                 record.pause(local.assigned.is_paused);
             }
             // While it waits for a successor, a pod applies no new spec, but its statuses stay true.
-            let is_last_owner = is_alone && local.spec == sink.spec;
+            let is_last_owner =
+                is_alone && sink.status.pod.as_ref() == Some(&self.pod) && local.spec == sink.spec;
             if !(local.role == Role::Owner || is_last_owner) || !is_current {
                 continue;
             }

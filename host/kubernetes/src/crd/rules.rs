@@ -32,14 +32,22 @@ fn require(schema: &mut Value, rule: &str, message: &str) {
 /// A rule about several fields, which is skipped if the stored resource already breaks it.
 fn ratcheting(rule: &str, message: &str) -> Value {
     let before = rule.replace("self", "oldSelf.value()");
-    let rule = format!("({rule}) || (oldSelf.hasValue() && !({before}))");
+    unless_stored(rule, &format!("!({before})"), message)
+}
+
+/// A rule that is skipped if there is a stored resource and `exemption` holds. The API server cannot
+/// bound the cost of `matches` on a stored value, so such rules cannot use [`ratcheting`].
+fn unless_stored(rule: &str, exemption: &str, message: &str) -> Value {
+    let rule = format!("({rule}) || (oldSelf.hasValue() && {exemption})");
     json!({ "rule": rule, "message": message, "optionalOldSelf": true })
 }
 
-/// Names become part of a sink id.
+/// Names become part of a sink id, and never change.
 pub fn name_rule() -> Value {
-    ratcheting(
-        "self.metadata.name.matches('^[^.]{1,60}$')",
+    let rule = "size(self.metadata.name) <= 60 && !self.metadata.name.contains('.')";
+    unless_stored(
+        rule,
+        "true",
         "the name must have at most 60 characters, and no dots",
     )
 }
@@ -87,7 +95,14 @@ pub fn add_to_sink(spec: &mut Value) {
         parsed(max)
     );
     let message = "max_backoff must not be less than min_backoff";
-    add(&mut sections["retry"], ratcheting(&rule, message));
+    let unchanged = [min, max].map(|new| {
+        let old = new.replace("self", "oldSelf.value()");
+        format!("has({old}) && {old} == {new}")
+    });
+    add(
+        &mut sections["retry"],
+        unless_stored(&rule, &unchanged.join(" && "), message),
+    );
 
     for (section, field) in [
         ("commit", "idle_interval"),

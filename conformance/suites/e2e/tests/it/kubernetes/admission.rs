@@ -36,6 +36,12 @@ pub async fn check(cluster: &Cluster) {
     until_refused(cluster, misplaced, "file.optional").await;
     invalid_specs_are_refused_however_they_are_sent(cluster).await;
     stored_errors_do_not_block_updates(cluster).await;
+    let explained = cluster
+        .plane
+        .kubectl(&["explain", "sink.spec"])
+        .await
+        .unwrap();
+    assert!(explained.contains("What the sink reads"), "{explained}");
 }
 
 /// The API server applies a new CRD or policy after a moment.

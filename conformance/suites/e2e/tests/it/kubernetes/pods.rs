@@ -68,6 +68,8 @@ impl Fixture<'_> {
         self.event("orders", "Warning FailedOver Moved from pod second")
             .await;
         self.delivers(11).await;
+        self.event("orders", "Normal Gap Closed a gap (history-lost)")
+            .await;
         third
     }
 

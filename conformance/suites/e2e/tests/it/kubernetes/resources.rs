@@ -366,6 +366,7 @@ impl<'a> Fixture<'a> {
         assert_eq!(replayed.code, Some(0), "{}", replayed.output);
         self.until("SELECT FROM orders WHERE k = 6").await;
         self.delivers(9).await;
+        self.shows_dead_letters(0).await;
         second
     }
 
@@ -382,6 +383,5 @@ impl<'a> Fixture<'a> {
 
         self.apply(&self.orders, "Ready").await;
         self.delivers(10).await;
-        self.shows_dead_letters(0).await;
     }
 }
