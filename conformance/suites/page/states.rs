@@ -42,6 +42,8 @@ enum Step {
     Retry,
     /// The worker ends with the target's error.
     Fail,
+    /// The worker ends after retrying an error that has no advice of its own.
+    ExhaustRetries,
     /// The worker ends because it cannot resume.
     FailWithoutHistory,
     AutomaticRestart,
@@ -93,8 +95,9 @@ fn cases() -> Vec<Case> {
         Case { name: "standing-by", steps: &[Begin, Resume, StandBy], age: 3600, state: "standing-by", page: ("standing-by", "quiet"), kubernetes: ("StandingBy", RECONCILING), ..base },
         Case { name: "paused", steps: &[Begin, Resume, Is(Paused)], age: 3600, state: "paused", page: ("paused", "quiet"), kubernetes: ("Paused", None), ..base },
         Case { name: "restarting", steps: &[Begin, Resume, Fail, Is(Restarting)], state: "restarting", stuck: Some("failing"), page: ("restarting", "bad"), kubernetes: ("Restarting", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "exhausted", steps: &[Begin, Resume, ExhaustRetries, Is(Restarting)], state: "restarting", stuck: Some("failing"), page: ("restarting", "bad"), kubernetes: ("Restarting", STALLED), says: &[ERROR, "recovers by itself"], ..base },
         Case { name: "restarted", steps: &[Begin, Resume, Fail, Is(Restarting), AutomaticRestart, Begin, Resume], state: "running", stuck: Some("failing"), page: ("running, failing", "bad"), kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
-        Case { name: "failed", steps: &[Begin, Resume, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), page: ("failed", "bad"), kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "failed", steps: &[Begin, Resume, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), page: ("failed", "bad"), kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE, "restart it"], ..base },
         Case { name: "failed-snapshot", steps: &[Begin, Snapshot, Load, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), has_lag: false, page: ("failed", "bad"), kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE], ..base },
         Case { name: "lost", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed)], state: "failed", stuck: Some("history-lost"), page: ("history lost", "bad"), kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "mz-wasm-sink resnapshot acme/lost"], ..base },
         Case { name: "lost-restarted", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed), OperatorRestart, Begin, Resume], state: "running", stuck: Some("history-lost"), page: ("running, history lost", "bad"), kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "resnapshot acme/lost-restarted"], ..base },
@@ -143,6 +146,11 @@ fn apply(record: &Record, step: Step) {
             is_first: false,
         }),
         Step::Fail => progress.end(&Outcome::Failed(error)),
+        Step::ExhaustRetries => progress.end(&Outcome::Failed(SessionError::RetriesSpent {
+            last: Box::new(SessionError::CheckpointStore(ERROR.into())),
+            tries: 3,
+            committed: Some(committed),
+        })),
         Step::FailWithoutHistory => {
             let cause = GapCause::HistoryLost;
             progress.end(&Outcome::Failed(SessionError::NoLedger { object, cause }));

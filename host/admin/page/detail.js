@@ -28,7 +28,7 @@ import { clock, counted, duration, element, number, withCode } from "./format.js
 const LAG = {
   // Materialize advances once a second. On a smaller scale, that would look like spikes.
   steps: [5, 10, 20, 60, 120, 300, 600, 1200, 3600, 10_800, 21_600, 43_200, 172_800, 604_800].map((seconds) => seconds * 1000),
-  tick: (ms) => duration(ms).replace(".0", ""),
+  tick: (ms) => duration(ms).replace(/\.0| 0 s$/, ""),
   value: duration,
 };
 
@@ -69,8 +69,8 @@ export function showProblem(section, status) {
   const title = stuck ? "Not delivering"
     : status.is_retrying ? `Retrying after ${counted(status.failures, "failure")}`
     : "Last error";
-  const age = error?.code === diagnostic.code ? ` · ${duration(error.ago_ms)} ago` : "";
-  heading.textContent = `${title} · ${diagnostic.code}${age}`;
+  const age = error?.code === diagnostic.code ? [`${duration(error.ago_ms)} ago`] : [];
+  heading.replaceChildren(...[title, diagnostic.code, ...age].map((part) => element("span", "", part)));
   render(message, diagnostic, () => [
     element("p", "summary", ...withCode(diagnostic.summary)),
     ...diagnostic.details.map((detail) => element("p", "", ...withCode(detail))),

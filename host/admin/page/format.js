@@ -5,6 +5,7 @@ export function duration(ms) {
   if (ms === null || ms === undefined) return "–";
   const seconds = Math.abs(ms) / 1000;
   const [amount, unit] = seconds < 60 ? [seconds.toFixed(1), "s"]
+    : seconds < 600 ? [Math.floor(seconds / 60), `min ${Math.floor(seconds % 60)} s`]
     : seconds < 3600 ? [Math.floor(seconds / 60), "min"]
     : seconds < 172800 ? [Math.floor(seconds / 3600), "h"]
     : [Math.floor(seconds / 86400), "days"];

@@ -149,17 +149,18 @@ function take(statuses) {
   for (const status of statuses) {
     const name = `${status.tenant}/${status.sink}`;
     there.add(name);
+    const changes = status.changes_committed + (status.snapshot_rows ?? 0);
     let sink = sinks.get(name);
     if (!sink) {
-      sink = { name, lags: earlierLags[name] ?? [], rate: 0, at: now, drawn: -STEP, changes: status.changes_committed };
+      sink = { name, lags: earlierLags[name] ?? [], rate: 0, at: now, drawn: -STEP, changes };
       sink.parts = row(sink);
       sinks.set(name, sink);
     }
     if (now > sink.at) {
-      const rate = ((status.changes_committed - sink.changes) * 1000) / (now - sink.at);
+      const rate = ((changes - sink.changes) * 1000) / (now - sink.at);
       sink.rate = Math.max(0, sink.rate * 0.5 + rate * 0.5);
     }
-    Object.assign(sink, { status, at: now, changes: status.changes_committed });
+    Object.assign(sink, { status, at: now, changes });
     if (now - sink.drawn >= STEP) {
       sink.drawn = now;
       if (status.lag_ms !== null) sink.lags.push(status.lag_ms);

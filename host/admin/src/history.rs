@@ -35,7 +35,8 @@ struct SampleResponse {
     time: u64,
     /// The sink's `lag_ms` at that time.
     lag_ms: Option<u64>,
-    /// Changes committed per second since the previous sample.
+    /// Changes committed per second since the previous sample. The rows of a streamed snapshot count
+    /// when the sink reads them.
     changes_per_second: f32,
 }
 
@@ -113,8 +114,11 @@ impl History {
                 samples: VecDeque::with_capacity(SAMPLES),
                 changes: 0,
             });
-            let changes = worker.rows_committed.saturating_sub(series.changes);
-            series.changes = worker.rows_committed;
+            // A large snapshot would otherwise show as hours of nothing and one spike.
+            let loaded = sink.progress.loading().map_or(0, |loading| loading.rows);
+            let written = worker.rows_committed + loaded;
+            let changes = written.saturating_sub(series.changes);
+            series.changes = written;
             let activity = seen(&sink, &worker).activity;
             let lag = lag(sink.progress.current_frontier(), activity);
             let sample = Sample {

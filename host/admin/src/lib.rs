@@ -11,6 +11,7 @@
 //! wishes, and the process carries that out through [`Operations`].
 
 mod access;
+mod advice;
 mod audit;
 mod diagnostic;
 mod fleet;

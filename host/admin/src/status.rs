@@ -194,41 +194,6 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Status {
-    /// Whether its worker is retrying an error, and the sink is not stuck yet.
-    #[doc(hidden)]
-    pub fn is_retrying(&self) -> bool {
-        let working = [Activity::Starting, Activity::Snapshot, Activity::Running];
-        self.failures > 0
-            && self.stuck.is_none()
-            && working.map(Activity::name).contains(&&*self.state)
-    }
-
-    /// The one problem to show: why the sink is stuck, or else its last error.
-    #[doc(hidden)]
-    pub fn diagnostic(&self) -> Option<Diagnostic> {
-        let error = self.last_error.as_ref();
-        let error = error.map(|error| Diagnostic::parse(&error.code, &error.text));
-        let Some(stuck) = &self.stuck else {
-            return error;
-        };
-        let reason = Diagnostic::parse(&stuck.code, &stuck.text);
-        // For the other reasons, the last error is about something that is over.
-        let is_cause = |error: &Diagnostic| {
-            self.state == Activity::Failed.name()
-                || stuck.code == StuckReason::Failing.code()
-                || stuck.code == error.code
-        };
-        let Some(mut error) = error.filter(is_cause) else {
-            return Some(reason);
-        };
-        // An error's advice is written for `run`, whose commands need no name.
-        let named = format!("`mz-wasm-sink resnapshot {}/{}`", self.tenant, self.sink);
-        let help = error.help.take();
-        let help = help.map(|help| help.replace("`mz-wasm-sink resnapshot`", &named));
-        error.help = help.or(reason.help);
-        Some(error)
-    }
-
     /// The status of a sink now.
     pub fn of(record: &Record) -> Self {
         let worker = record.progress.snapshot();

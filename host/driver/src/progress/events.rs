@@ -104,7 +104,8 @@ impl Progress {
                 let (activity, was_failing) = (course.activity, course.failing_since.is_some());
                 drop(course);
                 if activity == Activity::Snapshot {
-                    self.record_event("snapshot", format!("Committed {}", rows(*count)));
+                    let message = format!("Committed the snapshot, with {}", rows(*count));
+                    self.record_event("snapshot", message);
                 } else if was_failing {
                     self.record_event("recovered", "Recovered");
                 }

@@ -1,0 +1,66 @@
+//! Chooses the one problem that a sink's status shows, and the next step that fits its state.
+
+use mz_sink_health::{Activity, StuckReason};
+
+use crate::diagnostic::Diagnostic;
+use crate::status::Status;
+
+/// Errors are worded for `run`, which exits. This advice is wrong for a sink that restarts by itself.
+const MANUAL_RESTARTS: [&str; 2] = ["fix the cause, and restart", "start the sink again"];
+
+const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
+
+impl Status {
+    /// Whether its worker is retrying an error, and the sink is not stuck yet.
+    #[doc(hidden)]
+    pub fn is_retrying(&self) -> bool {
+        let working = [Activity::Starting, Activity::Snapshot, Activity::Running];
+        self.failures > 0
+            && self.stuck.is_none()
+            && working.map(Activity::name).contains(&&*self.state)
+    }
+
+    /// Why the sink is stuck, or else its last error.
+    #[doc(hidden)]
+    pub fn diagnostic(&self) -> Option<Diagnostic> {
+        let error = self.last_error.as_ref();
+        let error = error.map(|error| Diagnostic::parse(&error.code, &error.text));
+        let Some(stuck) = &self.stuck else {
+            let mut error = error?;
+            if self.is_retrying() {
+                error.help.get_or_insert_with(|| WHILE_RETRYING.into());
+            }
+            return Some(error);
+        };
+        let reason = Diagnostic::parse(&stuck.code, &stuck.text);
+        // For the other reasons, the last error is about something that is over.
+        let is_cause = |error: &Diagnostic| {
+            self.state == Activity::Failed.name()
+                || stuck.code == StuckReason::Failing.code()
+                || stuck.code == error.code
+        };
+        let Some(mut error) = error.filter(is_cause) else {
+            return Some(reason);
+        };
+        let help = error.help.take();
+        let help = help.map(|help| self.adapt(&help, &stuck.code));
+        error.help = help.filter(|help| !help.is_empty()).or(reason.help);
+        Some(error)
+    }
+
+    /// Adapts an error's advice to a supervised sink that is stuck for `reason`.
+    fn adapt(&self, help: &str, reason: &str) -> String {
+        let named = format!("`mz-wasm-sink resnapshot {}/{}`", self.tenant, self.sink);
+        let mut help = help.replace("`mz-wasm-sink resnapshot`", &named);
+        if reason == StuckReason::Failing.code() {
+            let wrong = MANUAL_RESTARTS.iter().filter_map(|it| help.find(it)).min();
+            let kept = &help[..wrong.unwrap_or(help.len())];
+            return kept.trim_end_matches([' ', ':', ';', '.']).into();
+        }
+        if reason == StuckReason::Failed.code() && !help.contains("start") {
+            help = help.trim_end_matches('.').to_owned();
+            help += ". If the sink then stays failed, restart it";
+        }
+        help
+    }
+}
