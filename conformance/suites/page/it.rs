@@ -11,7 +11,7 @@ use mz_sink_admin::{
     Access, Admin, DeadLetter, Fleet, Name, Operations, Problem, RecentLog, Record, Scope, Setting,
     SinkInfo, Token, Work, serve_tcp,
 };
-use mz_sink_core::health::Activity;
+use mz_sink_health::Activity;
 
 const TOKEN: &str = "a-token-for-the-page";
 

@@ -9,10 +9,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_admin::{Access, Admin, Fleet, RecentLog, Record, Scope, SinkInfo, Token, serve_tcp};
 use mz_sink_core::batch::{Failure, SinkError};
-use mz_sink_core::health::{Activity, StuckReason};
 use mz_sink_core::ledger::GapCause;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, Outcome, SessionError};
+use mz_sink_health::{Activity, StuckReason};
 use serde_json::Value;
 
 use crate::{Hostile, TOKEN};
@@ -262,7 +262,7 @@ async fn every_documented_state_reads_the_same_everywhere() {
     for (index, case) in cases.iter().enumerate() {
         println!("checking {}", case.name);
         let lines = shown.json_lines.lines();
-        let lines = lines.map(|line| serde_json::from_str(line).unwrap());
+        let lines = lines.map(|line| serde_json::from_str::<Value>(line).unwrap());
         case.check_json(&lines.collect());
         case.check_json(&shown.api);
         assert_eq!(shown.probes[index], if case.is_ready { 200 } else { 503 });
