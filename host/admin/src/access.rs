@@ -39,6 +39,8 @@ pub struct Caller {
     pub scope: Scope,
     /// Whether they may change the sinks that they see.
     pub(crate) can_write: bool,
+    /// Whether they may replay and discard dead letters, verify, repair and resnapshot.
+    pub(crate) can_recover: bool,
     /// Of their token; `None` for the user of the process.
     pub(crate) digest: Option<[u8; 32]>,
 }
@@ -57,6 +59,7 @@ pub struct Token {
     who: String,
     scope: Scope,
     can_write: bool,
+    can_recover: bool,
     digest: [u8; 32],
 }
 
@@ -78,6 +81,7 @@ impl Token {
         Ok(Self {
             who: who.into(),
             can_write: scope == Scope::Operator,
+            can_recover: scope == Scope::Operator,
             scope,
             digest: Sha256::digest(value).into(),
         })
@@ -87,6 +91,14 @@ impl Token {
     #[must_use]
     pub fn deploying(mut self) -> Self {
         self.can_write = true;
+        self
+    }
+
+    /// Lets a tenant's token work with its sinks' dead letters, and verify and resnapshot them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recovering(mut self) -> Self {
+        self.can_recover = true;
         self
     }
 
@@ -125,6 +137,7 @@ impl Access {
             who: token.who.clone(),
             scope: token.scope.clone(),
             can_write: token.can_write,
+            can_recover: token.can_recover,
             digest: Some(digest),
         })
     }

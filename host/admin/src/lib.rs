@@ -20,6 +20,8 @@ mod metrics;
 mod operations;
 mod problem;
 mod record;
+#[doc(hidden)]
+pub mod recovery;
 mod rollout;
 mod socket;
 mod status;

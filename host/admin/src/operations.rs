@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use crate::problem::Problem;
 use crate::record::{Name, Record};
+use crate::recovery::{self, Command, CommandResult};
 
 /// What an action returns: a text for people that says what has happened.
 pub type Work<'a, T = String> = BoxFuture<'a, Result<T, Problem>>;
@@ -69,6 +70,18 @@ pub trait Operations: Send + Sync + 'static {
     /// Gives up the rows of dead letters; of all if none is named.
     fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_>;
 
+    /// Runs a recovery command. Commands that only read may overlap with others for the same sink.
+    #[doc(hidden)]
+    fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
+        Box::pin(recovery::run_basic(self, name, command))
+    }
+
+    /// Whether [`Self::recover`] accepts this sink although another process runs it.
+    #[doc(hidden)]
+    fn runs_elsewhere(&self, _name: &Name) -> bool {
+        false
+    }
+
     /// The largest component that a tenant may upload.
     ///
     /// # Errors
@@ -79,6 +92,12 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Creates or replaces a sink, and undoes that if the sink fails to start. `name` is not validated.
     fn deploy(&self, _name: Name, _upload: Upload) -> Work<'_> {
+        Box::pin(async { Err(Problem::no_uploads()) })
+    }
+
+    /// Deploys the version that the last deployment replaced. `name` is not validated.
+    #[doc(hidden)]
+    fn rollback(&self, _name: Name) -> Work<'_> {
         Box::pin(async { Err(Problem::no_uploads()) })
     }
 

@@ -43,10 +43,26 @@ impl Problem {
         Self::new(StatusCode::NOT_FOUND, "unknown-sink", text)
     }
 
+    /// The token may not deploy or control sinks.
+    #[doc(hidden)]
+    pub fn cannot_write() -> Self {
+        let text = "this token cannot deploy or control sinks; ask the operator for the tenant's \
+                    `deploy_token`";
+        Self::new(StatusCode::FORBIDDEN, "read-only", text)
+    }
+
+    /// The token may not recover sinks.
+    #[doc(hidden)]
+    pub fn cannot_recover() -> Self {
+        let text = "this token can list dead letters, but cannot show, replay or discard them, \
+                    verify or resnapshot; ask the operator for the tenant's `recovery_token`";
+        Self::new(StatusCode::FORBIDDEN, "read-only", text)
+    }
+
     /// The process does not take its sinks from a directory.
     pub fn no_uploads() -> Self {
-        let text =
-            "only `serve --config-dir` deploys and removes sinks; on Kubernetes, use `kubectl`";
+        let text = "only `serve --config-dir` deploys, rolls back and removes sinks; on Kubernetes, use \
+             `kubectl`";
         Problem::conflict("no-uploads", text)
     }
 

@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Multi-tenant",
-        &["serve", "plan", "apply", "deploy", "remove"],
+        &["serve", "plan", "apply", "deploy", "rollback", "remove"],
     ),
     (
         "Development",

@@ -60,8 +60,11 @@ enum Command {
     ///
     /// A tenant needs its `deploy_token` in MZ_WASM_SINK_TOKEN.
     Deploy(commands::remote::DeployArguments),
+    /// Return a deployed sink to its previous component and settings. A second rollback undoes the
+    /// first.
+    Rollback(commands::remote::NameArguments),
     /// Remove a sink from a running `serve`. Its target, checkpoint and dead letters are kept.
-    Remove(commands::remote::RemoveArguments),
+    Remove(commands::remote::NameArguments),
     /// Run preflight checks, and explain how to fix any problems.
     ///
     /// This opens the sink, as a run does. On opening, a sink may create what it needs in the
@@ -172,6 +175,7 @@ fn main() -> ExitCode {
         Command::Plan(arguments) => commands::plan::run(&arguments),
         Command::Apply(arguments) => commands::apply::run(&arguments),
         Command::Deploy(arguments) => commands::remote::deploy(&arguments),
+        Command::Rollback(arguments) => commands::remote::rollback(&arguments),
         Command::Remove(arguments) => commands::remote::remove(&arguments),
         Command::Inspect(arguments) => commands::inspect::run(&arguments),
         Command::Check(arguments) => commands::check::run(&arguments),

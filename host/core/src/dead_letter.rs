@@ -72,6 +72,7 @@ impl Refused<'_> {
             "sink_id": sink_id,
             "view": view.name,
             "key": keys::correlation_key(sink_id, view, chunk, row),
+            "key_columns": view.key_names(),
             "category": self.category,
             "message": self.message,
             "snapshot": self.is_snapshot,
@@ -113,6 +114,22 @@ pub struct Entry {
     /// The line as it was read, without its newline.
     #[serde(skip)]
     pub line: String,
+}
+
+impl Entry {
+    /// The values of the key columns. `None` if the view has no key, or the entry predates
+    /// `key_columns`. Internal.
+    #[doc(hidden)]
+    pub fn row_key(&self) -> Option<BTreeMap<String, Option<String>>> {
+        #[derive(Deserialize)]
+        struct Keyed {
+            key_columns: Vec<String>,
+        }
+        let Keyed { key_columns } = serde_json::from_str(&self.line).ok()?;
+        let mut key = self.text.clone()?;
+        key.retain(|column, _| key_columns.contains(column));
+        (!key.is_empty()).then_some(key)
+    }
 }
 
 /// What was to be done with a row.

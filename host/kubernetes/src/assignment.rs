@@ -10,9 +10,10 @@ use std::time::Duration;
 use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName};
 use mz_sink_runtime::Failure;
-use mz_sink_supervisor::DesiredStateSource;
+use mz_sink_supervisor::{DesiredStateSource, SinkCatalog};
 use tokio::sync::watch;
 
+use crate::catalog::Catalog;
 use crate::status::{Reason, Rejection};
 
 /// How often the supervisor reads an unchanged assignment.
@@ -41,6 +42,7 @@ pub struct Assignment {
     pub serve: Serve,
     pub tenants: BTreeMap<String, AssignedTenant>,
     pub sinks: BTreeMap<SinkName, AssignedSink>,
+    pub(crate) catalog: Catalog,
 }
 
 /// The result of validating an [`Assignment`].
@@ -61,7 +63,7 @@ pub fn sink_path(root: &Path, name: &SinkName) -> PathBuf {
 }
 
 impl Assignment {
-    fn listing(&self) -> Listing {
+    pub(crate) fn listing(&self) -> Listing {
         let mut documents = Documents::default();
         for (name, tenant) in &self.tenants {
             let document = tenant.document.iter().map(|it| (name.clone(), it.clone()));
@@ -205,6 +207,10 @@ impl DesiredStateSource for AssignmentSource {
         };
         let listing = tokio::task::spawn_blocking(move || assignment.listing()).await;
         listing.map_err(|error| Failure::failed("runtime", error))
+    }
+
+    fn catalog(&self) -> Option<Arc<dyn SinkCatalog>> {
+        Some(Arc::new(Self(self.0.clone())))
     }
 
     async fn changed(&mut self) {

@@ -20,6 +20,7 @@
 mod admission;
 mod api;
 mod assignment;
+mod catalog;
 mod cluster;
 mod controller;
 mod crd;

@@ -99,6 +99,12 @@ impl Failure {
 
     /// The process exit code.
     pub fn exit_code(&self) -> ExitCode {
-        ExitCode::from(self.kind as u8)
+        ExitCode::from(self.exit_status())
+    }
+
+    /// [`Self::exit_code`] as a number. Internal.
+    #[doc(hidden)]
+    pub fn exit_status(&self) -> u8 {
+        self.kind as u8
     }
 }

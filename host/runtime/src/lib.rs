@@ -25,6 +25,8 @@ pub mod escape;
 mod failure;
 pub mod fetch;
 #[doc(hidden)]
+pub mod grants;
+#[doc(hidden)]
 pub mod ledger;
 pub mod live;
 pub mod load;

@@ -1,10 +1,9 @@
 //! Keeps the admin API in sync with the desired state.
 
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record, Scope, Token};
+use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record, Token};
 use mz_sink_config as config;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_health::Activity;
@@ -14,7 +13,7 @@ use mz_sink_runtime::escape::one_line;
 use crate::admin::{self, SinkOperations, SinkSpec};
 use crate::deploy::Deployer;
 use crate::resources::SharedResources;
-use crate::source::env;
+use crate::source::SinkCatalog;
 
 /// This file in the folder of a sink says that an operator has paused it.
 pub const PAUSED: &str = "paused";
@@ -54,7 +53,7 @@ fn pause_file(sink: &TenantSink) -> Option<PathBuf> {
     sink.paused.is_none().then(|| folder.join(PAUSED))
 }
 
-fn deployed(sink: &TenantSink) -> SinkSpec {
+pub(crate) fn deployed(sink: &TenantSink) -> SinkSpec {
     SinkSpec {
         component: sink.component.clone(),
         config: sink.config.clone(),
@@ -73,12 +72,14 @@ impl AdminServer {
         fleet: &Fleet,
         resources: &SharedResources,
         deployer: Option<Deployer>,
+        catalog: Option<Arc<dyn SinkCatalog>>,
         log: RecentLog,
     ) -> Result<Self, Failure> {
         let (access, tokens) = (Access::default(), admin::tokens(settings)?);
         access.set(tokens.clone());
         let mut deployments = SinkOperations::new(fleet.clone(), Some(resources.engine.clone()));
         deployments.deployer = deployer;
+        deployments.catalog = catalog;
         let deployments = Arc::new(deployments);
         let listening = admin::listen(
             settings,
@@ -111,35 +112,7 @@ impl AdminServer {
             Err(failure) => errors.push(failure.text().to_owned()),
         }
         let mut tokens = self.tokens.clone();
-        for (tenant, token) in listing.status_tokens(env) {
-            let scope = Scope::Tenant(tenant.to_owned());
-            let who = format!("tenant {tenant}");
-            let token = token.map_err(|error| error.to_string()).and_then(|value| {
-                Token::new(who, scope, &value)
-                    .map_err(|error| format!("tenants/{tenant}.toml: status_token: {error}"))
-            });
-            match token {
-                Ok(token) => tokens.push(token),
-                Err(diagnostic) => errors.push(diagnostic),
-            }
-        }
-        for (tenant, token) in listing.deploy_tokens(env) {
-            let invalid =
-                |error: &dyn Display| format!("tenants/{tenant}.toml: deploy_token: {error}");
-            let (who, scope) = (format!("tenant {tenant}"), Scope::Tenant(tenant.to_owned()));
-            let token = token.map_err(|error| error.to_string());
-            match token.and_then(|it| Token::new(who, scope, &it).map_err(|error| invalid(&error)))
-            {
-                // A read-only token must never gain the right to write.
-                Ok(token) if tokens.iter().any(|other| other.collides_with(&token)) => {
-                    errors.push(invalid(
-                        &"is identical to another token, so it is ignored; generate a new one",
-                    ));
-                }
-                Ok(token) => tokens.push(token.deploying()),
-                Err(diagnostic) => errors.push(diagnostic),
-            }
-        }
+        errors.extend(admin::add_tenant_tokens(&mut tokens, listing));
         self.access.set(tokens);
         errors
     }

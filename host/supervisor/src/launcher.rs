@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use mz_sink_admin::Record;
 use mz_sink_config::tenants::{SinkName, TenantSink};
 use mz_sink_runtime::deployment::{LoadedComponent, load_component};
-use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, fetch};
+use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, fetch, grants};
 use mz_sink_sandbox::Engine;
 use mz_sink_scheduler::Permit;
 use tokio::runtime::Handle;
@@ -32,13 +32,16 @@ impl Launcher {
     /// process has not committed for that long.
     ///
     /// # Errors
-    /// Returns an error if the component, the configuration or a secret cannot be used.
+    /// Returns an error if the component, the configuration or a secret cannot be used, or if the
+    /// settings name a target that is not granted.
     pub async fn launch(
         &self,
         sink: Arc<TenantSink>,
         loaded: Option<LoadedComponent>,
         standby: Option<Duration>,
     ) -> Result<Box<Worker>, Failure> {
+        // A version that has already run continues after a revocation, until a request is denied.
+        let is_new = loaded.is_none();
         let loaded = match loaded {
             Some(loaded) => loaded,
             None => self.load(&sink).await?,
@@ -66,7 +69,11 @@ impl Launcher {
                 })?;
             }
             let worker = Worker::prepare(&sink.component, sink.config.clone(), context);
-            Handle::current().block_on(worker).map(Box::new)
+            let worker = Handle::current().block_on(worker)?;
+            if is_new {
+                grants::require(worker.deployment())?;
+            }
+            Ok(Box::new(worker))
         })
         .await
     }

@@ -43,3 +43,5 @@ pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 pub use shard::Shard;
 pub use single::run_single;
 pub use source::DesiredStateSource;
+#[doc(hidden)]
+pub use source::SinkCatalog;

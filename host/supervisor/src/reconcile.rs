@@ -65,7 +65,16 @@ pub async fn supervise(
     let deployer = source
         .writable()
         .map(|directory| Deployer::new(directory, resources.clone(), fleet.clone(), options.shard));
-    let admin = AdminServer::start(&settings, &fleet, &resources, deployer, options.log).await?;
+    let catalog = source.catalog();
+    let admin = AdminServer::start(
+        &settings,
+        &fleet,
+        &resources,
+        deployer,
+        catalog,
+        options.log,
+    )
+    .await?;
     let mut sinks = Reconciler {
         fleet,
         admin,

@@ -1,8 +1,9 @@
 //! Where the desired state comes from.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
-use mz_sink_config::tenants::{Listing, Serve};
+use mz_sink_config::tenants::{Listing, Serve, SinkName, TenantSink};
 use mz_sink_runtime::Failure;
 
 use crate::deploy::WritableDirectory;
@@ -33,6 +34,22 @@ pub trait DesiredStateSource: Display {
     fn writable(&self) -> Option<WritableDirectory> {
         None
     }
+
+    /// The sinks that other processes run, and that this one can recover. Internal.
+    #[doc(hidden)]
+    fn catalog(&self) -> Option<Arc<dyn SinkCatalog>> {
+        None
+    }
+}
+
+/// Looks up sinks that are not in the listing, but whose state is all in shared stores. Internal.
+#[doc(hidden)]
+pub trait SinkCatalog: Send + Sync {
+    /// Whether the sink exists.
+    fn contains(&self, name: &SinkName) -> bool;
+
+    /// Its configuration, unless that is invalid.
+    fn get(&self, name: &SinkName) -> Option<TenantSink>;
 }
 
 /// The content of an environment variable.

@@ -6,41 +6,22 @@ use axum::Json;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::caller::{Body, Operator, Sink, Writer};
+use super::caller::{Sink, Writer};
 use crate::access::Caller;
 use crate::audit::Asked;
-use crate::operations::Operations;
 use crate::problem::Problem;
 use crate::record::{Name, Record};
+use crate::recovery::CommandError;
 
 /// The result of an action.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(super) struct Done {
     /// A human-readable message.
     message: String,
-}
-
-/// The views to act on.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct Views {
-    /// The view names. An empty list selects all views.
-    views: Vec<String>,
-    /// Accept that the sink now reads a different Materialize environment. This applies to all
-    /// views.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    accept_environment: bool,
-}
-
-/// The dead letters to act on.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Letters {
-    /// The dead letter ids. An empty list selects all dead letters.
-    ids: Vec<String>,
 }
 
 pub(super) type Answer = Result<Json<Done>, Problem>;
@@ -72,13 +53,35 @@ impl Audited {
         }
     }
 
-    /// Runs and logs the action, unless it has run before. It continues if the client disconnects.
+    /// Logs an action that changes nothing.
+    pub(super) fn log_start(&self, action: &'static str) {
+        let Self {
+            who, name, sink_id, ..
+        } = self;
+        tracing::info!(%sink_id, action, by = who, "action started for {name}");
+    }
+
+    /// [`Self::run_command`] for an action whose result is a message.
     pub(super) async fn run(
         self,
         action: &'static str,
         about: &str,
         work: impl Future<Output = Result<String, Problem>> + Send + 'static,
     ) -> Answer {
+        let work = async { Ok(json!(work.await?)) };
+        let done = self.run_command(action, about, work).await;
+        let message = done.map_err(|error| error.problem)?;
+        let message = message.as_str().unwrap_or_default().to_owned();
+        Ok(Json(Done { message }))
+    }
+
+    /// Runs and logs the action, unless it has run before. It continues if the client disconnects.
+    pub(super) async fn run_command(
+        self,
+        action: &'static str,
+        about: &str,
+        work: impl Future<Output = Result<Value, CommandError>> + Send + 'static,
+    ) -> Result<Value, CommandError> {
         let Self {
             admin,
             who,
@@ -88,21 +91,23 @@ impl Audited {
         } = self;
         let asked = format!("{action} {name} {about}");
         if let Asked::Before(answer) = admin.audit.ask(&who, key.as_deref(), &asked)? {
-            return answer.map(|message| Json(Done { message }));
+            return Ok(serde_json::from_str(&answer?).unwrap_or_default());
         }
         // The digests of an upload say what ran. Other details can be long lists of ids.
         let upload = (action == "deploy").then(|| about.to_owned());
-        if upload.is_some() {
+        if upload.is_some() || action == "rollback" {
             // The process may end before the outcome is known.
             tracing::info!(%sink_id, action, by = who, upload, "action started for {name}");
         }
         let doing = tokio::spawn(async move {
             let done = match admin.audit.begin(&name, action) {
                 Ok(_busy) => work.await,
-                Err(busy) => Err(busy),
+                Err(busy) => Err(busy.into()),
             };
-            admin.audit.answer(&who, key.as_deref(), &done);
-            match &done {
+            let outcome = done.as_ref().map(Value::to_string);
+            let outcome = outcome.map_err(|error| error.problem.clone());
+            admin.audit.answer(&who, key.as_deref(), &outcome);
+            match &outcome {
                 Ok(_) => {
                     tracing::info!(%sink_id, action, by = who, upload, "action completed for {name}")
                 }
@@ -118,11 +123,10 @@ impl Audited {
             }
             done
         });
-        let done = doing.await.unwrap_or_else(|_| {
+        doing.await.unwrap_or_else(|_| {
             let text = "the process is shutting down, or the action failed; see the log";
-            Err(Problem::failed("not-finished", text))
-        });
-        done.map(|message| Json(Done { message }))
+            Err(Problem::failed("not-finished", text).into())
+        })
     }
 }
 
@@ -150,17 +154,9 @@ impl FromRequestParts<Admin> for Action {
 }
 
 impl Action {
-    /// What the process does for operators, and for which sink.
-    fn of(&self) -> (Arc<dyn Operations>, Name) {
-        (
-            self.audited.admin.operations.clone(),
-            self.sink.name.clone(),
-        )
-    }
-
     /// Pauses the sink, or lets it go on.
     async fn pause(self, is_paused: bool) -> Answer {
-        let ((operations, _), sink) = (self.of(), self.sink.clone());
+        let (operations, sink) = (self.audited.admin.operations.clone(), self.sink.clone());
         let work = async move {
             let text = match (is_paused, operations.pause(&sink, is_paused)?) {
                 (true, true) => "pausing after the write in flight",
@@ -212,53 +208,4 @@ pub(super) async fn restart(action: Action) -> Answer {
         }
     };
     action.audited.run("restart", "", work).await
-}
-
-/// Take a new snapshot of views, and replace their rows in the target.
-#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resnapshot", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    request_body = Views,
-    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn resnapshot(_: Operator, action: Action, Body(request): Body<Views>) -> Answer {
-    let (operations, name) = action.of();
-    if request.accept_environment {
-        let work = async move { operations.accept_environment(name).await };
-        return action
-            .audited
-            .run("resnapshot", "accept_environment", work)
-            .await;
-    }
-    let about = request.views.join(" ");
-    let work = async move { operations.resnapshot(name, request.views).await };
-    action.audited.run("resnapshot", &about, work).await
-}
-
-/// Write dead letters to the target after fixing their cause.
-#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/replay", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    request_body = Letters,
-    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn replay(
-    _: Operator,
-    action: Action,
-    Body(Letters { ids }): Body<Letters>,
-) -> Answer {
-    let ((operations, name), about) = (action.of(), ids.join(" "));
-    let work = async move { operations.replay(name, ids).await };
-    action.audited.run("replay", &about, work).await
-}
-
-/// Delete dead letters without delivering their rows.
-#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/discard", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    request_body = Letters,
-    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn discard(
-    _: Operator,
-    action: Action,
-    Body(Letters { ids }): Body<Letters>,
-) -> Answer {
-    let ((operations, name), about) = (action.of(), ids.join(" "));
-    let work = async move { operations.discard(name, ids).await };
-    action.audited.run("discard", &about, work).await
 }

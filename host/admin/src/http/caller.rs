@@ -40,6 +40,7 @@ impl FromRequestParts<Admin> for Caller {
                 who: format!("user {user}"),
                 scope: Scope::Operator,
                 can_write: true,
+                can_recover: true,
                 digest: None,
             });
         }
@@ -49,7 +50,7 @@ impl FromRequestParts<Admin> for Caller {
             Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
         })?;
         // The other kinds of tokens were released without TLS.
-        if caller.can_write && caller.scope != Scope::Operator {
+        if (caller.can_write || caller.can_recover) && caller.scope != Scope::Operator {
             require_private(parts)?;
         }
         Ok(caller)
@@ -65,8 +66,7 @@ impl FromRequestParts<Admin> for Writer {
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, admin).await?;
         if !caller.can_write {
-            let text = "this token is read-only; ask the operator for the tenant's `deploy_token`";
-            return Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text));
+            return Err(Problem::cannot_write());
         }
         Ok(Self(caller))
     }

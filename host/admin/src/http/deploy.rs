@@ -33,8 +33,12 @@ const CONFIG_BYTES: u64 = 1 << 20;
 pub struct TokenInfo {
     /// Its tenant; `null` for an operator.
     pub tenant: Option<String>,
-    /// Whether it may deploy, remove, pause, resume and restart sinks.
+    /// Whether it may deploy, roll back, remove, pause, resume and restart sinks.
     pub can_write: bool,
+    /// Whether it may see the keys of dead letters, replay and discard them, verify and resnapshot.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub can_recover: bool,
     /// The maximum component size that its tenant may upload, if this process accepts uploads.
     pub max_component_bytes: Option<u64>,
 }
@@ -93,6 +97,7 @@ pub(super) async fn token(State(admin): State<Admin>, caller: Caller) -> Json<To
     Json(TokenInfo {
         max_component_bytes: tenant.as_deref().and_then(limit),
         can_write: caller.can_write,
+        can_recover: caller.can_recover,
         tenant,
     })
 }
@@ -137,6 +142,23 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
         admin.operations.deploy(name, upload).await
     };
     target.audited.run("deploy", &about, work).await
+}
+
+/// Deploy the version that the sink's last deployment or rollback replaced. It is checked and
+/// started like an upload.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/rollback", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    responses(
+        (status = 200, body = Done),
+        (status = 400, body = Problem, content_type = "application/problem+json", description = "The previous version exceeds the tenant's current grants; nothing was changed"),
+        (status = 403, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json", description = "There is no previous version, or it failed to start"),
+    ))]
+pub(super) async fn rollback(State(admin): State<Admin>, target: Target) -> Answer {
+    let name = target.audited.name.clone();
+    let work = async move { admin.operations.rollback(name).await };
+    target.audited.run("rollback", "", work).await
 }
 
 /// Stop a sink and delete its configuration and component. Its target, checkpoint and dead letters

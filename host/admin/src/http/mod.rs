@@ -9,6 +9,7 @@ mod health;
 mod listen;
 mod overview;
 mod page;
+mod recovery;
 mod sinks;
 mod tls;
 
@@ -90,7 +91,8 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(sinks::one, deploy::deploy, deploy::remove))
         .routes(routes!(deploy::token))
         .routes(routes!(sinks::settings))
-        .routes(routes!(sinks::dead_letters))
+        .routes(routes!(recovery::dead_letters))
+        .routes(routes!(recovery::dead_letter))
         .routes(routes!(overview::lag))
         .routes(routes!(overview::with_dead_letters))
         .routes(routes!(events::sinks))
@@ -98,9 +100,12 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(actions::pause))
         .routes(routes!(actions::resume))
         .routes(routes!(actions::restart))
-        .routes(routes!(actions::resnapshot))
-        .routes(routes!(actions::replay))
-        .routes(routes!(actions::discard))
+        .routes(routes!(deploy::rollback))
+        .routes(routes!(recovery::resnapshot))
+        .routes(routes!(recovery::replay))
+        .routes(routes!(recovery::discard))
+        .routes(routes!(recovery::verify))
+        .routes(routes!(recovery::repair))
 }
 
 /// The OpenAPI description of the API, as JSON.

@@ -9,7 +9,6 @@ use super::Admin;
 use super::caller::{Operator, Sink};
 use crate::access::Caller;
 use crate::metrics;
-use crate::operations::DeadLetter;
 use crate::problem::Problem;
 use crate::record::Setting;
 use crate::status::StatusResponse;
@@ -62,19 +61,4 @@ pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
     ))]
 pub(super) async fn settings(_: Operator, Sink(sink): Sink) -> Json<Vec<Setting>> {
     Json(sink.component().0.settings.clone())
-}
-
-/// The rows of a sink that did not reach its target, without their values.
-#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    responses(
-        (status = 200, body = Vec<DeadLetter>),
-        (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
-    ))]
-pub(super) async fn dead_letters(
-    State(admin): State<Admin>,
-    Sink(sink): Sink,
-) -> Result<Json<Vec<DeadLetter>>, Problem> {
-    let letters = admin.operations.dead_letters(sink.name.clone());
-    letters.await.map(Json)
 }

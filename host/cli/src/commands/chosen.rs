@@ -6,6 +6,7 @@ use mz_sink_runtime::Failure;
 use mz_sink_supervisor::locate::{self, LocatedSink};
 
 use crate::commands::endpoints::Endpoints;
+use crate::commands::remote::{ProcessArguments, ServedSink};
 use crate::commands::{component, remote};
 use crate::config::{ComponentPlace, Config};
 
@@ -24,6 +25,15 @@ impl ChosenSink {
         let name = locate::as_name(self.named.component.as_ref()?)?;
         let is_bare = self.named.scope.is_empty() && !self.endpoints.is_given();
         (is_bare && remote::is_running(name)).then_some(name)
+    }
+
+    /// As [`Scope::on_server`].
+    ///
+    /// # Errors
+    /// As [`Scope::on_server`].
+    pub fn on_server(&self, server: &ProcessArguments) -> Result<Option<ServedSink>, Failure> {
+        let NamedSink { component, scope } = &self.named;
+        scope.on_server(component.as_ref(), self.endpoints.is_given(), server)
     }
 
     /// The component and its configuration.
@@ -79,6 +89,40 @@ impl Scope {
     /// Whether `--sink` is given.
     pub fn names_sink(&self) -> bool {
         self.sink.is_some()
+    }
+
+    /// The sink on `server`, unless the command runs locally. `is_local` says that other options
+    /// name local files or endpoints. MZ_WASM_SINK_URL applies only to a name that is not found
+    /// locally, because scripts that predate it in these commands may have it set.
+    ///
+    /// # Errors
+    /// Returns an error if the options conflict, or as [`ServedSink::connect`].
+    pub fn on_server(
+        &self,
+        argument: Option<&ComponentPlace>,
+        is_local: bool,
+        server: &ProcessArguments,
+    ) -> Result<Option<ServedSink>, Failure> {
+        if !server.is_given() {
+            return Ok(None);
+        }
+        let is_local = is_local || self.config.is_some() || self.config_dir.is_some();
+        let name = self.sink.as_deref().or(argument.and_then(locate::as_name));
+        let is_unknown = || {
+            self.find(argument)
+                .is_err_and(|it| it.code() == "unknown-sink")
+        };
+        match name.filter(|_| !is_local) {
+            Some(name) if server.is_explicit() || is_unknown() => {
+                ServedSink::connect(server, name).map(Some)
+            }
+            None if server.is_explicit() => Err(Failure::usage(
+                "arguments",
+                "--server and --socket need the sink's name, and cannot be combined with files or \
+                 --from; pass NAME or TENANT/NAME",
+            )),
+            _ => Ok(None),
+        }
     }
 
     /// Derives the sink from `endpoints` if they are given, and otherwise finds it.

@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
+use mz_sink_admin::recovery::{MAX_DIFFERENCES, VerifyOptions, ViewReport};
 use mz_sink_driver::{Verified, VerifyProgress};
 use mz_sink_runtime::verify::{VerifyRequest, compare};
 use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;
+use crate::commands::remote::{ProcessArguments, ServedSink};
 use crate::commands::runtime::block_on;
 use crate::output::{self, LiveLine};
 use crate::telemetry::{self, LogFormat};
@@ -54,6 +56,14 @@ pub struct Arguments {
     /// Memory for rows. Rows that do not fit are spilled to `buffer.dir`.
     #[arg(long, value_name = "BYTES", default_value = "128MiB")]
     memory: ByteSize,
+    #[command(flatten)]
+    server: ProcessArguments,
+}
+
+/// Where the comparison runs.
+enum Verifier {
+    Local(Box<Deployment>),
+    Remote(Box<ServedSink>),
 }
 
 fn percent(text: &str) -> Result<f64, String> {
@@ -69,12 +79,18 @@ fn percent(text: &str) -> Result<f64, String> {
 /// When they differ, or cannot be compared.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (component, config) = arguments.sink.find()?;
+    let served = arguments.sink.on_server(&arguments.server)?;
     block_on(async {
-        let deployment = Deployment::load(&component, config, None).await?;
-        let verified = verify(&deployment, arguments).await?;
-        print(&verified, arguments)?;
-        if is_right(&verified) {
+        let verifier = match served {
+            Some(sink) => Verifier::Remote(sink.into()),
+            None => {
+                let (component, config) = arguments.sink.find()?;
+                Verifier::Local(Deployment::load(&component, config, None).await?.into())
+            }
+        };
+        let (views, verified) = verifier.verify(arguments).await?;
+        print(&views, arguments)?;
+        if is_right(&views) {
             return Ok(());
         }
         if !arguments.repair && !arguments.dry_run {
@@ -84,13 +100,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                  --repair to correct it",
             ));
         }
-        repair::repair(&deployment, &verified, arguments.dry_run, arguments.yes).await?;
+        repair::repair(&verifier, (&views, &verified), arguments).await?;
         // The target can have rows that no write replaces, for example without a key.
-        let verified = verify(&deployment, arguments).await?;
-        if is_right(&verified) {
+        let (views, _) = verifier.verify(arguments).await?;
+        if is_right(&views) {
             return output::print("the target now matches\n");
         }
-        print(&verified, arguments)?;
+        print(&views, arguments)?;
         Err(Failure::failed(
             "different",
             "the target still differs from its view; use `resnapshot` to rewrite all rows",
@@ -98,16 +114,43 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-fn is_right(verified: &[Verified]) -> bool {
-    verified.iter().all(|view| view.counts.is_right())
+fn is_right(views: &[ViewReport]) -> bool {
+    views.iter().all(|view| view.is_right)
 }
 
-fn print(verified: &[Verified], arguments: &Arguments) -> Result<(), Failure> {
-    let text = match arguments.json {
-        true => report::json(verified, arguments.show),
-        false => report::text(verified, arguments.show, arguments.values),
+fn print(views: &[ViewReport], arguments: &Arguments) -> Result<(), Failure> {
+    let text = if arguments.json {
+        report::json(views)
+    } else {
+        report::text(views)
     };
     output::print(&output::json(&text))
+}
+
+impl Verifier {
+    /// Returns the reports and, for a local repair, the differences behind them.
+    async fn verify(
+        &self,
+        arguments: &Arguments,
+    ) -> Result<(Vec<ViewReport>, Vec<Verified>), Failure> {
+        match self {
+            Self::Local(deployment) => {
+                let verified = verify(deployment, arguments).await?;
+                let report = |view| ViewReport::new(view, arguments.show, arguments.values);
+                Ok((verified.iter().map(report).collect(), verified))
+            }
+            Self::Remote(sink) => {
+                let options = VerifyOptions {
+                    view: arguments.view.clone(),
+                    sample: arguments.sample,
+                    show: arguments.show,
+                    values: arguments.values,
+                    memory: arguments.memory.as_u64(),
+                };
+                Ok((sink.post("verify", &options).await?, Vec::new()))
+            }
+        }
+    }
 }
 
 async fn verify(deployment: &Deployment, arguments: &Arguments) -> Result<Vec<Verified>, Failure> {
@@ -116,7 +159,7 @@ async fn verify(deployment: &Deployment, arguments: &Arguments) -> Result<Vec<Ve
         sample: arguments.sample / 100.0,
         memory_bytes: arguments.memory.as_u64() as usize,
         max_differences: if arguments.repair || arguments.dry_run {
-            repair::MOST.max(arguments.show)
+            MAX_DIFFERENCES.max(arguments.show)
         } else {
             // One more shows whether there are more.
             arguments.show.saturating_add(1)

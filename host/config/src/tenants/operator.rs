@@ -177,6 +177,10 @@ pub struct Tenant {
     /// A token that also lets the tenant deploy, remove, pause, resume and restart its sinks.
     #[serde(default)]
     pub deploy_token: Option<TokenSource>,
+    /// A token that lets the tenant view its sinks, read, replay and discard their dead letters,
+    /// and run `verify` and `resnapshot`.
+    #[serde(default)]
+    pub(super) recovery_token: Option<TokenSource>,
     /// The sandbox limits.
     #[serde(default)]
     pub limits: Limits,
@@ -232,6 +236,7 @@ fn digest(text: &str) -> u64 {
         "sessions",
         "status_token",
         "deploy_token",
+        "recovery_token",
     ] {
         settings.remove(setting);
     }
@@ -263,9 +268,13 @@ impl Tenant {
         }
         tenant.fits_places(file)?;
         let folder = file.path.parent().unwrap_or(Path::new(""));
-        for token in [&mut tenant.status_token, &mut tenant.deploy_token]
-            .into_iter()
-            .flatten()
+        for token in [
+            &mut tenant.status_token,
+            &mut tenant.deploy_token,
+            &mut tenant.recovery_token,
+        ]
+        .into_iter()
+        .flatten()
         {
             token.start_at(folder);
         }

@@ -23,7 +23,7 @@ const SOURCE: [&str; 6] = [
 const BUFFER: &str = "buffer = { memory = '16MiB', spill = '1GiB' }";
 
 /// These are about the tenant, and not about each of its sinks.
-const OF_TENANT: [&str; 12] = [
+const OF_TENANT: [&str; 14] = [
     "expand_env",
     "version",
     "sinks",
@@ -36,6 +36,8 @@ const OF_TENANT: [&str; 12] = [
     "status_token.file",
     "deploy_token.env",
     "deploy_token.file",
+    "recovery_token.env",
+    "recovery_token.file",
 ];
 
 /// A setting, for people.

@@ -110,6 +110,9 @@ pub(super) struct SinkFile {
     #[serde(default, rename = "deploy_token")]
     #[schemars(skip)]
     _deploy_token: OfOperator,
+    #[serde(default, rename = "recovery_token")]
+    #[schemars(skip)]
+    _recovery_token: OfOperator,
 }
 
 /// Changes with the text. It does not outlive the process.

@@ -9,7 +9,7 @@ const TYPES: [ColumnType; 2] = [ColumnType::Int64, ColumnType::Text];
 /// What version 0.1 wrote before there was a format 2.
 const FORMAT_1: &str = include_str!("golden/format1.jsonl");
 
-/// What is written now.
+/// What is written now, except for the optional `key_columns`.
 const FORMAT_2: &str = include_str!("golden/format2.jsonl");
 
 fn written() -> String {
@@ -41,7 +41,23 @@ fn written() -> String {
 
 #[test]
 fn what_is_written_is_format_2() {
-    assert_eq!(written(), FORMAT_2);
+    let column = &view(TYPES).columns[0].name;
+    let added = format!(r#""key_columns":["{column}"],"#);
+    assert_eq!(written().matches(&added).count(), 3);
+    assert_eq!(written().replace(&added, ""), FORMAT_2);
+}
+
+#[test]
+fn the_row_key_has_only_the_key_columns_and_is_unknown_in_older_entries() {
+    let keys = |file: &str| -> Vec<_> {
+        let entries = Letters::parse(file).unwrap().entries;
+        entries.iter().map(Entry::row_key).collect()
+    };
+    let column = &view(TYPES).columns[0].name;
+    let key = |value: &str| Some([(column.clone(), Some(value.to_owned()))].into());
+    assert_eq!(keys(&written()), ["1", "9007199254740993", "3"].map(key));
+    assert_eq!(keys(FORMAT_2), [None, None, None]);
+    assert_eq!(keys(FORMAT_1), [None, None, None]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use mz_sink_config::tenants::SinkName;
 
 use super::{Controller, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
+use crate::catalog::Catalog;
 use crate::placement::{Placement, Role};
 use crate::status::{Reason, Rejection};
 use crate::{admission, documents};
@@ -19,6 +20,7 @@ impl Controller {
         let mut assignment = Assignment {
             root: self.mirror.root().to_owned(),
             serve: self.serve.clone(),
+            catalog: Catalog::of(&self.cluster),
             ..Assignment::default()
         };
         for sink in self.sinks.values() {
@@ -27,6 +29,7 @@ impl Controller {
             }
         }
         let of_sinks = assignment.sinks.keys().map(|name| &name.tenant);
+        let of_sinks = of_sinks.chain(&assignment.catalog.tenants);
         let names: BTreeSet<_> = of_sinks.chain(self.tenants.keys()).collect();
         let secrets = &self.cluster.secrets;
         let mut secret_keys = BTreeSet::new();

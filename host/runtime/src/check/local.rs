@@ -23,6 +23,9 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     for finding in CAPABILITIES.check_grants(config, &inspection.imports) {
         report.add(finding)?;
     }
+    for finding in crate::grants::check(deployment) {
+        report.add(finding)?;
+    }
     report.add(mz_sink_http::check_secrets(config))?;
     for unset in config.unset_variables() {
         report.add(Finding::bad("config", "", Level::Error, unset))?;

@@ -1,6 +1,8 @@
 //! Sets up the admin API.
 
 mod operations;
+mod recovery;
+mod tenant_tokens;
 
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use mz_sink_admin::{
 use mz_sink_runtime::{Deployment, Worker};
 
 pub use operations::{SinkOperations, SinkSpec};
+pub(crate) use tenant_tokens::add_tenant_tokens;
 
 use mz_sink_config as config;
 use mz_sink_config::tenants::Origin;

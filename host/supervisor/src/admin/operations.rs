@@ -3,23 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
+use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
+use mz_sink_runtime::dead_letters;
 use mz_sink_sandbox::Engine;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::admin_server::{deployed, sink_name};
 use crate::deploy::Deployer;
-
-/// A worker stops after its write in flight. It is not waited for longer than this.
-const STOPS_WITHIN: Duration = Duration::from_secs(120);
-
-/// How often to check whether a worker has stopped.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+use crate::source::SinkCatalog;
 
 /// What is needed to open a sink beside its worker.
 #[derive(Clone)]
@@ -36,15 +30,17 @@ pub struct SinkSpec {
 
 /// The sinks of the process, as they are deployed now.
 pub struct SinkOperations {
-    fleet: Fleet,
-    engine: Option<Engine>,
+    pub(super) fleet: Fleet,
+    pub(super) engine: Option<Engine>,
     sinks: Mutex<BTreeMap<Name, Arc<SinkSpec>>>,
     /// Whether each sink had dead letters when its file last had this length.
     letter_files: Mutex<BTreeMap<Name, (u64, bool)>>,
     /// Becomes true when the process ends.
-    ends: watch::Sender<bool>,
+    pub(super) ends: watch::Sender<bool>,
     /// `None` unless the sinks come from a directory.
     pub deployer: Option<Deployer>,
+    /// `None` unless other processes run sinks that this one can recover.
+    pub(crate) catalog: Option<Arc<dyn SinkCatalog>>,
 }
 
 impl SinkOperations {
@@ -57,6 +53,7 @@ impl SinkOperations {
             letter_files: Mutex::default(),
             ends: watch::Sender::new(false),
             deployer: None,
+            catalog: None,
         }
     }
 
@@ -85,104 +82,31 @@ impl SinkOperations {
         self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Without `views`, this accepts another environment.
-    async fn request_snapshot(
-        &self,
-        name: Name,
-        views: Option<Vec<String>>,
-    ) -> Result<String, Problem> {
-        let sink = self.get(&name)?;
-        let engine = self.engine.clone();
-        let requested = self.blocking(move || async move {
-            let config = sink.config.clone();
-            let deployment = Deployment::load(&sink.component, config, engine.as_ref()).await?;
-            match views {
-                Some(views) => checkpoint_ops::request_snapshot(&deployment, &views).await,
-                None => checkpoint_ops::accept_environment(&deployment).await,
-            }
-        });
-        let message = requested.await?;
-        // The version that needed the snapshot has stopped, or was rolled back.
-        let failed = self.fleet.get(&name);
-        if let Some(record) = failed.filter(|record| record.rollout().failed.is_some()) {
-            record.restart();
-        }
-        Ok(message)
-    }
-
     fn deployer(&self) -> Result<&Deployer, Problem> {
         self.deployer.as_ref().ok_or_else(Problem::no_uploads)
     }
 
-    fn get(&self, name: &Name) -> Result<Arc<SinkSpec>, Problem> {
-        self.sinks().get(name).cloned().ok_or_else(unusable)
-    }
-
-    /// Runs an action on a blocking thread.
-    async fn blocking<T: Send + 'static, F: Future<Output = Result<T, Failure>>>(
-        &self,
-        work: impl FnOnce() -> F + Send + 'static,
-    ) -> Result<T, Problem> {
-        let mut ends = self.ends.subscribe();
-        let done = tokio::task::spawn_blocking(move || {
-            Handle::current().block_on(async {
-                tokio::select! {
-                    biased;
-                    _ = ends.wait_for(|ends| *ends) => {
-                        let text = "the process is shutting down; try again once it is running";
-                        Err(Failure::failed("not-finished", text))
-                    }
-                    done = work() => done,
-                }
-            })
-        })
-        .await;
-        let failed = |failure: Failure| Problem::conflict(failure.code(), one_line(failure.text()));
-        match done {
-            Ok(done) => done.map_err(failed),
-            Err(_) => Err(Problem::failed(
-                "panicked",
-                "the action failed; see the log",
-            )),
-        }
-    }
-
-    /// Runs an action with the sink stopped, for exclusive access to its dead-letter file.
-    async fn stopped<T: Send + 'static, F: Future<Output = Result<T, Failure>>>(
-        &self,
-        name: &Name,
-        work: impl FnOnce() -> F + Send + 'static,
-    ) -> Result<T, Problem> {
-        let gone = || Problem::conflict("unknown-sink", "the sink no longer exists");
-        let record = self.fleet.get(name).ok_or_else(gone)?;
-        record.hold(true);
-        let _held = HoldGuard(record.clone());
-        let stops = async {
-            while record.has_worker() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+    pub(super) fn get(&self, name: &Name) -> Result<Arc<SinkSpec>, Problem> {
+        let local = self.sinks().get(name).cloned();
+        let elsewhere = || {
+            let sink = self.catalog.as_ref()?.get(&sink_name(name))?;
+            Some(Arc::new(deployed(&sink)))
         };
-        if tokio::time::timeout(STOPS_WITHIN, stops).await.is_err() {
-            let text =
-                "the sink did not stop in time because a write is still running; try again later";
-            return Err(Problem::conflict("busy", text));
-        }
-        self.blocking(work).await
+        local.or_else(elsewhere).ok_or_else(unusable)
+    }
+
+    /// Runs a command whose result is a message.
+    fn message(&self, name: Name, command: Command) -> Work<'_> {
+        Box::pin(async move {
+            let done = self.run(name, command).await.map_err(|it| it.problem)?;
+            Ok(done["message"].as_str().unwrap_or_default().to_owned())
+        })
     }
 }
 
 fn unusable() -> Problem {
-    let text = "this sink's files are currently invalid; see the log";
+    let text = "this sink's configuration is currently invalid; see its status or the log";
     Problem::conflict("unusable", text)
-}
-
-/// Keeps a sink stopped until dropped.
-struct HoldGuard(Arc<Record>);
-
-impl Drop for HoldGuard {
-    fn drop(&mut self) {
-        self.0.hold(false);
-    }
 }
 
 impl Operations for SinkOperations {
@@ -192,6 +116,10 @@ impl Operations for SinkOperations {
 
     fn deploy(&self, name: Name, upload: Upload) -> Work<'_> {
         Box::pin(async move { self.deployer()?.deploy(&name, upload).await })
+    }
+
+    fn rollback(&self, name: Name) -> Work<'_> {
+        Box::pin(async move { self.deployer()?.rollback(&name).await })
     }
 
     fn remove(&self, name: Name) -> Work<'_> {
@@ -225,12 +153,17 @@ impl Operations for SinkOperations {
         Ok(sink.pause(is_paused))
     }
 
-    fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
-        Box::pin(self.request_snapshot(name, Some(views)))
+    fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
+        Box::pin(self.run(name, command))
     }
 
-    fn accept_environment(&self, name: Name) -> Work<'_> {
-        Box::pin(self.request_snapshot(name, None))
+    fn runs_elsewhere(&self, name: &Name) -> bool {
+        let catalog = self.catalog.as_ref();
+        catalog.is_some_and(|catalog| catalog.contains(&sink_name(name)))
+    }
+
+    fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
+        self.message(name, Command::Resnapshot(views))
     }
 
     fn has_dead_letters(&self, sink: &Record) -> bool {
@@ -259,46 +192,18 @@ impl Operations for SinkOperations {
 
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>> {
         Box::pin(async move {
-            let sink = self.get(&name)?;
-            let kept = self
-                .blocking(move || async move { dead_letters::list(&sink.config) })
-                .await?;
-            let Some(kept) = kept else {
-                let text = "dead letters are not stored; set dead_letter.path";
-                return Err(Problem::conflict("not-kept", text));
-            };
-            let letter = |entry: mz_sink_core::dead_letter::Entry| DeadLetter {
-                id: entry.id,
-                view: entry.view,
-                time: entry.change.time,
-                category: entry.category,
-                message: entry.message,
-            };
-            Ok(kept.into_iter().map(letter).collect())
+            let listed = self.run(name, Command::ListDeadLetters).await;
+            serde_json::from_value(listed.map_err(|it| it.problem)?)
+                .map_err(|error| Problem::failed("dead-letter", error))
         })
     }
 
     fn replay(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        Box::pin(async move {
-            let sink = self.get(&name)?;
-            if self.dead_letters(name.clone()).await?.is_empty() {
-                return Ok("there are no dead letters".to_owned());
-            }
-            let work = move || async move {
-                dead_letters::replay_ids(&sink.component, &sink.config, &ids).await
-            };
-            self.stopped(&name, work).await
-        })
+        let dry_run = false;
+        self.message(name, Command::Replay { ids, dry_run })
     }
 
     fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        Box::pin(async move {
-            let sink = self.get(&name)?;
-            if self.dead_letters(name.clone()).await?.is_empty() {
-                return Ok("there are no dead letters".to_owned());
-            }
-            let work = move || async move { dead_letters::discard_ids(&sink.config, &ids) };
-            self.stopped(&name, work).await
-        })
+        self.message(name, Command::Discard(ids))
     }
 }

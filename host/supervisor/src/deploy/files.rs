@@ -1,4 +1,15 @@
-//! The files of one deployed sink: `NAME.toml`, and `NAME.DIGEST.wasm` beside it.
+//! The files of one deployed sink.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `NAME.toml` | the current version |
+//! | `NAME.toml.previous` | the version that the last deployment replaced |
+//! | `NAME.toml.pending` | a copy of the current version, made before a deployment switches it |
+//! | `NAME.DIGEST.wasm` | the uploaded component of one of them |
+//!
+//! A pending version that differs from the current one was replaced, and so becomes the previous one.
+//! [`SinkFiles::settle`] applies that rule after every deployment, and before the next in case of a
+//! crash.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -6,7 +17,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use mz_sink_admin::Problem;
-use mz_sink_config::tenants::{Proposal, SinkName};
+use mz_sink_config::tenants::SinkName;
 use sha2::{Digest, Sha256};
 
 #[derive(Clone)]
@@ -25,7 +36,8 @@ impl SinkFiles {
             name: name.clone(),
         };
         // A link could lead out of the directory, or belong to a ConfigMap.
-        if files.folder.is_symlink() || files.config().is_symlink() {
+        let paths = [files.config(), files.previous(), files.pending()];
+        if files.folder.is_symlink() || paths.iter().any(|path| path.is_symlink()) {
             let text = "the sink's file or directory is a symbolic link, so only the operator can change \
                  it";
             return Err(Problem::conflict("not-writable", text));
@@ -35,6 +47,14 @@ impl SinkFiles {
 
     fn config(&self) -> PathBuf {
         self.folder.join(format!("{}.toml", self.name.sink))
+    }
+
+    fn previous(&self) -> PathBuf {
+        self.config().with_extension("toml.previous")
+    }
+
+    fn pending(&self) -> PathBuf {
+        self.config().with_extension("toml.pending")
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -48,9 +68,34 @@ impl SinkFiles {
     /// The current configuration, if there is one.
     pub(super) async fn read(&self) -> Result<Option<String>, Problem> {
         let path = self.config();
-        blocking(move || match fs::read_to_string(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some),
+        blocking(move || read_optional(&path)).await
+    }
+
+    /// The previous configuration, if there is one. Call [`Self::settle`] first.
+    pub(super) async fn read_previous(&self) -> Result<Option<String>, Problem> {
+        let path = self.previous();
+        blocking(move || read_optional(&path)).await
+    }
+
+    /// Saves the configuration that is about to be replaced.
+    pub(super) async fn save_pending(&self, text: String) -> Result<(), Problem> {
+        let files = self.clone();
+        blocking(move || files.persist(&files.pending(), text.as_bytes())).await
+    }
+
+    /// Resolves a pending version. A sink that no longer exists loses its previous one.
+    pub(super) async fn settle(&self) -> Result<(), Problem> {
+        let files = self.clone();
+        blocking(move || {
+            let current = read_optional(&files.config())?;
+            let pending = read_optional(&files.pending())?;
+            if current.is_none() {
+                remove_optional(&files.previous())?;
+            } else if pending.is_some() && pending != current {
+                fs::rename(files.pending(), files.previous())?;
+                return files.sync();
+            }
+            remove_optional(&files.pending())
         })
         .await
     }
@@ -89,30 +134,33 @@ impl SinkFiles {
         .await
     }
 
-    /// Deletes the uploaded components that the configuration does not name, also those that a crash left.
-    pub(super) async fn remove_unused_components(&self) {
-        let (files, Ok(config)) = (self.clone(), self.read().await) else {
-            return;
+    /// Settles the versions, and deletes the uploaded components that neither names, also those that
+    /// a crash left. The next deployment retries after a failure.
+    pub(super) async fn clean_up(&self) {
+        let files = self.clone();
+        let removed = async {
+            self.settle().await?;
+            blocking(move || files.remove_unused_components()).await
         };
-        let config = config.map(|text| Proposal::new(&self.directory, &self.name, &text));
-        // An invalid file may still be corrected.
-        let Ok(config) = config.transpose() else {
-            return;
-        };
-        let removed = blocking(move || {
-            let used = config.as_ref().and_then(Proposal::component_file);
-            for entry in fs::read_dir(&files.folder).into_iter().flatten() {
-                let entry = entry?;
-                let name = entry.file_name().to_string_lossy().into_owned();
-                if files.is_upload(&name) && used != Some(&name) {
-                    fs::remove_file(entry.path())?;
-                }
-            }
-            Ok(())
-        });
         if let Err(problem) = removed.await {
-            tracing::warn!("an unused component was not deleted: {}", problem.detail);
+            tracing::warn!("an unused version was not deleted: {}", problem.detail);
         }
+    }
+
+    fn remove_unused_components(&self) -> io::Result<()> {
+        let mut versions = Vec::new();
+        for path in [self.config(), self.previous()] {
+            versions.extend(read_optional(&path)?);
+        }
+        for entry in fs::read_dir(&self.folder).into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            // Searching instead of parsing also keeps the component of a file with an error.
+            if self.is_upload(&name) && !versions.iter().any(|text| text.contains(&name)) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     fn is_upload(&self, file: &str) -> bool {
@@ -140,6 +188,20 @@ impl SinkFiles {
     }
 }
 
+fn read_optional(path: &Path) -> io::Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+fn remove_optional(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -158,4 +220,51 @@ pub(super) async fn blocking<T: Send + 'static>(
             );
             Problem::conflict("not-writable", text)
         })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    /// Each row is a state in which a deployment of `v3` over `v2`, or a removal, can crash.
+    #[tokio::test]
+    async fn a_crash_at_any_step_keeps_the_right_previous_version() {
+        for (step, current, pending, expected) in [
+            ("staged", Some(2), None, Some(1)),
+            ("saved, or restored", Some(2), Some(2), Some(1)),
+            ("switched", Some(3), Some(2), Some(2)),
+            ("switched by a rollback", Some(1), Some(2), Some(2)),
+            ("removed", None, Some(2), None),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let name = SinkName {
+                tenant: "acme".into(),
+                sink: "a".into(),
+            };
+            let files = SinkFiles::new(directory.path(), &name).unwrap();
+            let mut components = Vec::new();
+            for version in 0..=3 {
+                components.push(files.stage_component(vec![version]).await.unwrap());
+            }
+            let text = |version: usize| format!("component.file = {:?}", components[version]);
+            for (path, version) in [
+                (files.config(), current),
+                (files.pending(), pending),
+                (files.previous(), Some(1)),
+            ] {
+                if let Some(version) = version {
+                    fs::write(path, text(version)).unwrap();
+                }
+            }
+            files.clean_up().await;
+            let previous = files.read_previous().await.unwrap();
+            assert_eq!(previous, expected.map(text), "{step}");
+            assert!(!files.pending().exists(), "{step}");
+            for (version, component) in components.iter().enumerate() {
+                let is_used = [current, expected].contains(&Some(version));
+                assert_eq!(files.folder.join(component).exists(), is_used, "{step}");
+            }
+        }
+    }
 }

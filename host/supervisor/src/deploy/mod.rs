@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The directory stays the only desired state. The component's file is named after its digest, so
-//! the one rename switches settings and component together, even across a crash.
+//! the one rename switches settings and component together, even across a crash. A rollback deploys
+//! the previous file in the same way.
 
 mod files;
 mod outcome;
@@ -21,7 +22,7 @@ use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
 use mz_sink_runtime::capabilities::CAPABILITIES;
 use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{Builtin, UpstreamSlot};
+use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
 use tokio::sync::Notify;
 
 use crate::admin_server::{PAUSED, sink_name};
@@ -32,6 +33,8 @@ use crate::shard::Shard;
 use crate::source::env;
 use files::SinkFiles;
 
+const ONLY_OPERATOR: &str = ". Only the operator can change grants";
+
 /// A configuration directory that uploads can be written to.
 #[derive(Clone)]
 pub struct WritableDirectory {
@@ -39,7 +42,7 @@ pub struct WritableDirectory {
     pub(crate) reload: Arc<Notify>,
 }
 
-/// Implements `deploy` and `remove` of the admin API.
+/// Implements `deploy`, `rollback` and `remove` of the admin API.
 pub struct Deployer {
     directory: WritableDirectory,
     resources: Arc<SharedResources>,
@@ -89,8 +92,7 @@ impl Deployer {
             proposal.map_err(|error| Problem::bad_request("config", self.relative(error)))?;
         let files = self.files(&own)?;
         let deployed = self.replace(name, &files, proposal, upload).await;
-        // After a success this removes the previous component, and otherwise the uploaded one.
-        files.remove_unused_components().await;
+        files.clean_up().await;
         if deployed.is_err() {
             // This fails, as it should, if the folder holds a checkpoint or dead letters.
             let _ = (!files.exists()).then(|| std::fs::remove_dir(self.state_folder(&own)));
@@ -109,7 +111,6 @@ impl Deployer {
         let listing = self.listing().await?;
         let quota = proposal.check_quota(&listing);
         quota.map_err(|error| Problem::bad_request("quota", self.relative(error)))?;
-        let previous = files.read().await?;
         let component = match (upload.component, upload.reference) {
             (Some(bytes), _) => Some(ComponentPlace::File(files.stage_component(bytes).await?)),
             (None, Some(reference)) => Some(referenced(reference)?),
@@ -130,18 +131,63 @@ impl Deployer {
         if let Some(component) = &component {
             proposal.set_component(component);
         }
-        let sink = proposal.describe(&listing, env);
+        let (state, warnings) = self.switch(name, files, &proposal, &listing).await?;
+        Ok(format!("deployed{state}{warnings}"))
+    }
+
+    /// Swaps the current and the previous version.
+    pub(crate) async fn rollback(&self, name: &Name) -> Result<String, Problem> {
+        let own = sink_name(name);
+        let listing = self.listing().await?;
+        // The listing has only valid names, so this one cannot lead out of the directory.
+        if !listing.sinks.contains_key(&own) {
+            return Err(Problem::unknown_sink());
+        }
+        let files = self.files(&own)?;
+        files.settle().await?;
+        let Some(previous) = files.read_previous().await? else {
+            let text = "the sink has no previous version, because no deployment has replaced one; \
+                        use `deploy` to change it";
+            return Err(Problem::conflict("no-previous-version", text));
+        };
+        let switched = match Proposal::new(&self.directory.path, &own, &previous) {
+            Ok(proposal) => self.switch(name, &files, &proposal, &listing).await,
+            Err(error) => Err(Problem::bad_request("config", self.relative(error))),
+        };
+        files.clean_up().await;
+        let (state, warnings) = switched.map_err(|problem| Problem {
+            detail: format!("cannot roll back: {}", problem.detail),
+            ..problem
+        })?;
+        Ok(format!("rolled back{state}{warnings}"))
+    }
+
+    /// Validates and starts a version, and restores the current one if that fails. Returns the
+    /// suffixes of the message: the sink's state, and any warnings.
+    async fn switch(
+        &self,
+        name: &Name,
+        files: &SinkFiles,
+        proposal: &Proposal,
+        listing: &Listing,
+    ) -> Result<(String, String), Problem> {
+        let sink = proposal.describe(listing, env);
         let sink =
             Arc::new(sink.map_err(|error| Problem::bad_request("config", self.relative(error)))?);
-        self.validate(name, &sink).await?;
+        let warnings = self.validate(name, &sink).await?;
 
+        files.settle().await?;
+        let previous = files.read().await?;
+        if let Some(text) = &previous {
+            files.save_pending(text.clone()).await?;
+        }
         if let Some(record) = self.fleet.get(name) {
             record.reset_rollout();
         }
         files.write(Some(proposal.text().to_owned())).await?;
         self.directory.reload.notify_one();
         let Err(cause) = outcome::started(&self.fleet, name, &sink).await else {
-            return Ok(outcome::describe(&self.fleet, name, &sink));
+            return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
         let undone = if previous.is_some() {
             "the previous version was restored"
@@ -158,10 +204,10 @@ impl Deployer {
         }
         // The causes advise whoever runs the process.
         let advice = if cause.detail.contains("resnapshot") {
-            ". To keep such a change: `pause` the sink, deploy it again, ask the operator to \
-             `resnapshot` it, and `resume` it"
+            ". To keep such a change: `pause` the sink, deploy it again, `resnapshot` it (which \
+             needs the operator or a recovery token), and `resume` it"
         } else if cause.detail.contains("[grants]") {
-            ". Only the operator can change grants"
+            ONLY_OPERATOR
         } else {
             ""
         };
@@ -173,7 +219,8 @@ impl Deployer {
     }
 
     /// Compiles the component within the tenant's share, and checks its settings, imports and secrets.
-    async fn validate(&self, name: &Name, sink: &Arc<TenantSink>) -> Result<(), Problem> {
+    /// Returns the warnings.
+    async fn validate(&self, name: &Name, sink: &Arc<TenantSink>) -> Result<String, Problem> {
         let own = sink_name(name);
         let shares = self.resources.shares(&own, sink);
         let launcher = Launcher {
@@ -185,7 +232,13 @@ impl Deployer {
         };
         let worker = launcher.launch(sink.clone(), None, None).await;
         let worker = worker.map_err(|failure| {
-            Problem::bad_request(failure.code(), self.relative(failure.text()))
+            let text = self.relative(failure.text());
+            let advice = if text.contains("[grants]") {
+                ONLY_OPERATOR
+            } else {
+                ""
+            };
+            Problem::bad_request(failure.code(), text + advice)
         })?;
         let findings =
             CAPABILITIES.check_grants(&sink.config, &worker.deployment().inspection.imports);
@@ -197,7 +250,12 @@ impl Deployer {
                 let text = format!("{}; only the operator can do that", finding.message);
                 Err(Problem::bad_request("grants", text))
             }
-            None => Ok(()),
+            None => {
+                let warnings = grants::check(worker.deployment()).into_iter();
+                Ok(warnings
+                    .map(|it| format!(". Warning: {}", one_line(&it.message)))
+                    .collect())
+            }
         }
     }
 
@@ -210,7 +268,7 @@ impl Deployer {
         let files = self.files(&own)?;
         files.write(None).await?;
         let has_stopped = outcome::stopped(&self.fleet, name, &self.directory.reload).await;
-        files.remove_unused_components().await;
+        files.clean_up().await;
         // A later sink of this name must not start paused. Usually there is no such file.
         let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
         let state = if has_stopped {

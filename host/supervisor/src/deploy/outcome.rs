@@ -72,14 +72,14 @@ pub(super) async fn replaced(fleet: &Fleet, name: &Name, sink: &TenantSink) {
     }
 }
 
-/// What a sink does after [`started`] has succeeded.
+/// What a sink does after [`started`] has succeeded, as the end of a sentence.
 pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
     match fleet.get(name).filter(|_| sink.enabled) {
-        None => "deployed, and disabled by `enabled = false`".into(),
+        None => ", and disabled by `enabled = false`".into(),
         Some(record) if record.wish().is_paused => {
-            "deployed, but not started: it is paused until `resume`".into()
+            ", but not started: it is paused until `resume`".into()
         }
-        Some(record) => format!("deployed; its state is `{}`", Status::of(&record).state),
+        Some(record) => format!("; its state is `{}`", Status::of(&record).state),
     }
 }
 

@@ -4,9 +4,11 @@ mod discard;
 mod list;
 mod replay;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use mz_sink_admin::recovery::DeadLetterSummary;
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
 use mz_sink_runtime::dead_letters::{self, LetterStore, entries, file_failure};
@@ -16,8 +18,12 @@ use mz_sink_supervisor::locate;
 use crate::commands::chosen::Scope;
 use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
+use crate::commands::remote::{ProcessArguments, ServedSink};
 use crate::config::{ComponentPlace, Config};
 use crate::output;
+
+/// As many ids as fit into the admin API's limit of 1 MiB.
+const IDS_PER_REQUEST: usize = 10_000;
 
 /// Arguments of `dlq`.
 #[derive(Args)]
@@ -28,7 +34,7 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List the dead letters without their values.
+    /// List the dead letters with their keys, but without other values.
     List(list::ListArguments),
     /// Show one row with its values.
     Show(list::ShowArguments),
@@ -36,8 +42,8 @@ enum Command {
     ///
     /// A sink that stores rows receives the view's row as of the committed frontier. An event sink
     /// receives the original event, with its idempotency key. Pause a running worker first, unless
-    /// its dead letters are in a table. A dead letter is kept if the sink rejects it again, or if several rows still have
-    /// its key.
+    /// its dead letters are in a table or you use --server. A dead letter is kept if the sink rejects
+    /// it again, or if several rows still have its key.
     Replay(replay::Arguments),
     /// Delete dead letters without delivering their rows.
     Discard(discard::Arguments),
@@ -67,9 +73,16 @@ struct FileArguments {
     scope: Scope,
     #[command(flatten)]
     endpoints: Endpoints,
+    #[command(flatten)]
+    server: ProcessArguments,
 }
 
 impl FileArguments {
+    fn on_server(&self, sink: Option<&ComponentPlace>) -> Result<Option<ServedSink>, Failure> {
+        let is_local = self.file.is_some() || self.endpoints.is_given();
+        self.scope.on_server(sink, is_local, &self.server)
+    }
+
     fn read(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
         match &self.file {
             Some(file) => Ok(Box::new(LetterFile::read(file).map_err(file_failure)?)),
@@ -161,6 +174,29 @@ impl Chosen {
     }
 
     fn of(&self, letters: &dyn LetterStore) -> Result<Vec<Entry>, Failure> {
+        entries(letters, &self.selection()?)
+    }
+
+    /// Returns the number of selected dead letters, and their ids for each request. After a prompt,
+    /// ids are always explicit, so that a dead letter that arrives meanwhile is not affected.
+    fn on_server(
+        &self,
+        sink: &ServedSink,
+        is_unprompted: bool,
+    ) -> Result<(usize, Vec<Vec<String>>), Failure> {
+        sink.require_recovery()?;
+        let chosen = select(&self.selection()?, sink.dead_letters()?)?;
+        if self.all && is_unprompted {
+            return Ok((chosen.len(), vec![Vec::new()]));
+        }
+        let ids: Vec<_> = chosen.into_iter().map(|letter| letter.id).collect();
+        Ok((
+            ids.len(),
+            ids.chunks(IDS_PER_REQUEST).map(Vec::from).collect(),
+        ))
+    }
+
+    fn selection(&self) -> Result<Selection, Failure> {
         let filters = &self.filters;
         let given = [&filters.view, &filters.category, &filters.sink_id];
         if !self.all && self.ids.is_empty() && given.iter().all(|filter| filter.is_none()) {
@@ -169,8 +205,21 @@ impl Chosen {
                 "no dead letters were selected; pass ids, --view, --category, --sink-id, or --all",
             ));
         }
-        entries(letters, &filters.selection(&self.ids))
+        Ok(filters.selection(&self.ids))
     }
+}
+
+/// Applies a selection to a server's list.
+fn select(
+    selection: &Selection,
+    mut letters: Vec<DeadLetterSummary>,
+) -> Result<Vec<DeadLetterSummary>, Failure> {
+    let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
+    let chosen = selection.of(&entries);
+    let chosen = chosen.map_err(|error| Failure::usage("arguments", error))?;
+    let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
+    letters.retain(|letter| ids.contains(&letter.id));
+    Ok(letters)
 }
 
 /// What a worker that was killed has left of a line.

@@ -1,7 +1,7 @@
 //! `mz-wasm-sink resnapshot`.
 
 use mz_sink_runtime::{Failure, checkpoint_ops};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
@@ -25,6 +25,8 @@ pub struct Arguments {
     /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    server: remote::ProcessArguments,
 }
 
 /// Asks for a new snapshot.
@@ -38,19 +40,31 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         [] => "all views".into(),
         views => views.join(", "),
     };
+    let mut details = json!({ "views": arguments.view });
+    // An older process refuses unknown fields.
+    if arguments.accept_environment {
+        details["accept_environment"] = true.into();
+    }
+    let is_confirmed = |name: &str| {
+        confirm(
+            &format!("take a new snapshot of {what} of {name}?"),
+            arguments.yes,
+        )
+    };
+    if let Some(sink) = arguments.sink.on_server(&arguments.server)? {
+        sink.require_recovery()?;
+        if !is_confirmed(&sink.name)? {
+            return output::print("nothing was changed\n");
+        }
+        let done: Value = block_on(sink.post("resnapshot", &details))?;
+        let message = output::one_line(done["message"].as_str().unwrap_or("done"));
+        return output::print(&format!("{}: {message}\n", sink.name));
+    }
     if let Some(name) = arguments.sink.running() {
-        let question = format!("take a new snapshot of {what} of {name}?");
-        return match confirm(&question, arguments.yes)? {
-            true => {
-                let mut details = json!({ "views": arguments.view });
-                // An older process refuses unknown fields.
-                if arguments.accept_environment {
-                    details["accept_environment"] = true.into();
-                }
-                output::print(&remote::ask_running(name, "resnapshot", &details)?)
-            }
-            false => output::print("nothing was changed\n"),
-        };
+        if !is_confirmed(name)? {
+            return output::print("nothing was changed\n");
+        }
+        return output::print(&remote::ask_running(name, "resnapshot", &details)?);
     }
     let asked = block_on(async {
         let deployment = super::load(&arguments.sink).await?;

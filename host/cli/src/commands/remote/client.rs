@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use mz_sink_admin::Problem;
+use mz_sink_admin::recovery::CommandError;
 use mz_sink_connect::tls::CaFile;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response};
@@ -68,6 +68,8 @@ impl Process {
         token: Option<String>,
         place: &str,
     ) -> Result<Self, Failure> {
+        // Commands send their requests from several runtimes, and a connection belongs to one.
+        let client = client.pool_max_idle_per_host(0);
         let client = client.connect_timeout(CONNECT).no_proxy().build();
         Ok(Self {
             client: client.map_err(|error| Failure::failed("http", error))?,
@@ -107,8 +109,8 @@ impl Process {
             return Ok(response);
         }
         let status = response.status();
-        Err(match response.json::<Problem>().await {
-            Ok(problem) => Failure::failed(&one_line(&problem.code), one_line(&problem.detail)),
+        Err(match response.json::<CommandError>().await {
+            Ok(error) => refusal(error),
             Err(_) => Failure::failed("http", format!("{} responded with {status}", self.place)),
         })
     }
@@ -118,7 +120,15 @@ impl Process {
     /// # Errors
     /// As [`Self::send`].
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        let request = self.request(Method::GET, path).timeout(LOOK);
+        self.json(self.request(Method::GET, path).timeout(LOOK))
+            .await
+    }
+
+    /// Sends a request and parses its response.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
         let response = self.send(request).await?;
         response.json().await.map_err(|error| {
             let text = format!(
@@ -127,6 +137,16 @@ impl Process {
             );
             Failure::failed("http", text)
         })
+    }
+}
+
+/// Converts an error response, keeping its exit code.
+pub fn refusal(CommandError { problem, exit_code }: CommandError) -> Failure {
+    let (code, detail) = (one_line(&problem.code), one_line(&problem.detail));
+    match exit_code {
+        Some(2) => Failure::usage(&code, detail),
+        Some(3) => Failure::needs_operator(&code, detail),
+        _ => Failure::failed(&code, detail),
     }
 }
 

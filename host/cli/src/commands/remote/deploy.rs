@@ -1,17 +1,17 @@
-//! `mz-wasm-sink deploy` and `remove`.
+//! `mz-wasm-sink deploy`, `rollback` and `remove`.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mz_sink_admin::TokenInfo;
+use mz_sink_admin::{Problem, TokenInfo};
 use mz_sink_runtime::{Builtin, ComponentPlace, Failure, load};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use super::ProcessArguments;
-use super::client::{Process, part};
+use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
 use crate::config::tenants::LONGEST;
@@ -35,9 +35,9 @@ pub struct Arguments {
     server: Server,
 }
 
-/// Arguments of `remove`.
+/// Arguments of `rollback` and `remove`.
 #[derive(clap::Args)]
-pub struct RemoveArguments {
+pub struct NameArguments {
     /// The sink's name; operators use TENANT/NAME.
     name: String,
     #[command(flatten)]
@@ -95,11 +95,23 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
+/// Deploys a sink's previous version, and waits until it has started.
+///
+/// # Errors
+/// Returns an error if the process cannot be reached or refuses, or that version fails to start.
+pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
+    block_on(async {
+        let sink = arguments.server.sink(&arguments.name).await?;
+        let path = format!("{}/rollback", sink.path);
+        sink.send(sink.process.request(Method::POST, &path)).await
+    })
+}
+
 /// Removes a sink, and keeps its data.
 ///
 /// # Errors
 /// Returns an error if the process cannot be reached, or refuses.
-pub fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
+pub fn remove(arguments: &NameArguments) -> Result<(), Failure> {
     block_on(async {
         let sink = arguments.server.sink(&arguments.name).await?;
         sink.send(sink.request(Method::DELETE)).await
@@ -131,21 +143,11 @@ struct RemoteSink {
 impl Server {
     async fn sink(&self, name: &str) -> Result<RemoteSink, Failure> {
         let usage = |text: &str| Failure::usage("arguments", text);
-        if self.place.is_plaintext() {
-            let text = "refusing to send the token over an unencrypted connection; use an \
-                        https:// address, which requires `tls` in serve.toml";
-            return Err(Failure::usage("tls-required", text));
-        }
-        let Ok([process]) = <[Process; 1]>::try_from(self.place.processes()?) else {
-            return Err(usage(
-                "no process was specified; pass --server URL or --socket PATH",
-            ));
-        };
+        let process = self.place.single()?;
         let token: TokenInfo = process.get("/api/v1/token").await?;
         // A refusal during a long upload could be lost with the connection.
         if !token.can_write {
-            let text = "this token is read-only; ask the operator for the tenant's `deploy_token`";
-            return Err(Failure::failed("read-only", text));
+            return Err(refusal(Problem::cannot_write().into()));
         }
         let (tenant, sink) = match (name.split_once('/'), &token.tenant) {
             (Some((tenant, _)), Some(own)) if tenant != own => {

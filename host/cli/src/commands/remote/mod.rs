@@ -5,11 +5,14 @@ mod client;
 mod deploy;
 mod list;
 mod logs;
+mod recover;
 
 pub use act::{Arguments as ActArguments, ask_running, run as act};
-pub use deploy::{Arguments as DeployArguments, RemoveArguments, deploy, remove};
+pub use client::part;
+pub use deploy::{Arguments as DeployArguments, NameArguments, deploy, remove, rollback};
 pub use list::{Arguments as ListArguments, run as list};
 pub use logs::{Arguments as LogsArguments, run as logs};
+pub use recover::ServedSink;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -54,6 +57,34 @@ impl ProcessArguments {
         self.url.as_deref().filter(|_| self.socket.is_none())
     }
 
+    /// Whether a server is given, by an option or by the environment.
+    pub fn is_given(&self) -> bool {
+        self.url.is_some() || self.socket.is_some()
+    }
+
+    /// Whether a server is given by an option. clap's derive API does not keep a value's source.
+    pub fn is_explicit(&self) -> bool {
+        let is_option = |argument: std::ffi::OsString| {
+            let argument = argument.to_string_lossy();
+            matches!(argument.split('=').next(), Some("--url" | "--server"))
+        };
+        self.socket.is_some() || std::env::args_os().any(is_option)
+    }
+
+    /// The only process, for a request that may change a sink or return its rows.
+    fn single(&self) -> Result<Process, Failure> {
+        if self.is_plaintext() {
+            let text = "refusing to send the token over an unencrypted connection; use an \
+                        https:// address, which requires `tls` in serve.toml";
+            return Err(Failure::usage("tls-required", text));
+        }
+        let Ok([process]) = <[Process; 1]>::try_from(self.processes()?) else {
+            let text = "no process was specified; pass --server URL or --socket PATH";
+            return Err(Failure::usage("arguments", text));
+        };
+        Ok(process)
+    }
+
     /// Whether a token would leave this machine without TLS.
     fn is_plaintext(&self) -> bool {
         let url = self.address().and_then(|url| reqwest::Url::parse(url).ok());
@@ -88,7 +119,7 @@ impl ProcessArguments {
     /// All sinks, each with its process. A process that ends at this moment has none.
     async fn sinks(&self) -> Result<Vec<(Process, Status)>, Failure> {
         let mut sinks = Vec::new();
-        let is_sure = self.url.is_some() || self.socket.is_some();
+        let is_sure = self.is_given();
         for process in self.processes()? {
             let found = match process.get::<Vec<Status>>("/api/v1/sinks").await {
                 // One that has just ended, or hangs, does not hide the others.

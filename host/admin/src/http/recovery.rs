@@ -1,0 +1,275 @@
+//! Dead letters, `verify` and `resnapshot`.
+//!
+//! | caller | lists dead letters | sees keys, runs commands | sees other values |
+//! | --- | --- | --- | --- |
+//! | status or deploy token | yes | no | no |
+//! | operator's token | yes | yes | no |
+//! | recovery token, socket | yes | yes | yes |
+
+use axum::Json;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::Admin;
+use super::actions::{Audited, Done};
+use super::caller::Body;
+use crate::access::{Caller, Scope};
+use crate::audit::Busy;
+use crate::problem::Problem;
+use crate::record::Name;
+use crate::recovery::{
+    Command, CommandError, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
+    VerifyOptions, ViewReport,
+};
+
+type Response = Result<Json<Value>, CommandError>;
+
+/// The views to act on.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Views {
+    /// The view names. An empty list selects all views.
+    views: Vec<String>,
+    /// Accept that the sink now reads a different Materialize environment. This applies to all
+    /// views. Operators only.
+    accept_environment: bool,
+}
+
+/// The dead letters to act on.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Letters {
+    /// The dead letter ids. An empty list selects all dead letters.
+    ids: Vec<String>,
+}
+
+/// The dead letters to replay.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReplayOptions {
+    /// The dead letter ids. An empty list selects all dead letters.
+    ids: Vec<String>,
+    /// Report what would be written, without writing anything.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct DeadLetterPath {
+    id: String,
+}
+
+/// A sink that the caller may see. On Kubernetes, another pod may be running it.
+pub(super) struct Visible {
+    admin: Admin,
+    caller: Caller,
+    audited: Audited,
+}
+
+impl FromRequestParts<Admin> for Visible {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
+        #[derive(Deserialize)]
+        struct SinkPath {
+            tenant: String,
+            sink: String,
+        }
+        let caller = Caller::from_request_parts(parts, admin).await?;
+        let path = Path::<SinkPath>::from_request_parts(parts, admin).await;
+        let Path(SinkPath { tenant, sink }) =
+            path.map_err(|error| Problem::bad_request("path", error))?;
+        let name = Name { tenant, sink };
+        let sink_id = match admin.fleet.get(&name) {
+            _ if !caller.scope.has(&name) => return Err(Problem::unknown_sink()),
+            Some(record) => record.sink_id.clone(),
+            None if admin.operations.runs_elsewhere(&name) => {
+                format!("{}.{}", name.tenant, name.sink)
+            }
+            None => return Err(Problem::unknown_sink()),
+        };
+        Ok(Self {
+            audited: Audited::new(admin, caller.clone(), parts, name, sink_id),
+            admin: admin.clone(),
+            caller,
+        })
+    }
+}
+
+/// A sink that the caller may recover.
+pub(super) struct Recoverable(Visible);
+
+impl FromRequestParts<Admin> for Recoverable {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
+        if !Caller::from_request_parts(parts, admin).await?.can_recover {
+            return Err(Problem::cannot_recover());
+        }
+        Visible::from_request_parts(parts, admin).await.map(Self)
+    }
+}
+
+impl Recoverable {
+    /// Runs a command that changes something, while holding `guard`.
+    async fn change(
+        self,
+        action: &'static str,
+        about: &str,
+        command: Command,
+        guard: Option<Busy>,
+    ) -> Response {
+        let Visible { admin, audited, .. } = self.0;
+        let name = audited.name.clone();
+        let work = async move {
+            let _guard = guard;
+            admin.operations.recover(name, command).await
+        };
+        audited.run_command(action, about, work).await.map(Json)
+    }
+
+    /// Runs a command that only reads. It does not block other actions, and ends with its request.
+    async fn read(&self, action: &'static str, command: Command) -> Response {
+        let Visible { admin, audited, .. } = &self.0;
+        let result = admin.operations.recover(audited.name.clone(), command);
+        audited.log_start(action);
+        result.await.map(Json)
+    }
+
+    /// Monitoring systems hold the operator's token, so it must not unlock whole rows.
+    fn require_values(&self) -> Result<(), Problem> {
+        let caller = &self.0.caller;
+        if caller.scope == Scope::Operator && caller.digest.is_some() {
+            let text = "an operator's token cannot read row values; run the command on the \
+                        server, or use the tenant's `recovery_token`";
+            return Err(Problem::new(StatusCode::FORBIDDEN, "no-values", text));
+        }
+        Ok(())
+    }
+
+    /// One comparison per tenant bounds the memory and the load on Materialize.
+    fn begin_comparison(&self) -> Result<Busy, Problem> {
+        let slot = Name {
+            tenant: self.0.audited.name.tenant.clone(),
+            sink: "*verify".into(),
+        };
+        self.0.admin.audit.begin(&slot, "verify").map_err(|_| {
+            let text =
+                "another `verify` for this tenant is in progress; try again when it finishes";
+            Problem::conflict("busy", text)
+        })
+    }
+}
+
+/// List the rows of a sink that did not reach its target.
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters", tag = "sinks",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    responses(
+        (status = 200, body = Vec<DeadLetterSummary>),
+        (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
+    ))]
+pub(super) async fn dead_letters(sink: Visible) -> Response {
+    let operations = &sink.admin.operations;
+    let listed = operations.recover(sink.audited.name.clone(), Command::ListDeadLetters);
+    let mut listed = listed.await?;
+    if !sink.caller.can_recover {
+        let letters = listed.as_array_mut().into_iter().flatten();
+        for letter in letters.filter_map(Value::as_object_mut) {
+            // The hash is not salted, so it would confirm a guessed key.
+            letter.retain(|field, _| field != "row_key" && field != "key");
+        }
+    }
+    Ok(Json(listed))
+}
+
+/// Get a dead letter with its values. Requires a recovery token or the socket.
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/{id}", tag = "sinks",
+    params(("tenant" = String, Path), ("sink" = String, Path), ("id" = String, Path)),
+    responses(
+        (status = 200, body = Object),
+        (status = 403, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPath>) -> Response {
+    sink.require_values()?;
+    sink.read("show", Command::ShowDeadLetter(path.id)).await
+}
+
+/// Write dead letters to the target after fixing their cause.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/replay", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    request_body = ReplayOptions,
+    responses((status = 200, body = ReplayReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn replay(sink: Recoverable, Body(options): Body<ReplayOptions>) -> Response {
+    let ReplayOptions { ids, dry_run } = options;
+    let action = if dry_run { "replay-dry-run" } else { "replay" };
+    let about = ids.join(" ");
+    let command = Command::Replay { ids, dry_run };
+    sink.change(action, &about, command, None).await
+}
+
+/// Delete dead letters without delivering their rows.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/discard", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    request_body = Letters,
+    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn discard(sink: Recoverable, Body(Letters { ids }): Body<Letters>) -> Response {
+    let about = ids.join(" ");
+    sink.change("discard", &about, Command::Discard(ids), None)
+        .await
+}
+
+/// Take a new snapshot of views, and replace their rows in the target.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resnapshot", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    request_body = Views,
+    responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn resnapshot(sink: Recoverable, Body(request): Body<Views>) -> Response {
+    let (about, command) = if !request.accept_environment {
+        (request.views.join(" "), Command::Resnapshot(request.views))
+    } else if sink.0.caller.scope == Scope::Operator {
+        ("accept_environment".into(), Command::AcceptEnvironment)
+    } else {
+        let text = "only the operator can accept another environment";
+        return Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text).into());
+    };
+    sink.change("resnapshot", &about, command, None).await
+}
+
+/// Compare the target with its views. Responds when the comparison has finished.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/verify", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    request_body = VerifyOptions,
+    responses((status = 200, body = Vec<ViewReport>), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>) -> Response {
+    if options.sample <= 0.0 || options.sample > 100.0 {
+        let text = "`sample` must be greater than 0 and at most 100";
+        return Err(Problem::bad_request("body", text).into());
+    }
+    if options.values {
+        sink.require_values()?;
+    }
+    let _slot = sink.begin_comparison()?;
+    sink.read("verify", Command::Verify(options)).await
+}
+
+/// Compare the target with its views, and rewrite the rows that differ.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/repair", tag = "actions",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    request_body = RepairOptions,
+    responses((status = 200, body = RepairReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn repair(sink: Recoverable, Body(options): Body<RepairOptions>) -> Response {
+    let slot = sink.begin_comparison()?;
+    let action = if options.dry_run {
+        "repair-dry-run"
+    } else {
+        "repair"
+    };
+    let about = options.view.clone().unwrap_or_default();
+    sink.change(action, &about, Command::Repair(options), Some(slot))
+        .await
+}

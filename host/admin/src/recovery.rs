@@ -1,0 +1,226 @@
+//! The commands that inspect and repair a sink's data, and their results. Internal.
+
+mod report;
+
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
+use mz_sink_core::dead_letter::{Change, Entry};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+use crate::operations::Operations;
+use crate::problem::Problem;
+use crate::record::Name;
+
+pub use report::{RepairReport, RowDifference, ViewReport};
+
+/// The most rows of one view that a verification lists, or that a repair rewrites.
+pub const MAX_DIFFERENCES: usize = 100_000;
+
+/// The default and the maximum of [`VerifyOptions::memory`].
+pub const VERIFY_MEMORY: u64 = 128 << 20;
+
+/// A command for one sink. An empty list of ids or views selects all.
+pub enum Command {
+    /// Returns a list of [`DeadLetterSummary`].
+    ListDeadLetters,
+    /// Returns the stored dead letter with this id, including its values.
+    ShowDeadLetter(String),
+    /// Returns a [`ReplayReport`].
+    Replay {
+        /// The dead letters.
+        ids: Vec<String>,
+        /// Whether to write nothing.
+        dry_run: bool,
+    },
+    /// Returns a message.
+    Discard(Vec<String>),
+    /// Returns a message.
+    Resnapshot(Vec<String>),
+    /// Returns a message.
+    AcceptEnvironment,
+    /// Returns a list of [`ViewReport`].
+    Verify(VerifyOptions),
+    /// Returns a [`RepairReport`].
+    Repair(RepairOptions),
+}
+
+/// The response body of a [`Command`].
+pub type CommandResult<'a> = BoxFuture<'a, Result<Value, CommandError>>;
+
+/// A [`Problem`] with the exit code that the command has when it runs locally.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CommandError {
+    /// What went wrong.
+    #[serde(flatten)]
+    pub problem: Problem,
+    /// `None` stands for 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<u8>,
+}
+
+impl From<Problem> for CommandError {
+    fn from(problem: Problem) -> Self {
+        Self {
+            problem,
+            exit_code: None,
+        }
+    }
+}
+
+impl IntoResponse for CommandError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.problem.status);
+        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let content_type = [(CONTENT_TYPE, "application/problem+json")];
+        (status, content_type, axum::Json(self)).into_response()
+    }
+}
+
+/// What to compare.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct VerifyOptions {
+    /// Compare only this view.
+    pub view: Option<String>,
+    /// The percentage of the keys to compare. Default: 100.
+    pub sample: f64,
+    /// The maximum number of differing rows to list per view, up to 100,000. Default: 20.
+    pub show: usize,
+    /// Whether to include the values of differing rows.
+    pub values: bool,
+    /// Bytes of memory for rows, up to the default of 128 MiB.
+    pub memory: u64,
+}
+
+impl Default for VerifyOptions {
+    fn default() -> Self {
+        Self {
+            view: None,
+            sample: 100.0,
+            show: 20,
+            values: false,
+            memory: VERIFY_MEMORY,
+        }
+    }
+}
+
+/// What to repair.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RepairOptions {
+    /// Repair only this view.
+    pub view: Option<String>,
+    /// Count the rows without writing them.
+    pub dry_run: bool,
+}
+
+/// The result of a replay.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ReplayReport {
+    /// A human-readable summary.
+    pub message: String,
+    /// The number of dead letters replayed, and then the number kept for each reason.
+    #[serde(default)]
+    pub lines: Vec<String>,
+    /// Whether some of the selected dead letters were kept.
+    #[serde(default)]
+    pub is_incomplete: bool,
+}
+
+/// A row that did not reach the target. It has no values except those of its key.
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = DeadLetter)]
+pub struct DeadLetterSummary {
+    /// The id that identifies it in other calls.
+    pub id: String,
+    /// The id of its sink.
+    pub sink_id: String,
+    /// The view that the row belongs to.
+    pub view: String,
+    /// The time of the change, in milliseconds since the Unix epoch.
+    pub time: u64,
+    /// `put` or `delete`.
+    pub op: String,
+    /// Whether the row is part of a snapshot.
+    pub snapshot: bool,
+    /// A hash that all dead letters of one row share. Only for callers who may discard them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key: String,
+    /// The row's key by column, if it is known. Only for callers who may discard dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub row_key: Option<BTreeMap<String, Option<String>>>,
+    /// The category of the rejection.
+    pub category: String,
+    /// The reason for the rejection.
+    pub message: String,
+}
+
+impl From<&Entry> for DeadLetterSummary {
+    fn from(entry: &Entry) -> Self {
+        Self {
+            id: entry.id.clone(),
+            sink_id: entry.sink_id.clone(),
+            view: entry.view.clone(),
+            time: entry.change.time,
+            op: entry.change.op.clone(),
+            snapshot: entry.snapshot,
+            key: entry.key.clone(),
+            row_key: entry.row_key(),
+            category: entry.category.clone(),
+            message: entry.message.clone(),
+        }
+    }
+}
+
+impl DeadLetterSummary {
+    /// An entry without values, which is enough for a selection.
+    pub fn to_entry(&self) -> Entry {
+        Entry {
+            id: self.id.clone(),
+            sink_id: self.sink_id.clone(),
+            view: self.view.clone(),
+            key: self.key.clone(),
+            category: self.category.clone(),
+            message: self.message.clone(),
+            change: Change {
+                time: self.time,
+                ordinal: 0,
+                op: self.op.clone(),
+                count: 1,
+                row: serde_json::Map::new(),
+            },
+            snapshot: self.snapshot,
+            text: None,
+            line: String::new(),
+        }
+    }
+}
+
+/// Runs a command with the required methods of [`Operations`], which cover only some commands.
+pub(crate) async fn run_basic(
+    operations: &(impl Operations + ?Sized),
+    name: Name,
+    command: Command,
+) -> Result<Value, CommandError> {
+    let message = match command {
+        Command::ListDeadLetters => return Ok(json!(operations.dead_letters(name).await?)),
+        Command::Replay {
+            ids,
+            dry_run: false,
+        } => operations.replay(name, ids),
+        Command::Discard(ids) => operations.discard(name, ids),
+        Command::Resnapshot(views) => operations.resnapshot(name, views),
+        Command::AcceptEnvironment => operations.accept_environment(name),
+        _ => {
+            let text = "this process does not support the command; run it locally";
+            return Err(Problem::conflict("unsupported", text).into());
+        }
+    };
+    Ok(json!({ "message": message.await? }))
+}

@@ -1,0 +1,105 @@
+//! Compares the targets that a sink's settings name with its grants, without connecting. Internal.
+//!
+//! The sandbox enforces grants, but an idle sink may make no request for days. This check finds the
+//! denial when the sink is deployed instead. It reports only what is certain from the settings.
+
+mod requirements;
+
+use mz_sink_config::Config;
+use mz_sink_core::check::{Finding, Level};
+use mz_sink_http::{HttpClient, HttpError, Request};
+use mz_sink_postgres::PostgresClient;
+use mz_sink_redis::RedisClient;
+use mz_sink_sandbox::Capability;
+use mz_sink_sandbox::budget::Budget;
+use url::Url;
+
+use crate::{Deployment, Failure};
+use requirements::{HttpAccess, Requirement, Target};
+
+/// Returns an error for each target that every row needs, and a warning for those that only some do.
+pub fn check(deployment: &Deployment) -> Vec<Finding> {
+    let requirements = requirements::of(deployment);
+    findings(&deployment.config, requirements)
+}
+
+/// Refuses a sink that could not deliver any row.
+///
+/// # Errors
+/// Returns the first error of [`check`].
+pub fn require(deployment: &Deployment) -> Result<(), Failure> {
+    let mut findings = check(deployment).into_iter();
+    let Some(finding) = findings.find(|finding| finding.level == Level::Error) else {
+        return Ok(());
+    };
+    let remedy = finding.remedy.map(|remedy| format!("; {remedy}"));
+    let text = finding.message + &remedy.unwrap_or_default();
+    Err(Failure::usage("grants", text))
+}
+
+fn findings(config: &Config, requirements: Vec<Requirement>) -> Vec<Finding> {
+    let mut client = None;
+    let findings = requirements.into_iter().filter_map(|requirement| {
+        let denial = match &requirement.target {
+            Target::Postgres(name) => missing_connection::<PostgresClient>(config, name),
+            Target::Redis(name) => missing_connection::<RedisClient>(config, name),
+            Target::Http(access) => {
+                // Invalid grants and secrets have their own checks.
+                let client = client.get_or_insert_with(|| HttpClient::configure(config).ok());
+                http_denial(config, client.as_ref()?, access)
+            }
+        }?;
+        let text = format!("sink.{}: {denial}", requirement.setting);
+        Some(Finding::bad("grants", "", requirement.level, text))
+    });
+    findings.collect()
+}
+
+fn missing_connection<C: Capability>(config: &Config, name: &str) -> Option<String> {
+    let granted = C::granted(config);
+    let remedy = match &granted[..] {
+        _ if granted.iter().any(|granted| granted == name) => return None,
+        [] => C::NOT_GRANTED.split_once("; ").unwrap_or_default().1.into(),
+        names => format!("use one of {}", names.join(", ")),
+    };
+    let kind = C::NAME;
+    Some(format!(
+        "the {kind} connection {name:?} is not granted to this sink; {remedy}"
+    ))
+}
+
+fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Option<String> {
+    let url = Url::parse(&access.url).ok()?;
+    let (mut urls, mut headers) = (vec![url.clone()], access.headers.clone());
+    if access.is_prefix {
+        let grants = config.grants.http.iter();
+        let grants = grants.filter_map(|grant| Url::parse(&grant.url).ok());
+        urls.extend(grants.filter(|grant| grant.as_str().starts_with(url.as_str())));
+        // A credential may be bound to a longer path, so it only has to exist.
+        let secrets = config
+            .secrets
+            .keys()
+            .map(|it| format!("{{{{secret:{it}}}}}"));
+        let rules = config.signing.keys().map(|it| format!("{{{{sign:{it}}}}}"));
+        let defined: Vec<_> = secrets.chain(rules).collect();
+        headers.retain(|(_, value)| !defined.iter().any(|it| value.contains(it)));
+    }
+    let budget = Budget::new(usize::MAX, Default::default());
+    let denials = urls.into_iter().map(|url| {
+        let request = Request {
+            method: access.method.clone(),
+            url: url.into(),
+            headers: headers.clone(),
+            body: Vec::new(),
+            timeout_ms: None,
+        };
+        match client.check(request, &budget) {
+            Err(HttpError::Denied(denial)) => Some(denial.text),
+            _ => None,
+        }
+    });
+    denials.collect::<Option<Vec<_>>>()?.pop()
+}
+
+#[cfg(test)]
+mod tests;

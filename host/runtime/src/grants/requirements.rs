@@ -1,0 +1,167 @@
+//! Derives from a sink's settings what it needs to be granted.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use mz_sink_builtins::Builtin;
+use mz_sink_core::check::Level;
+use mz_sink_sandbox::Inspection;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::Deployment;
+
+pub(super) struct Requirement {
+    /// Its path below `sink`.
+    pub(super) setting: String,
+    pub(super) target: Target,
+    /// `Warning` if only some rows need it.
+    pub(super) level: Level,
+}
+
+pub(super) enum Target {
+    Http(HttpAccess),
+    Postgres(String),
+    Redis(String),
+}
+
+pub(super) struct HttpAccess {
+    pub(super) method: String,
+    pub(super) url: String,
+    /// Whether the sink appends to the path.
+    pub(super) is_prefix: bool,
+    pub(super) headers: Vec<(String, String)>,
+}
+
+pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
+    let (inspection, settings) = (&deployment.inspection, &deployment.config.sink);
+    match builtin(inspection) {
+        Some(name) => of_builtin(name, settings),
+        None => declared(&inspection.config_schema, settings),
+    }
+}
+
+/// Compares digests, because any component can take the name of a built-in one.
+fn builtin(inspection: &Inspection) -> Option<&'static str> {
+    static DIGESTS: Mutex<BTreeMap<&str, Option<String>>> = Mutex::new(BTreeMap::new());
+    let builtin = Builtin::named(&inspection.name)?;
+    let mut digests = DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let digest = digests.entry(builtin.name).or_insert_with(|| {
+        let digest = Sha256::digest(builtin.component().ok()?);
+        Some(format!("sha256:{}", hex::encode(digest)))
+    });
+    (digest.as_ref() == Some(&inspection.digest)).then_some(builtin.name)
+}
+
+/// The top-level settings whose schema has the keyword `mz:grant`.
+pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
+    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
+    let properties = schema["properties"].as_object().into_iter().flatten();
+    let requirements = properties.filter_map(|(name, property)| {
+        let value = settings[name].as_str().or(property["default"].as_str())?;
+        let target = match property["mz:grant"].as_str()? {
+            "postgres" => Target::Postgres(value.into()),
+            "redis" => Target::Redis(value.into()),
+            method @ ("GET" | "POST" | "PUT" | "PATCH" | "DELETE") => {
+                http(method, value, true, Vec::new())
+            }
+            _ => return None,
+        };
+        required(name, Some(target), Level::Error)
+    });
+    requirements.collect()
+}
+
+pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
+    let string = |name: &str| settings[name].as_str();
+    let connection = || string("connection").unwrap_or("main").to_owned();
+    let always = |setting, target| required(setting, target, Level::Error);
+    let mut requirements = Vec::new();
+    match name {
+        "postgres" => requirements.push(always("connection", Some(Target::Postgres(connection())))),
+        "redis" | "redis-streams" => {
+            requirements.push(always("connection", Some(Target::Redis(connection()))));
+        }
+        "opensearch" => {
+            let target = string("url").map(|url| http("POST", url, true, headers(settings)));
+            requirements.push(always("url", target));
+        }
+        "turbopuffer" => {
+            let key = bearer(string("api_key_secret").or(Some("turbopuffer_api_key")));
+            let api = |url: &str| http("POST", url, true, key.clone());
+            let region = string("region").map(|it| api(&format!("https://{it}.turbopuffer.com")));
+            requirements.push(always("region", region));
+            requirements.push(always("base_url", string("base_url").map(api)));
+            for transform in settings["transforms"].as_array().into_iter().flatten() {
+                let key = bearer(transform["api_key_secret"].as_str());
+                let endpoint = transform["endpoint"].as_str();
+                let target = endpoint.map(|url| http("POST", url, false, key));
+                requirements.push(required("transforms", target, Level::Warning));
+            }
+        }
+        "webhook" => {
+            requirements.push(always("url", webhook(settings)));
+            if let Some(overrides) = settings["delete"].as_object() {
+                let mut settings = settings.clone();
+                for (name, value) in overrides {
+                    settings[name] = value.clone();
+                }
+                requirements.push(required("delete", webhook(&settings), Level::Warning));
+            }
+        }
+        _ => {}
+    }
+    requirements.into_iter().flatten().collect()
+}
+
+/// `None` if the server depends on the row.
+fn webhook(settings: &Value) -> Option<Target> {
+    let url = settings["url"].as_str()?;
+    let method = settings["method"].as_str().unwrap_or("POST");
+    let mut headers = headers(settings);
+    for (_, value) in &mut headers {
+        // The value of a template is unknown, but its header must be granted all the same.
+        if !value.contains("{{secret:") && !value.contains("{{sign:") {
+            value.clear();
+        }
+    }
+    let fixed = url.split(['{', '?']).next()?;
+    if !url[fixed.len()..].starts_with('{') {
+        return Some(http(method, fixed, false, headers));
+    }
+    let (prefix, _) = fixed.rsplit_once('/')?;
+    (!prefix.ends_with(":/")).then(|| http(method, prefix, true, headers))
+}
+
+fn required(setting: &str, target: Option<Target>, level: Level) -> Option<Requirement> {
+    Some(Requirement {
+        setting: setting.into(),
+        target: target?,
+        level,
+    })
+}
+
+fn http(method: &str, url: &str, is_prefix: bool, headers: Vec<(String, String)>) -> Target {
+    Target::Http(HttpAccess {
+        method: method.into(),
+        url: url.into(),
+        is_prefix,
+        headers,
+    })
+}
+
+fn headers(settings: &Value) -> Vec<(String, String)> {
+    let headers = settings["headers"].as_object().into_iter().flatten();
+    let headers = headers.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.into())));
+    headers.collect()
+}
+
+fn bearer(secret: Option<&str>) -> Vec<(String, String)> {
+    let header = |name| {
+        (
+            "authorization".into(),
+            format!("Bearer {{{{secret:{name}}}}}"),
+        )
+    };
+    secret.map(header).into_iter().collect()
+}
