@@ -7,13 +7,16 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{
     Access, Admin, DeadLetter, Fleet, Name, Operations, Problem, RecentLog, Record, Scope, Setting,
     SinkInfo, Token, Work, serve_tcp,
 };
 use mz_sink_health::Activity;
+use serde_json::json;
 
 const TOKEN: &str = "a-token-for-the-page";
+const STATUS_TOKEN: &str = "a-status-token-for-the-page";
 
 /// Each would call `attacked` if a browser took it for HTML or code.
 const ATTACKS: [&str; 5] = [
@@ -43,6 +46,23 @@ impl Operations for Hostile {
             message: text.into(),
         });
         Box::pin(async { Ok(letters.into()) })
+    }
+    fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
+        Box::pin(async move {
+            let message = match command {
+                Command::ListDeadLetters => {
+                    let mut letters = json!(self.dead_letters(name).await?);
+                    for letter in letters.as_array_mut().unwrap() {
+                        letter["row_key"] = json!({ "customer": ATTACKS[1], "region": null });
+                    }
+                    return Ok(letters);
+                }
+                Command::Discard(ids) => self.discard(name, ids),
+                Command::Replay { ids, .. } => self.replay(name, ids),
+                _ => self.resnapshot(name, Vec::new()),
+            };
+            Ok(json!({ "message": message.await? }))
+        })
     }
     fn has_dead_letters(&self, sink: &Record) -> bool {
         sink.name.sink == "orders-7"
@@ -83,6 +103,7 @@ fn fleet(sinks: usize) -> Fleet {
         });
         if let Some(attack) = ATTACKS.get(sink) {
             record.progress.mention(attack, attack);
+            record.progress.record_warning("attack", *attack);
         }
         fleet.add(record);
     }
@@ -92,12 +113,20 @@ fn fleet(sinks: usize) -> Fleet {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let access = Access::default();
-    access.set(vec![Token::new("ops", Scope::Operator, TOKEN).unwrap()]);
+    access.set(vec![
+        Token::new("ops", Scope::Operator, TOKEN).unwrap(),
+        Token::new("status", Scope::Tenant("tenant-1".into()), STATUS_TOKEN).unwrap(),
+    ]);
     let log = RecentLog::default();
     let admin = Admin::new(fleet(1000), access, log, Vec::new(), Arc::new(Hostile));
     let server = serve_tcp(admin, "127.0.0.1:0".parse().unwrap());
     let server = server.await.unwrap();
-    let arguments = [server.address.as_str(), TOKEN, env!("CARGO_TARGET_TMPDIR")];
+    let arguments = [
+        server.address.as_str(),
+        TOKEN,
+        env!("CARGO_TARGET_TMPDIR"),
+        STATUS_TOKEN,
+    ];
     println!("{}", browse("page.mjs", &arguments).await);
 }
 

@@ -1,10 +1,10 @@
-// Looks at the page as a person does: node page.mjs URL TOKEN FOLDER. Screenshots go to the folder.
+// Looks at the page as a person does: node page.mjs URL TOKEN FOLDER STATUS_TOKEN. Screenshots go to the folder.
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { launch } from "./browser.mjs";
 
-const [url, token, folder] = process.argv.slice(2);
+const [url, token, folder, statusToken] = process.argv.slice(2);
 const browser = await launch();
 
 try {
@@ -57,7 +57,12 @@ try {
     await page.focus(`#${part} summary`);
     await page.keyboard.press("Enter");
   }
-  await page.waitForFunction(() => document.querySelectorAll("#letters td").length === 15 && document.querySelectorAll("#settings td").length === 15);
+  await page.waitForFunction(() => document.querySelectorAll("#letters td").length === 20 && document.querySelectorAll("#settings td").length === 15);
+  await page.waitForFunction(() => document.querySelector("#events").textContent.includes("<img") && document.querySelector("#throughput path"));
+  await page.click("#letters .actions button:last-child");
+  assert.match(await page.$eval("#question", (node) => node.textContent), /^Discard 5 dead letters.*customer = <img.*, region = NULL/s);
+  await page.click("#yes");
+  await page.waitForFunction(() => document.querySelector("#answer").textContent.startsWith("<script>"));
   await page.focus("[data-action=resnapshot]");
   await page.keyboard.press("Enter");
   await page.waitForSelector("#confirm[open]");
@@ -84,6 +89,15 @@ try {
   };
   visit(tree);
   assert.deepEqual(nameless, []);
+
+  // A status token sees no keys, and is offered no action.
+  await page.evaluate((value) => sessionStorage.setItem("token", value), statusToken);
+  await page.reload();
+  await (await page.waitForSelector("#sinks tbody button")).click();
+  await page.click("#letters summary");
+  await page.waitForFunction(() => document.querySelectorAll("#letters td").length === 15);
+  assert.doesNotMatch(await page.$eval("#detail", (node) => node.textContent), /customer/);
+  assert.deepEqual(await page.$$eval("#detail .actions button:not([hidden])", (buttons) => buttons.length), 0);
   assert.deepEqual(troubles, []);
 } finally {
   await browser.close();
