@@ -1,4 +1,5 @@
-//! Who may upload, and how much. The end-to-end tests cover what becomes of an upload.
+//! What each token may do, and how much it may upload.
+//! The end-to-end tests cover what becomes of an upload.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Mutex;
@@ -9,11 +10,13 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
+use crate::recovery::{Command, CommandResult};
 use crate::{DeadLetter, Name, Problem, Record, Scope, Token, Upload, Work};
 
 const OPS: &str = "ops-token-0123456789";
 const DEPLOY: &str = "deploy-token-0123456789";
 const STATUS: &str = "status-token-0123456789";
+const RECOVERY: &str = "recovery-token-0123456789";
 const LOOPBACK: &str = "127.0.0.1:1";
 /// Only a label on the request: nothing connects here.
 const REMOTE: &str = "192.0.2.1:1";
@@ -26,16 +29,22 @@ impl Operations for Uploads {
         Ok(sink.pause(is_paused))
     }
     fn resnapshot(&self, _: Name, _: Vec<String>) -> Work<'_> {
-        panic!("only operators may")
+        panic!("`recover` replaces this")
     }
     fn dead_letters(&self, _: Name) -> Work<'_, Vec<DeadLetter>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     fn replay(&self, _: Name, _: Vec<String>) -> Work<'_> {
-        panic!("only operators may")
+        panic!("`recover` replaces this")
     }
     fn discard(&self, _: Name, _: Vec<String>) -> Work<'_> {
-        panic!("only operators may")
+        panic!("`recover` replaces this")
+    }
+    fn recover(&self, _: Name, _: Command) -> CommandResult<'_> {
+        Box::pin(async { Ok(json!([{ "id": "1", "key": "hash", "row_key": { "k": "7" } }])) })
+    }
+    fn runs_elsewhere(&self, name: &Name) -> bool {
+        name.sink == "moved"
     }
     fn max_component_bytes(&self, _: &str) -> Result<u64, Problem> {
         Ok(3)
@@ -56,7 +65,8 @@ fn server() -> (Router, Arc<Uploads>) {
     }
     let acme = |value| Token::new("acme", Scope::Tenant("acme".into()), value).unwrap();
     let ops = Token::new("ops", Scope::Operator, OPS).unwrap();
-    access.set(vec![ops, acme(STATUS), acme(DEPLOY).deploying()]);
+    let (deploy, recovery) = (acme(DEPLOY).deploying(), acme(RECOVERY).recovering());
+    access.set(vec![ops, acme(STATUS), deploy, recovery]);
     let uploads = Arc::<Uploads>::default();
     let admin = Admin::new(
         fleet,
@@ -70,6 +80,19 @@ fn server() -> (Router, Arc<Uploads>) {
 
 /// `ok`, or the code of the problem.
 async fn ask(router: &Router, peer: &str, token: &str, line: &str, body: Body) -> String {
+    match request(router, peer, token, line, body).await {
+        Ok(_) => "ok".into(),
+        Err(code) => code,
+    }
+}
+
+async fn request(
+    router: &Router,
+    peer: &str,
+    token: &str,
+    line: &str,
+    body: Body,
+) -> Result<Value, String> {
     let (method, path) = line.split_once(' ').unwrap();
     let mut request = Request::builder()
         .method(method)
@@ -81,12 +104,81 @@ async fn ask(router: &Router, peer: &str, token: &str, line: &str, body: Body) -
         .unwrap();
     *request.extensions_mut() = listen::without_tls(peer.parse().unwrap());
     let response = router.clone().oneshot(request).await.unwrap();
-    if response.status() == StatusCode::OK {
-        return "ok".into();
-    }
+    let is_ok = response.status() == StatusCode::OK;
     let body = to_bytes(response.into_body(), 1 << 20).await.unwrap();
-    let problem: Value = serde_json::from_slice(&body).unwrap();
-    problem["code"].as_str().unwrap().into()
+    let body: Value = serde_json::from_slice(&body).unwrap();
+    if is_ok {
+        return Ok(body);
+    }
+    Err(body["code"].as_str().unwrap().into())
+}
+
+#[tokio::test]
+async fn only_a_recovery_token_lets_a_tenant_recover_and_only_its_own_sinks() {
+    let (router, _) = server();
+    let send = async |peer, token, sink: &str, route: &str| {
+        let (method, rest) = route.split_once(' ').unwrap();
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let line = format!("{method} {sink}/{path}");
+        ask(&router, peer, token, &line, body.to_owned().into()).await
+    };
+    for (route, operator, tenant) in [
+        (r#"POST dead-letters/replay {"ids":[]}"#, "ok", "ok"),
+        (r#"POST dead-letters/discard {"ids":[]}"#, "ok", "ok"),
+        ("POST resnapshot {}", "ok", "ok"),
+        (
+            r#"POST resnapshot {"accept_environment":true}"#,
+            "ok",
+            "read-only",
+        ),
+        ("POST verify {}", "ok", "ok"),
+        (r#"POST verify {"sample":0}"#, "body", "body"),
+        (r#"POST verify {"values":true}"#, "no-values", "ok"),
+        ("GET dead-letters/1", "no-values", "ok"),
+        ("POST repair {}", "ok", "ok"),
+    ] {
+        for (peer, token, sink, expected) in [
+            (LOOPBACK, OPS, "acme/a", operator),
+            (LOOPBACK, RECOVERY, "acme/a", tenant),
+            (LOOPBACK, RECOVERY, "acme/moved", tenant),
+            (LOOPBACK, RECOVERY, "acme/none", "unknown-sink"),
+            (LOOPBACK, RECOVERY, "other/b", "unknown-sink"),
+            (LOOPBACK, RECOVERY, "other/moved", "unknown-sink"),
+            (REMOTE, RECOVERY, "acme/a", "tls-required"),
+            (LOOPBACK, DEPLOY, "acme/a", "read-only"),
+            (LOOPBACK, STATUS, "acme/a", "read-only"),
+        ] {
+            let outcome = send(peer, token, sink, route).await;
+            assert_eq!(outcome, expected, "{token} {sink} {route}");
+        }
+    }
+    for route in ["POST pause", "POST rollback"] {
+        assert_eq!(send(LOOPBACK, RECOVERY, "acme/a", route).await, "read-only");
+    }
+    let foreign = send(LOOPBACK, DEPLOY, "other/b", "POST rollback");
+    assert_eq!(foreign.await, "other-tenant");
+}
+
+#[tokio::test]
+async fn only_those_who_may_discard_dead_letters_see_their_keys() {
+    let (router, _) = server();
+    let with_key = json!({ "id": "1", "key": "hash", "row_key": { "k": "7" } });
+    let without = json!({ "id": "1" });
+    for (token, expected) in [
+        (OPS, &with_key),
+        (RECOVERY, &with_key),
+        (DEPLOY, &without),
+        (STATUS, &without),
+    ] {
+        let listed = request(
+            &router,
+            LOOPBACK,
+            token,
+            "GET acme/a/dead-letters",
+            Body::empty(),
+        );
+        assert_eq!(listed.await, Ok(json!([expected])), "{token}");
+    }
 }
 
 #[tokio::test]

@@ -44,13 +44,19 @@ pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
 /// Compares digests, because any component can take the name of a built-in one.
 fn builtin(inspection: &Inspection) -> Option<&'static str> {
     static DIGESTS: Mutex<BTreeMap<&str, Option<String>>> = Mutex::new(BTreeMap::new());
-    let builtin = Builtin::named(&inspection.name)?;
     let mut digests = DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
-    let digest = digests.entry(builtin.name).or_insert_with(|| {
-        let digest = Sha256::digest(builtin.component().ok()?);
-        Some(format!("sha256:{}", hex::encode(digest)))
+    let mut candidates = Builtin::all().iter();
+    let found = candidates.find(|builtin| {
+        let digest = || {
+            let digest = Sha256::digest(builtin.component().ok()?);
+            Some(format!("sha256:{}", hex::encode(digest)))
+        };
+        // The name avoids decompressing the others.
+        inspection.name.contains(builtin.name)
+            && digests.entry(builtin.name).or_insert_with(digest).as_ref()
+                == Some(&inspection.digest)
     });
-    (digest.as_ref() == Some(&inspection.digest)).then_some(builtin.name)
+    found.map(|builtin| builtin.name)
 }
 
 /// The top-level settings whose schema has the keyword `mz:grant`.

@@ -7,10 +7,11 @@ use e2e::{Directory, Ended, Host, PATIENCE};
 
 use super::says;
 
-const DEPLOY: &str = "acme-deploys-0123456789";
-const STATUS: &str = "acme-looks-0123456789";
+pub(super) const DEPLOY: &str = "acme-deploys-0123456789";
+pub(super) const STATUS: &str = "acme-looks-0123456789";
+pub(super) const RECOVERY: &str = "acme-recovers-0123456789";
 
-trait Prints {
+pub(super) trait Prints {
     fn prints(self, text: &str);
 }
 
@@ -26,14 +27,14 @@ impl Prints for Ended {
 }
 
 /// A `serve` with TLS, whose sink `acme/s0` is not in the directory but in the tenant's `s0.toml`.
-struct Fixture {
-    directory: Directory,
-    host: Host,
-    url: String,
+pub(super) struct Fixture {
+    pub(super) directory: Directory,
+    pub(super) host: Host,
+    pub(super) url: String,
 }
 
 impl Fixture {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let directory = Directory::new(1).await.unwrap();
         // Like that of `openssl req -x509`, the certificate is its own authority.
         let mut certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -43,7 +44,7 @@ impl Fixture {
         let tenant = fs::read_to_string(directory.path("tenants/acme.toml")).unwrap();
         let tenant = tenant.replace("sinks = 10000", "sinks = 1")
             + "deploy_token.file = '../deploy'\nstatus_token.file = '../status'\n\
-               limits.component.size = '2MiB'";
+               recovery_token.file = '../recovery'\nlimits.component.size = '2MiB'";
         let serve = "tls = { cert_file = 'tls.crt', key_file = 'tls.key' }\n\
                      admin.listen = '127.0.0.1:0'";
         for (file, text) in [
@@ -51,6 +52,7 @@ impl Fixture {
             ("tls.key", &key.serialize_pem()),
             ("deploy", DEPLOY),
             ("status", STATUS),
+            ("recovery", RECOVERY),
             ("serve.toml", serve),
             ("tenants/acme.toml", &tenant),
         ] {
@@ -83,11 +85,11 @@ impl Fixture {
         Host::start_from(&home, &words, &home, &[("MZ_WASM_SINK_TOKEN", token)]).unwrap()
     }
 
-    async fn run(&self, token: &str, words: &str) -> Ended {
+    pub(super) async fn run(&self, token: &str, words: &str) -> Ended {
         self.spawn(token, words).end(PATIENCE).await.unwrap()
     }
 
-    async fn deploy(&self) {
+    pub(super) async fn deploy(&self) {
         let deployed = self.run(DEPLOY, "deploy s0.wasm --config s0.toml").await;
         deployed.prints("acme/s0: deployed; its state is `running`");
     }
@@ -124,7 +126,7 @@ impl Fixture {
             .collect()
     }
 
-    async fn delivers(&mut self, key: usize) {
+    pub(super) async fn delivers(&mut self, key: usize) {
         for sink in 0..2 {
             self.directory.insert(sink, key).await.unwrap();
             self.directory
@@ -143,6 +145,8 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     let first = fixture.files();
     fixture.deploy().await;
     assert!(fixture.files() == first);
+    let refused = fixture.run(DEPLOY, "rollback s0").await;
+    refused.assert(1, &["error[no-previous-version]"]);
 
     fixture.second_component();
     let updated = fixture
@@ -150,14 +154,29 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
         .await;
     updated.prints(r#""sink":"acme/s0""#);
     let second = fixture.files();
-    assert!(second.len() == 2 && second.keys().ne(first.keys()));
+    assert!(second.len() == 4 && second["s0.toml.previous"] == first["s0.toml"]);
+
+    // The previous version outlasts the process, and a second rollback undoes the first.
+    fixture.host.kill_9().unwrap();
+    (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
+    let rolled_back = fixture.run(DEPLOY, "rollback s0 --json").await;
+    rolled_back.prints(r#""message":"rolled back; its state is `running`""#);
+    assert!(fixture.files()["s0.toml"] == first["s0.toml"]);
+    fixture.delivers(10).await;
+    fixture
+        .run(DEPLOY, "rollback s0")
+        .await
+        .prints("acme/s0: rolled back");
+    assert!(fixture.files() == second);
+
     // Settings alone keep the component.
     fixture.change("attempts = 3", "attempts = 4");
     let changed = fixture
         .run(DEPLOY, "deploy -c changed.toml --name s0")
         .await;
     changed.prints("deployed");
-    assert!(fixture.files().keys().eq(second.keys()));
+    let third = fixture.files();
+    assert!(third.len() == 3 && third.keys().all(|name| second.contains_key(name)));
     fixture.delivers(2).await;
 
     for action in ["pause s0", "resume s0", "restart s0.toml"] {
@@ -176,10 +195,12 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
         .prints("removed; its target");
     assert!(fixture.files().is_empty());
     assert!(fixture.directory.sinks[0].2.stored().unwrap().is_some());
-    fixture
-        .run(DEPLOY, "remove s0")
-        .await
-        .assert(1, &["error[unknown-sink]"]);
+    for action in ["remove s0", "rollback s0"] {
+        fixture
+            .run(DEPLOY, action)
+            .await
+            .assert(1, &["error[unknown-sink]"]);
+    }
     fixture.deploy().await;
     fixture.delivers(4).await;
 
@@ -190,6 +211,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     };
     assert!(audited("deploy").contains("component sha256:"));
     assert!(audited("remove").contains("acme/s0"));
+    assert!(audited("rollback").contains("acme/s0"));
     assert!(!log.contains(DEPLOY));
 }
 
@@ -322,7 +344,11 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
     assert!(fixture.files().is_empty());
 
     fixture.deploy().await;
+    // A failed deployment also keeps the version before the current one.
+    let deployed = fixture.run(DEPLOY, "deploy v2.wasm -c s0.toml").await;
+    deployed.prints("deployed");
     let before = fixture.files();
+    assert!(before.contains_key("s0.toml.previous"));
     let says = ["error[rolled-back]", "the previous version was restored"];
     fixture.run(DEPLOY, broken).await.assert(1, &says);
     fixture.change("materialize.public.", "materialize.public.missing_");
@@ -355,5 +381,52 @@ async fn a_crash_during_an_update_leaves_one_whole_version() {
     (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
     fixture.delivers(1).await;
     fixture.deploy().await;
-    assert_eq!(fixture.files().len(), 2);
+    // The crash came before or after the switch, and only then is there a previous version.
+    let files = fixture.files();
+    let versions = 1 + usize::from(files.contains_key("s0.toml.previous"));
+    assert_eq!(files.len(), 2 * versions, "{:?}", files.keys());
+}
+
+/// An idle webhook sends nothing, so only the check can refuse its URL.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
+    let mut fixture = Fixture::start().await;
+    let (directory, server) = (&fixture.directory, fixture.directory.kv.server.url());
+    let source = format!("materialize.public.{}", directory.sinks[0].1.name);
+    let config = |url: &str| {
+        format!(
+            "commit.idle_interval = '50ms'\nsource = {{ object = '{source}', key = ['k'] }}\n\
+             component.file = 'webhook'\nsink.url = '{url}'\n"
+        )
+    };
+    let deploy = async |url: &str| {
+        directory.write("../home/hook.toml", &config(url)).unwrap();
+        fixture.run(DEPLOY, "deploy -c hook.toml").await
+    };
+    deploy(&format!("{server}/old")).await.prints("deployed");
+    deploy(&format!("{server}/new")).await.prints("deployed");
+    let before = fixture.files();
+    let denial = [
+        "error[grants]",
+        "sink.url: HTTP to https://hooks.test is not granted",
+    ];
+    deploy("https://hooks.test/a").await.assert(1, &denial);
+    assert!(fixture.files() == before);
+
+    let edited = config("https://hooks.test/a");
+    directory.write("sinks/acme/hook.toml", &edited).unwrap();
+    says(
+        &mut fixture.host,
+        "so the sink continues unchanged: sink.url",
+    )
+    .await;
+    let restored = config(&format!("{server}/new"));
+    directory.write("sinks/acme/hook.toml", &restored).unwrap();
+
+    let tenant = fs::read_to_string(directory.path("tenants/acme.toml")).unwrap();
+    let narrower = tenant.replace(&format!("'{server}'"), &format!("'{server}/new'"));
+    directory.write("tenants/acme.toml", &narrower).unwrap();
+    let refused = fixture.run(DEPLOY, "rollback hook").await;
+    refused.assert(1, &["error[grants]", "cannot roll back", "may only reach"]);
+    assert!(fixture.files() == before);
 }

@@ -6,6 +6,7 @@ mod deploy;
 mod hostile_files;
 mod plan;
 mod queries;
+mod recovery;
 mod standby;
 
 use std::fs;

@@ -1,0 +1,148 @@
+//! A tenant recovers its sink without access to the machine.
+
+use e2e::{Ended, Host, PATIENCE};
+use serde_json::json;
+
+use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    dead_letters(&mut fixture).await;
+    verify(&fixture).await;
+
+    let requested = fixture.run(RECOVERY, "resnapshot acme.s0 --yes").await;
+    requested.prints("acme/s0: a new snapshot");
+    fixture.delivers(2).await;
+    let log = fixture.host.output();
+    for action in [
+        "show",
+        "replay",
+        "discard",
+        "verify",
+        "repair",
+        "resnapshot",
+    ] {
+        let audited = format!(r#"action="{action}" by="tenant acme""#);
+        assert!(log.contains(&audited), "{action}: {log}");
+    }
+    assert!(!log.contains(RECOVERY) && !log.contains("xxxx"));
+}
+
+/// Runs a command on the server's machine.
+async fn locally(fixture: &Fixture, words: &str) -> Ended {
+    let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
+    let host = Host::start_with(&words, fixture.directory.path("").parent().unwrap());
+    host.unwrap().end(PATIENCE).await.unwrap()
+}
+
+/// Runs a statement on the sink's table, and waits for its commit.
+async fn commit(fixture: &mut Fixture, statement: &str) {
+    let (_, table, store) = &fixture.directory.sinks[0];
+    let statement = statement.replace("TABLE", &table.name);
+    store.world.sql(&[&statement]).await.unwrap();
+    let time = store.world.now(table).await.unwrap();
+    store.committed(time, &mut fixture.host).await.unwrap();
+}
+
+async fn dead_letters(fixture: &mut Fixture) {
+    let large = "x".repeat(300 << 10);
+    let insert = format!("INSERT INTO TABLE VALUES (71, '{large}'), (72, '{large}')");
+    commit(fixture, &insert).await;
+    for flags in ["", " --json", " --category none"] {
+        let words = format!("dlq list acme/s0{flags}");
+        let remote = fixture.run(RECOVERY, &words).await.output;
+        assert_eq!(remote, locally(fixture, &words).await.output);
+    }
+    let listed = fixture.run(RECOVERY, "dlq list s0").await.output;
+    let line = listed.lines().find(|line| line.contains(r#"{"k":"71"}"#));
+    let id = line.expect(&listed).split_whitespace().next().unwrap();
+    let listed = fixture.run(STATUS, "dlq list s0").await.output;
+    assert!(
+        listed.contains(id) && !listed.contains(r#""k""#),
+        "{listed}"
+    );
+    fixture
+        .run(RECOVERY, &format!("dlq show s0 {id}"))
+        .await
+        .prints("xxxx");
+
+    for (token, words, code, says) in [
+        (DEPLOY, "dlq discard s0 --all --yes", 1, "`recovery_token`"),
+        (STATUS, "verify s0", 1, "`recovery_token`"),
+        (RECOVERY, "dlq list other/s0", 1, "error[other-tenant]"),
+        (RECOVERY, "dlq list s9", 2, "there is no sink acme/s9"),
+        (RECOVERY, "dlq discard s0 --all", 2, "use --yes"),
+        (RECOVERY, "verify s0 --view none", 2, "error[arguments]"),
+        (
+            RECOVERY,
+            "verify s0 --config-dir .",
+            2,
+            "cannot be combined",
+        ),
+        (
+            RECOVERY,
+            "dlq replay s0 --all --dry-run",
+            0,
+            "would be replayed",
+        ),
+        // The sink rejects them again.
+        (
+            RECOVERY,
+            "dlq replay s0 --all --yes",
+            1,
+            "2 dead letters kept",
+        ),
+    ] {
+        fixture.run(token, words).await.assert(code, &[says]);
+    }
+    commit(fixture, "DELETE FROM TABLE WHERE k > 70").await;
+    let replayed = fixture
+        .run(RECOVERY, &format!("dlq replay s0 {id} -y"))
+        .await;
+    replayed.prints("1 dead letter replayed");
+    let discarded = fixture.run(RECOVERY, "dlq discard s0 --all -y").await;
+    discarded.prints("1 dead letter discarded");
+
+    // The environment alone also selects the server.
+    let home = fixture.directory.path("../home");
+    let variables = [
+        ("MZ_WASM_SINK_TOKEN", STATUS),
+        ("MZ_WASM_SINK_URL", &fixture.url),
+        ("MZ_WASM_SINK_CA_FILE", "../directory/tls.crt"),
+    ];
+    let words = ["dlq", "list", "s0"].map(AsRef::as_ref);
+    let host = Host::start_from(&home, &words, &home, &variables).unwrap();
+    host.end(PATIENCE).await.unwrap().prints("no dead letters");
+}
+
+async fn verify(fixture: &Fixture) {
+    fixture.run(RECOVERY, "verify s0").await.prints("matches");
+    let (_, table, store) = &fixture.directory.sinks[0];
+    let stored = store.stored().unwrap().unwrap();
+    let (key, _) = stored.texts(&table.name).next().unwrap();
+    let (key, url) = (format!("{}/{key}", table.name), store.server.url());
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let tampering = http.post(format!("{url}/stores/acme-s0"));
+    let tampered = tampering
+        .json(&json!({ "set": { key: null } }))
+        .send()
+        .await;
+    tampered.unwrap().error_for_status().unwrap();
+
+    let differs = fixture.run(RECOVERY, "verify s0 --values").await;
+    differs.assert(
+        1,
+        &[
+            r#"missing in the target: {"k":"1"}"#,
+            "v1",
+            "error[different]",
+        ],
+    );
+    let rehearsed = fixture.run(RECOVERY, "verify s0 --dry-run --json").await;
+    rehearsed.assert(1, &[r#""missing":1"#, "1 row would be rewritten"]);
+    let repaired = fixture.run(RECOVERY, "verify s0 --repair --yes").await;
+    repaired.prints("1 row was rewritten\nthe target now matches");
+}
