@@ -11,6 +11,7 @@
 //! wishes, and the process carries that out through [`Operations`].
 
 mod access;
+mod advice;
 mod audit;
 mod diagnostic;
 mod fleet;
@@ -21,6 +22,8 @@ mod metrics;
 mod operations;
 mod problem;
 mod record;
+#[doc(hidden)]
+pub mod recovery;
 mod rollout;
 mod socket;
 mod status;
