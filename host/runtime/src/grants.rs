@@ -77,7 +77,7 @@ fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Opt
         urls.extend(grants.filter(|grant| grant.as_str().starts_with(url.as_str())));
         // A credential may be bound to a longer path, so it only has to exist.
         let secrets = config
-            .secrets
+            .secret_sources
             .keys()
             .map(|it| format!("{{{{secret:{it}}}}}"));
         let rules = config.signing.keys().map(|it| format!("{{{{sign:{it}}}}}"));

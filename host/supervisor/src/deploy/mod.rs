@@ -132,6 +132,7 @@ impl Deployer {
             proposal.set_component(component);
         }
         let (state, warnings) = self.switch(name, files, &proposal, &listing).await?;
+        self.record_event(name, "deployed", "Deployed a version");
         Ok(format!("deployed{state}{warnings}"))
     }
 
@@ -159,7 +160,14 @@ impl Deployer {
             detail: format!("cannot roll back: {}", problem.detail),
             ..problem
         })?;
+        self.record_event(name, "rollback", "Rolled back to the previous version");
         Ok(format!("rolled back{state}{warnings}"))
+    }
+
+    fn record_event(&self, name: &Name, kind: &'static str, message: &'static str) {
+        if let Some(record) = self.fleet.get(name) {
+            record.progress.record_event(kind, message);
+        }
     }
 
     /// Validates and starts a version, and restores the current one if that fails. Returns the
