@@ -48,6 +48,8 @@ admin:
   existingSecret: ""
   # A kubernetes.io/tls Secret. With it the port serves HTTPS; without, the token travels in clear text.
   tlsSecret: ""
+  # Host names of the admin API besides those of its Service, such as that of an Ingress.
+  hosts: []
 
 rbac:
   # Lets the namespace roles admin and edit manage Sinks, and view read them.

@@ -39,6 +39,8 @@ spill_total = {{ include "sink.spillTotal" . | quote }}
 {{- if .Values.serve.memoryBudget }}
 materialize.memory_budget = {{ quote .Values.serve.memoryBudget }}
 {{- end }}
+{{- $service := printf "mz-wasm-sink.%s" .Release.Namespace }}
+admin.hosts = {{ concat (list "mz-wasm-sink" $service (print $service ".svc") (print $service ".svc.cluster.local")) (.Values.admin.hosts | default list) | toJson }}
 admin.tokens.operator.file = "/run/secrets/mz-wasm-sink/token"
 {{- if .Values.admin.tlsSecret }}
 tls = { cert_file = "/run/secrets/tls/tls.crt", key_file = "/run/secrets/tls/tls.key" }

@@ -6,6 +6,7 @@ mod admission;
 mod chart;
 mod gitops;
 mod pods;
+mod recovery;
 mod resources;
 
 use e2e::kubernetes::{Cluster, namespace};
@@ -26,6 +27,7 @@ async fn the_chart_runs_sinks_and_reports_bad_resources() {
         .a_stale_status_is_detectable_and_corrected(pod)
         .await;
     fixture.the_last_pod_reports_its_end(pod).await;
+    recovery::check(&cluster).await;
     released_resources_are_accepted(&cluster).await;
 }
 
