@@ -1,17 +1,22 @@
 //! The page with many sinks, some of which have names and errors that try to become HTML.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod states;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{
     Access, Admin, DeadLetter, Fleet, Name, Operations, Problem, RecentLog, Record, Scope, Setting,
     SinkInfo, Token, Work, serve_tcp,
 };
-use mz_sink_core::health::Activity;
+use mz_sink_health::Activity;
+use serde_json::json;
 
 const TOKEN: &str = "a-token-for-the-page";
+const STATUS_TOKEN: &str = "a-status-token-for-the-page";
 
 /// Each would call `attacked` if a browser took it for HTML or code.
 const ATTACKS: [&str; 5] = [
@@ -41,6 +46,23 @@ impl Operations for Hostile {
             message: text.into(),
         });
         Box::pin(async { Ok(letters.into()) })
+    }
+    fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
+        Box::pin(async move {
+            let message = match command {
+                Command::ListDeadLetters => {
+                    let mut letters = json!(self.dead_letters(name).await?);
+                    for letter in letters.as_array_mut().unwrap() {
+                        letter["row_key"] = json!({ "customer": ATTACKS[1], "region": null });
+                    }
+                    return Ok(letters);
+                }
+                Command::Discard(ids) => self.discard(name, ids),
+                Command::Replay { ids, .. } => self.replay(name, ids),
+                _ => self.resnapshot(name, Vec::new()),
+            };
+            Ok(json!({ "message": message.await? }))
+        })
     }
     fn has_dead_letters(&self, sink: &Record) -> bool {
         sink.name.sink == "orders-7"
@@ -81,6 +103,7 @@ fn fleet(sinks: usize) -> Fleet {
         });
         if let Some(attack) = ATTACKS.get(sink) {
             record.progress.mention(attack, attack);
+            record.progress.record_warning("attack", *attack);
         }
         fleet.add(record);
     }
@@ -90,15 +113,28 @@ fn fleet(sinks: usize) -> Fleet {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let access = Access::default();
-    access.set(vec![Token::new("ops", Scope::Operator, TOKEN).unwrap()]);
+    access.set(vec![
+        Token::new("ops", Scope::Operator, TOKEN).unwrap(),
+        Token::new("status", Scope::Tenant("tenant-1".into()), STATUS_TOKEN).unwrap(),
+    ]);
     let log = RecentLog::default();
     let admin = Admin::new(fleet(1000), access, log, Vec::new(), Arc::new(Hostile));
     let server = serve_tcp(admin, "127.0.0.1:0".parse().unwrap());
     let server = server.await.unwrap();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let arguments = [
+        server.address.as_str(),
+        TOKEN,
+        env!("CARGO_TARGET_TMPDIR"),
+        STATUS_TOKEN,
+    ];
+    println!("{}", browse("page.mjs", &arguments).await);
+}
+
+/// Runs a script of this folder, and returns what it prints.
+async fn browse(script: &str, arguments: &[&str]) -> String {
     let looking = tokio::process::Command::new("node")
-        .arg(folder.join("page.mjs"))
-        .args([server.address.as_str(), TOKEN, env!("CARGO_TARGET_TMPDIR")])
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script))
+        .args(arguments)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
@@ -108,5 +144,5 @@ async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let said = String::from_utf8_lossy(&looked.stdout);
     let errors = String::from_utf8_lossy(&looked.stderr);
     assert!(looked.status.success(), "{said}\n{errors}");
-    println!("{said}");
+    said.into_owned()
 }

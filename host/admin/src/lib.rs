@@ -11,20 +11,26 @@
 //! wishes, and the process carries that out through [`Operations`].
 
 mod access;
+mod advice;
 mod audit;
+mod diagnostic;
 mod fleet;
+mod history;
 mod http;
-mod lag_history;
 mod logs;
 mod metrics;
 mod operations;
 mod problem;
 mod record;
+#[doc(hidden)]
+pub mod recovery;
 mod rollout;
 mod socket;
 mod status;
 
 pub use access::{Access, Scope, Token, WeakToken};
+#[doc(hidden)]
+pub use diagnostic::Diagnostic;
 pub use fleet::Fleet;
 pub use http::{
     Admin, Listening, Tls, TlsError, TokenInfo, openapi, serve_socket, serve_tcp, serve_tls,

@@ -9,6 +9,7 @@ mod health;
 mod listen;
 mod overview;
 mod page;
+mod recovery;
 mod sinks;
 mod tls;
 
@@ -28,7 +29,7 @@ pub use tls::{Tls, TlsError};
 use crate::access::Access;
 use crate::audit::Audit;
 use crate::fleet::Fleet;
-use crate::lag_history::LagHistory;
+use crate::history::History;
 use crate::logs::RecentLog;
 use crate::operations::Operations;
 
@@ -40,7 +41,7 @@ pub struct Admin {
     log: RecentLog,
     operations: Arc<dyn Operations>,
     audit: Arc<Audit>,
-    lag_history: Arc<LagHistory>,
+    history: Arc<History>,
     /// Names of this machine that requests may use, besides addresses and `localhost`.
     hosts: Arc<[String]>,
 }
@@ -55,7 +56,7 @@ impl Admin {
         operations: Arc<dyn Operations>,
     ) -> Self {
         Self {
-            lag_history: LagHistory::start(fleet.clone()),
+            history: History::start(fleet.clone()),
             fleet,
             access,
             log,
@@ -90,17 +91,22 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(sinks::one, deploy::deploy, deploy::remove))
         .routes(routes!(deploy::token))
         .routes(routes!(sinks::settings))
-        .routes(routes!(sinks::dead_letters))
+        .routes(routes!(recovery::dead_letters))
+        .routes(routes!(recovery::dead_letter))
         .routes(routes!(overview::lag))
+        .routes(routes!(overview::history))
         .routes(routes!(overview::with_dead_letters))
         .routes(routes!(events::sinks))
         .routes(routes!(events::log))
         .routes(routes!(actions::pause))
         .routes(routes!(actions::resume))
         .routes(routes!(actions::restart))
-        .routes(routes!(actions::resnapshot))
-        .routes(routes!(actions::replay))
-        .routes(routes!(actions::discard))
+        .routes(routes!(deploy::rollback))
+        .routes(routes!(recovery::resnapshot))
+        .routes(routes!(recovery::replay))
+        .routes(routes!(recovery::discard))
+        .routes(routes!(recovery::verify))
+        .routes(routes!(recovery::repair))
 }
 
 /// The OpenAPI description of the API, as JSON.

@@ -110,6 +110,9 @@ pub(super) struct SinkFile {
     #[serde(default, rename = "deploy_token")]
     #[schemars(skip)]
     _deploy_token: OfOperator,
+    #[serde(default, rename = "recovery_token")]
+    #[schemars(skip)]
+    _recovery_token: OfOperator,
 }
 
 /// Changes with the text. It does not outlive the process.
@@ -130,8 +133,10 @@ struct ComponentFile {
     /// A file in the tenant's directory, or a built-in sink. Default: the sink's name with `.wasm`.
     file: Option<PathBuf>,
     /// An image reference: `oci://REGISTRY/NAME@sha256:DIGEST`.
+    #[schemars(with = "crate::json_schema::Image")]
     image: Option<String>,
     /// The digest that the component must have: `sha256:` and 64 hex digits.
+    #[schemars(with = "crate::json_schema::Digest")]
     digest: Option<String>,
 }
 

@@ -9,6 +9,9 @@ use mz_sink_config::tenants::SinkName;
 
 use super::{Controller, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
+use crate::catalog::Catalog;
+use crate::dead_letters::DeadLetterCount;
+use crate::events::EventRecorder;
 use crate::placement::{Placement, Role};
 use crate::status::{Reason, Rejection};
 use crate::{admission, documents};
@@ -19,6 +22,7 @@ impl Controller {
         let mut assignment = Assignment {
             root: self.mirror.root().to_owned(),
             serve: self.serve.clone(),
+            catalog: Catalog::of(&self.cluster),
             ..Assignment::default()
         };
         for sink in self.sinks.values() {
@@ -27,6 +31,7 @@ impl Controller {
             }
         }
         let of_sinks = assignment.sinks.keys().map(|name| &name.tenant);
+        let of_sinks = of_sinks.chain(&assignment.catalog.tenants);
         let names: BTreeSet<_> = of_sinks.chain(self.tenants.keys()).collect();
         let secrets = &self.cluster.secrets;
         let mut secret_keys = BTreeSet::new();
@@ -128,6 +133,9 @@ impl Controller {
                     is_paused: sink.is_paused,
                     takeovers: 0,
                 },
+                source: None,
+                events: EventRecorder::default(),
+                dead_letters: DeadLetterCount::default(),
                 restart: sink.restart.clone(),
                 reclaimed_after: None,
                 failed: None,
@@ -135,6 +143,10 @@ impl Controller {
             if local.role != role {
                 (local.role, local.since) = (role, Instant::now());
                 local.reclaimed_after = None;
+                local.events.forget_status();
+            }
+            if local.spec != sink.spec || local.source.is_none() {
+                local.source = documents::source(&sink.spec);
             }
             // A pod that is handing over must not start a worker, which would fence the new owner.
             if role == Role::Owner {
