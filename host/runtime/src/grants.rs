@@ -14,6 +14,7 @@ use mz_sink_sandbox::Capability;
 use mz_sink_sandbox::budget::Budget;
 use url::Url;
 
+use crate::capabilities::CAPABILITIES;
 use crate::{Deployment, Failure};
 use requirements::{HttpAccess, Requirement, Target};
 
@@ -21,6 +22,18 @@ use requirements::{HttpAccess, Requirement, Target};
 pub fn check(deployment: &Deployment) -> Vec<Finding> {
     let requirements = requirements::of(deployment);
     findings(&deployment.config, requirements)
+}
+
+/// Compares the component's imports with its grants. A capability that its schema lists in
+/// `mz:optional-capabilities` need not be granted.
+pub fn check_imports(deployment: &Deployment) -> Vec<Finding> {
+    let (config, inspection) = (&deployment.config, &deployment.inspection);
+    let required = requirements::imports(&inspection.config_schema, &inspection.imports);
+    let required = CAPABILITIES.check_grants(config, &required);
+    let is_required = |finding: &Finding| required.iter().any(|it| it.message == finding.message);
+    let mut findings = CAPABILITIES.check_grants(config, &inspection.imports);
+    findings.retain(|finding| finding.level != Level::Error || is_required(finding));
+    findings
 }
 
 /// Refuses a sink that could not deliver any row.

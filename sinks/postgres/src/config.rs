@@ -16,7 +16,7 @@ const TYPES: &str = "tables/{view}/types/{column}";
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
-#[schemars(extend("mz:optional-capabilities" = { "http": "transforms" }))]
+#[schemars(extend("mz:optional-capabilities" = ["http"]))]
 #[non_exhaustive]
 pub struct Settings {
     /// The name of the connection: `main` refers to `[postgres.main]` in the configuration.

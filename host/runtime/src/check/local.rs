@@ -6,7 +6,6 @@ use std::path::Path;
 use mz_sink_core::check::{Finding, Level};
 
 use super::report::Report;
-use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::ledger::SinkLedger;
@@ -20,7 +19,7 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     );
     report.add(Finding::ok("component", "", text))?;
     let config = &deployment.config;
-    for finding in CAPABILITIES.check_grants(config, &inspection.imports) {
+    for finding in crate::grants::check_imports(deployment) {
         report.add(finding)?;
     }
     for finding in crate::grants::check(deployment) {

@@ -78,6 +78,18 @@ pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
     requirements.collect()
 }
 
+/// The imports that the schema does not list in `mz:optional-capabilities`.
+pub(super) fn imports(schema: &str, imports: &[String]) -> Vec<String> {
+    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
+    let optional = schema["mz:optional-capabilities"].as_array();
+    let is_optional = |import: &String| {
+        let mut names = optional.into_iter().flatten().filter_map(Value::as_str);
+        names.any(|name| import.starts_with(&format!("materialize:sink/{name}@")))
+    };
+    let required = imports.iter().filter(|import| !is_optional(import));
+    required.cloned().collect()
+}
+
 pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
     let string = |name: &str| settings[name].as_str();
     let connection = || string("connection").unwrap_or("main").to_owned();
@@ -98,12 +110,6 @@ pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
             let region = string("region").map(|it| api(&format!("https://{it}.turbopuffer.com")));
             requirements.push(always("region", region));
             requirements.push(always("base_url", string("base_url").map(api)));
-            for transform in settings["transforms"].as_array().into_iter().flatten() {
-                let key = bearer(transform["api_key_secret"].as_str());
-                let endpoint = transform["endpoint"].as_str();
-                let target = endpoint.map(|url| http("POST", url, false, key));
-                requirements.push(required("transforms", target, Level::Warning));
-            }
         }
         "webhook" => {
             requirements.push(always("url", webhook(settings)));
@@ -116,6 +122,12 @@ pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
             }
         }
         _ => {}
+    }
+    for transform in settings["transforms"].as_array().into_iter().flatten() {
+        let key = bearer(transform["api_key_secret"].as_str());
+        let endpoint = transform["endpoint"].as_str();
+        let target = endpoint.map(|url| http("POST", url, false, key));
+        requirements.push(required("transforms", target, Level::Warning));
     }
     requirements.into_iter().flatten().collect()
 }

@@ -50,6 +50,7 @@ turbopuffer | region = 'nowhere' | Error sink.region: HTTP to https://nowhere.tu
 turbopuffer | transforms = [{ endpoint = 'turbopuffer' }] |
 turbopuffer | transforms = [{ endpoint = 'https://c.test/v1' }] | Warning sink.transforms: HTTP to
 postgres | schema = 'public' |
+postgres | transforms = [{ endpoint = 'https://c.test/v1' }] | Warning sink.transforms: HTTP to
 postgres | connection = 'other' | Error sink.connection: the postgres connection \"other\" is not granted
 redis | | Error sink.connection: the redis connection \"main\" is not granted
 redis-streams | | Error sink.connection: the redis connection \"main\" is not granted";

@@ -20,7 +20,6 @@ use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
-use mz_sink_runtime::capabilities::CAPABILITIES;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
 use tokio::sync::Notify;
@@ -248,8 +247,7 @@ impl Deployer {
             };
             Problem::bad_request(failure.code(), text + advice)
         })?;
-        let findings =
-            CAPABILITIES.check_grants(&sink.config, &worker.deployment().inspection.imports);
+        let findings = grants::check_imports(worker.deployment());
         match findings
             .iter()
             .find(|finding| finding.level == Level::Error)

@@ -10,6 +10,7 @@ mod crash_points;
 mod credentials;
 mod deploy;
 mod dlq;
+mod embeddings;
 mod events;
 mod faults;
 mod first_run;
