@@ -66,7 +66,7 @@ export function showProblem(section, status) {
   if (!diagnostic) return;
   section.dataset.look = stuck ? "bad" : status.is_retrying ? "warn" : "quiet";
   const [heading, message] = section.children;
-  const title = stuck ? "Not delivering"
+  const title = stuck ? "Stuck"
     : status.is_retrying ? `Retrying after ${counted(status.failures, "failure")}`
     : "Last error";
   const age = error?.code === diagnostic.code ? [`${duration(error.ago_ms)} ago`] : [];

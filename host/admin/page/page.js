@@ -22,7 +22,6 @@ let withDeadLetters = new Set();
 let earlierLags = {};
 /** What the token may do. */
 let rights = {};
-const canRecover = () => rights.can_recover ?? rights.tenant === null;
 /** Marks the page as outdated if no update arrives. */
 let watchdog;
 
@@ -257,7 +256,7 @@ function detail() {
     pause: rights.can_write && !isPaused,
     resume: rights.can_write && isPaused,
     restart: rights.can_write && !isPaused,
-    resnapshot: canRecover(),
+    resnapshot: rights.can_recover,
   };
   const advised = isLost ? "resnapshot" : isPaused ? "resume" : null;
   for (const button of document.querySelectorAll("[data-action]")) {
@@ -350,10 +349,10 @@ async function letters() {
   const rows = await fill($("#letters"), `${path()}/dead-letters`, {
     Time: (letter) => clock(letter.time),
     View: (letter) => letter.view,
-    ...(canRecover() && { Key: deadLetterKey }),
+    ...(rights.can_recover && { Key: deadLetterKey }),
     Why: (letter) => `${letter.message} (${letter.category})`,
   }, "None.");
-  if (!rows || !canRecover()) return;
+  if (!rows || !rights.can_recover) return;
   const keys = rows.slice(0, LISTED_KEYS).map((letter) => `${letter.view}: ${deadLetterKey(letter)}`);
   if (rows.length > LISTED_KEYS) keys.push(`and ${number(rows.length - LISTED_KEYS)} more`);
   const count = counted(rows.length, "dead letter");
@@ -367,7 +366,7 @@ async function letters() {
     button.addEventListener("click", async () => {
       const body = { ids: rows.map(({ id }) => id) };
       await act([question, "", ...keys].join("\n"), `${path()}/dead-letters/${action}`, body);
-      letters();
+      if (shown) letters();
     });
     actions.append(button);
   }

@@ -1,5 +1,5 @@
 //! The recent events of a sink. A message names an error by its code only, which keeps the list
-//! small, and free of anything that a server or a component wrote.
+//! small. The log has the details.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
