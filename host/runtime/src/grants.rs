@@ -14,21 +14,27 @@ use mz_sink_sandbox::Capability;
 use mz_sink_sandbox::budget::Budget;
 use url::Url;
 
-use crate::{Deployment, Failure};
+use crate::{Deployment, Failure, Worker};
 use requirements::{HttpAccess, Requirement, Target};
 
 /// Returns an error for each target that every row needs, and a warning for those that only some do.
-pub fn check(deployment: &Deployment) -> Vec<Finding> {
-    let requirements = requirements::of(deployment);
-    findings(&deployment.config, requirements)
+pub(crate) fn check(deployment: &Deployment) -> Vec<Finding> {
+    findings(&deployment.config, None, requirements::of(deployment))
+}
+
+/// The same for a prepared worker, whose secrets are not read again.
+pub fn check_worker(worker: &mut Worker) -> Vec<Finding> {
+    let client = worker.http_client();
+    let deployment = worker.deployment();
+    findings(&deployment.config, client, requirements::of(deployment))
 }
 
 /// Refuses a sink that could not deliver any row.
 ///
 /// # Errors
-/// Returns the first error of [`check`].
-pub fn require(deployment: &Deployment) -> Result<(), Failure> {
-    let mut findings = check(deployment).into_iter();
+/// Returns the first error of [`check_worker`].
+pub fn require(worker: &mut Worker) -> Result<(), Failure> {
+    let mut findings = check_worker(worker).into_iter();
     let Some(finding) = findings.find(|finding| finding.level == Level::Error) else {
         return Ok(());
     };
@@ -37,8 +43,12 @@ pub fn require(deployment: &Deployment) -> Result<(), Failure> {
     Err(Failure::usage("grants", text))
 }
 
-fn findings(config: &Config, requirements: Vec<Requirement>) -> Vec<Finding> {
-    let mut client = None;
+fn findings(
+    config: &Config,
+    client: Option<HttpClient>,
+    requirements: Vec<Requirement>,
+) -> Vec<Finding> {
+    let mut client = client.map(Some);
     let findings = requirements.into_iter().filter_map(|requirement| {
         let denial = match &requirement.target {
             Target::Postgres(name) => missing_connection::<PostgresClient>(config, name),

@@ -105,6 +105,13 @@ impl Worker {
         self.sink.sink.0.interpose(interposer);
     }
 
+    pub(crate) fn http_client(&mut self) -> Option<HttpClient> {
+        let mut client = None;
+        let capabilities = self.sink.sink.0.capabilities_mut();
+        capabilities.update(|http: &mut HttpClient| client = Some(http.clone()));
+        client
+    }
+
     /// The component, for the next worker.
     pub fn loaded(&self) -> LoadedComponent {
         self.deployment.loaded()

@@ -69,9 +69,9 @@ impl Launcher {
                 })?;
             }
             let worker = Worker::prepare(&sink.component, sink.config.clone(), context);
-            let worker = Handle::current().block_on(worker)?;
+            let mut worker = Handle::current().block_on(worker)?;
             if is_new {
-                grants::require(worker.deployment())?;
+                grants::require(&mut worker)?;
             }
             Ok(Box::new(worker))
         })

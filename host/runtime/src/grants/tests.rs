@@ -60,7 +60,7 @@ fn only_certain_denials_of_built_in_sinks_are_reported() {
         let parts: Vec<_> = case.split('|').map(str::trim).collect();
         let config = config(parts[1]);
         let requirements = requirements::of_builtin(parts[0], &config.sink);
-        let found = summary(findings(&config, requirements));
+        let found = summary(findings(&config, None, requirements));
         let matches = found.starts_with(parts[2]) && found.is_empty() == parts[2].is_empty();
         assert!(matches, "{case}\n{found}");
     }
@@ -79,6 +79,7 @@ fn any_component_can_declare_which_settings_need_a_grant() {
         let config = config(settings);
         summary(findings(
             &config,
+            None,
             requirements::declared(schema, &config.sink),
         ))
     };

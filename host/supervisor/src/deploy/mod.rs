@@ -239,7 +239,7 @@ impl Deployer {
             record: Record::new(name.clone(), sink.config.sink_id.clone(), false),
         };
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let worker = worker.map_err(|failure| {
+        let mut worker = worker.map_err(|failure| {
             let text = self.relative(failure.text());
             let advice = if text.contains("[grants]") {
                 ONLY_OPERATOR
@@ -259,7 +259,7 @@ impl Deployer {
                 Err(Problem::bad_request("grants", text))
             }
             None => {
-                let warnings = grants::check(worker.deployment()).into_iter();
+                let warnings = grants::check_worker(&mut worker).into_iter();
                 Ok(warnings
                     .map(|it| format!(". Warning: {}", one_line(&it.message)))
                     .collect())

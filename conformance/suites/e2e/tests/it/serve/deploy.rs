@@ -89,6 +89,13 @@ impl Fixture {
         self.spawn(token, words).end(PATIENCE).await.unwrap()
     }
 
+    /// Runs a command on the server's machine.
+    pub(super) async fn locally(&self, words: &str) -> Ended {
+        let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
+        let host = Host::start_with(&words, self.directory.path("").parent().unwrap());
+        host.unwrap().end(PATIENCE).await.unwrap()
+    }
+
     pub(super) async fn deploy(&self) {
         let deployed = self.run(DEPLOY, "deploy s0.wasm --config s0.toml").await;
         deployed.prints("acme/s0: deployed; its state is `running`");
@@ -157,6 +164,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     assert!(second.len() == 4 && second["s0.toml.previous"] == first["s0.toml"]);
 
     // The previous version outlasts the process, and a second rollback undoes the first.
+    let earlier_log = fixture.host.output();
     fixture.host.kill_9().unwrap();
     (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
     let rolled_back = fixture.run(DEPLOY, "rollback s0 --json").await;
@@ -204,7 +212,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     fixture.deploy().await;
     fixture.delivers(4).await;
 
-    let log = fixture.host.output();
+    let log = earlier_log + &fixture.host.output();
     let audited = |action: &str| {
         let action = format!(r#"action="{action}" by="tenant acme""#);
         log.lines().find(|line| line.contains(&action)).expect(&log)
@@ -312,13 +320,9 @@ async fn the_advice_for_a_new_key_works() {
     fixture.run(DEPLOY, deploy).await.assert(1, &advice);
     fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
     fixture.run(DEPLOY, deploy).await.prints("but not started");
-    let words = ["resnapshot", "acme/s0", "--yes"].map(AsRef::as_ref);
-    let operator = Host::start_with(&words, fixture.directory.path("").parent().unwrap());
-    operator
-        .unwrap()
-        .end(PATIENCE)
+    fixture
+        .locally("resnapshot acme/s0 --yes")
         .await
-        .unwrap()
         .prints("acme/s0");
     fixture.run(DEPLOY, "resume s0").await.prints("acme/s0");
     fixture.directory.insert(0, 2).await.unwrap();
@@ -355,6 +359,14 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
     fixture.run(DEPLOY, broken).await.assert(1, &says);
     assert!(fixture.files() == before);
     fixture.delivers(1).await;
+
+    // A rollback does not revive a retired sink.
+    fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
+    fixture.locally("retire acme/s0 --yes").await.assert_clean();
+    fixture.run(DEPLOY, "resume s0").await.prints("acme/s0");
+    let refused = fixture.run(DEPLOY, "rollback s0").await;
+    refused.assert(1, &["cannot roll back", "retired"]);
+    assert!(fixture.files() == before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

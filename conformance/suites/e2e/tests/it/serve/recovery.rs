@@ -1,6 +1,6 @@
 //! A tenant recovers its sink without access to the machine.
 
-use e2e::{Ended, Host, PATIENCE};
+use e2e::{Host, PATIENCE};
 use serde_json::json;
 
 use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
@@ -31,13 +31,6 @@ async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
     assert!(!log.contains(RECOVERY) && !log.contains("xxxx"));
 }
 
-/// Runs a command on the server's machine.
-async fn locally(fixture: &Fixture, words: &str) -> Ended {
-    let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
-    let host = Host::start_with(&words, fixture.directory.path("").parent().unwrap());
-    host.unwrap().end(PATIENCE).await.unwrap()
-}
-
 /// Runs a statement on the sink's table, and waits for its commit.
 async fn commit(fixture: &mut Fixture, statement: &str) {
     let (_, table, store) = &fixture.directory.sinks[0];
@@ -54,7 +47,7 @@ async fn dead_letters(fixture: &mut Fixture) {
     for flags in ["", " --json", " --category none"] {
         let words = format!("dlq list acme/s0{flags}");
         let remote = fixture.run(RECOVERY, &words).await.output;
-        assert_eq!(remote, locally(fixture, &words).await.output);
+        assert_eq!(remote, fixture.locally(&words).await.output);
     }
     let listed = fixture.run(RECOVERY, "dlq list s0").await.output;
     let line = listed.lines().find(|line| line.contains(r#"{"k":"71"}"#));
@@ -82,12 +75,6 @@ async fn dead_letters(fixture: &mut Fixture) {
             2,
             "cannot be combined",
         ),
-        (
-            RECOVERY,
-            "dlq replay s0 --all --dry-run",
-            0,
-            "would be replayed",
-        ),
         // The sink rejects them again.
         (
             RECOVERY,
@@ -98,6 +85,8 @@ async fn dead_letters(fixture: &mut Fixture) {
     ] {
         fixture.run(token, words).await.assert(code, &[says]);
     }
+    let rehearsed = fixture.run(RECOVERY, "dlq replay s0 --all --dry-run").await;
+    rehearsed.prints("2 dead letters would be replayed");
     commit(fixture, "DELETE FROM TABLE WHERE k > 70").await;
     let replayed = fixture
         .run(RECOVERY, &format!("dlq replay s0 {id} -y"))
