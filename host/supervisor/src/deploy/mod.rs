@@ -132,6 +132,7 @@ impl Deployer {
             proposal.set_component(component);
         }
         let (state, warnings) = self.switch(name, files, &proposal, &listing).await?;
+        self.record_event(name, "deployed", "Deployed a version");
         Ok(format!("deployed{state}{warnings}"))
     }
 
@@ -159,7 +160,14 @@ impl Deployer {
             detail: format!("cannot roll back: {}", problem.detail),
             ..problem
         })?;
+        self.record_event(name, "rollback", "Rolled back to the previous version");
         Ok(format!("rolled back{state}{warnings}"))
+    }
+
+    fn record_event(&self, name: &Name, kind: &'static str, message: &'static str) {
+        if let Some(record) = self.fleet.get(name) {
+            record.progress.record_event(kind, message);
+        }
     }
 
     /// Validates and starts a version, and restores the current one if that fails. Returns the
@@ -231,7 +239,7 @@ impl Deployer {
             record: Record::new(name.clone(), sink.config.sink_id.clone(), false),
         };
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let worker = worker.map_err(|failure| {
+        let mut worker = worker.map_err(|failure| {
             let text = self.relative(failure.text());
             let advice = if text.contains("[grants]") {
                 ONLY_OPERATOR
@@ -251,7 +259,7 @@ impl Deployer {
                 Err(Problem::bad_request("grants", text))
             }
             None => {
-                let warnings = grants::check(worker.deployment()).into_iter();
+                let warnings = grants::check_worker(&mut worker).into_iter();
                 Ok(warnings
                     .map(|it| format!(". Warning: {}", one_line(&it.message)))
                     .collect())
