@@ -360,13 +360,13 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
     assert!(fixture.files() == before);
     fixture.delivers(1).await;
 
-    // A rollback does not revive a retired sink.
+    // Like a deployment, a rollback keeps a pause, and starts a retired sink afresh.
     fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
     fixture.locally("retire acme/s0 --yes").await.assert_clean();
+    let rolled_back = fixture.run(DEPLOY, "rollback s0").await;
+    rolled_back.prints("rolled back, but not started");
     fixture.run(DEPLOY, "resume s0").await.prints("acme/s0");
-    let refused = fixture.run(DEPLOY, "rollback s0").await;
-    refused.assert(1, &["cannot roll back", "retired"]);
-    assert!(fixture.files() == before);
+    fixture.delivers(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
