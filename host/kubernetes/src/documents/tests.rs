@@ -58,6 +58,7 @@ fn assign(mirror: &mut Mirror, of_tenant: Value, of_sink: Value) -> Assignment {
         takeovers: 0,
     };
     let assignment = Assignment {
+        catalog: Default::default(),
         root: root.into(),
         serve: read_serve(root, |_| None).unwrap(),
         tenants: [("acme".into(), assigned_tenant)].into(),

@@ -112,9 +112,18 @@ async fn values_are_checked_and_an_upgrade_keeps_the_token(cluster: &Cluster) {
 async fn the_example_and_the_sharded_manifest_are_valid(cluster: &Cluster) {
     let namespace = e2e::kubernetes::namespace("acme");
     cluster.plane.apply(&[namespace]).await.unwrap();
+    // Not in the release's namespace, where the chart has a Service of the same name.
     for (option, path) in [("-f", "resources.yaml"), ("-k", "")] {
         let path = deploy_file(path);
-        let arguments = ["apply", "--server-side", "--dry-run=server", option, &path];
+        let arguments = [
+            "apply",
+            "--server-side",
+            "--dry-run=server",
+            "-n",
+            "acme",
+            option,
+            &path,
+        ];
         cluster.plane.kubectl(&arguments).await.unwrap();
     }
 }
