@@ -624,6 +624,34 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                 description: The PostgreSQL connections, by name.
                 type: object
+              recovery_token:
+                description: >-
+                  A token that lets the tenant view its sinks, read, replay and discard their
+                  dead letters, and run `verify` and `resnapshot`.
+                properties:
+                  file:
+                    description: A file.
+                    properties:
+                      secretKeyRef:
+                        description: >-
+                          The Secret key that holds the content. The Secret must be in the pods'
+                          namespace.
+                        properties:
+                          key:
+                            type: string
+                          name:
+                            type: string
+                        required:
+                        - name
+                        - key
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    required:
+                    - secretKeyRef
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               registries:
                 additionalProperties:
                   description: A registry, or a part of one, from which components may be fetched.

@@ -121,7 +121,10 @@ impl Controller {
             if let Some((name, record)) = name.as_ref().zip(record) {
                 let status = Status::of(&record);
                 self.needs_plan |= local.role == Role::Owner && local.steer(sink, &record, &status);
-                has_taken_over = needs_no_predecessor(&record, &status);
+                // A sink that can run on neither pod must not delay a drain.
+                let has_failed_twice = status.state == "failed"
+                    && matches!(sink.status.state.as_deref(), Some("failed" | "rejected"));
+                has_taken_over = has_failed_twice || needs_no_predecessor(&record, &status);
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
                 let rollout = record.rollout();
