@@ -96,6 +96,8 @@ struct RecordState {
     /// What the component of the last worker has used.
     usage: Arc<Usage>,
     rollout: Rollout,
+    /// The configuration that the sink resumes with, as of its last pause.
+    paused_version: Option<u64>,
 }
 
 /// One sink.
@@ -129,6 +131,7 @@ impl Record {
                 about: Arc::default(),
                 usage: Arc::default(),
                 rollout: Rollout::default(),
+                paused_version: None,
             }),
         })
     }
@@ -221,6 +224,20 @@ impl Record {
             started: running.map(|started| Started { retries, ..started }),
             failed: None,
         };
+    }
+
+    /// Notes that the sink is paused, and will resume with this configuration.
+    #[doc(hidden)]
+    pub fn paused_with(&self, content: u64) {
+        self.is(Activity::Paused);
+        self.state().paused_version = Some(content);
+    }
+
+    /// Whether the sink is paused, and will resume with this configuration.
+    #[doc(hidden)]
+    pub fn is_paused_with(&self, content: u64) -> bool {
+        let state = self.state();
+        state.activity == Some(Activity::Paused) && state.paused_version == Some(content)
     }
 
     /// Which configuration started or failed last.

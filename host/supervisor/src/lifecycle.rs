@@ -135,7 +135,7 @@ impl SinkSupervisor {
             if self.request.rests() {
                 self.sessions = None;
                 self.slot = None;
-                self.launcher.record.is(Activity::Paused);
+                self.launcher.record.paused_with(version.sink.content);
                 next = self.change().await;
                 continue;
             }

@@ -48,7 +48,8 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Prob
         return Some(Err(problem));
     }
     if record.wish().is_paused {
-        return Some(Ok(()));
+        // Otherwise a `resume` right after this deployment could start the previous version.
+        return record.is_paused_with(content).then_some(Ok(()));
     }
     let started = started?;
     let retries = progress.retries.saturating_sub(started.retries);
