@@ -85,6 +85,16 @@ pub async fn check(cluster: &Cluster) {
     run(other, "resnapshot stock -y").await.assert_clean();
     has_rows(2).await;
 
+    // An update that names an ungranted connection is refused before the worker is replaced.
+    stock["spec"]["sink"]["connection"] = "state".into();
+    cluster.plane.apply(&[stock.clone()]).await.unwrap();
+    let status = cluster.wait_for(&stock, "UpdateFailed").await.unwrap()["status"].take();
+    assert_eq!(status["state"], "running");
+    assert!(
+        status.to_string().contains("is not granted to this sink"),
+        "{status}"
+    );
+
     tenant["spec"]
         .as_object_mut()
         .unwrap()
