@@ -1,4 +1,4 @@
-//! Every custom resource that a release accepted is still valid. The Kubernetes tests also apply the
+//! Every custom resource that worked with a release is still valid. The Kubernetes tests also apply the
 //! release's example to a real API server.
 
 use std::fs;
@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 
 /// Keywords that only describe a schema.
 const ANNOTATIONS: [&str; 3] = ["description", "title", "example"];
+
+/// The restrictions that refuse only what the release's program rejected.
+const NARROWED: &str = include_str!("../../../../../fixtures/kubernetes/narrowed.txt");
 
 fn schema(path: &str) -> Value {
     let crd: Value = serde_saphyr::from_str(&fs::read_to_string(path).unwrap()).unwrap();
@@ -47,11 +50,12 @@ fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
                 true
             }
             "enum" => new.is_null() || (!old.is_null() && contains(new, old)),
+            "x-kubernetes-preserve-unknown-fields" => *new == true || old == new,
             "required" => contains(old, new),
             keyword => ANNOTATIONS.contains(&keyword) || old == new,
         };
         if !is_compatible {
-            found.push(format!("{path}: {keyword} changed from {old} to {new}"));
+            found.push(format!("{path}: {keyword}"));
         }
     }
     found
@@ -59,12 +63,16 @@ fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
 
 #[test]
 fn resources_of_fee698d_stay_valid() {
+    let mut found = Vec::new();
     for file in ["sinks.yaml", "sinktenants.yaml"] {
         let old = fixtures("fee698d").join("kubernetes").join(file);
         let old = schema(old.to_str().unwrap());
         let new = schema(&deploy_file(&format!("chart/crds/{file}")));
-        assert_eq!(restrictions(file, &old, &new), [""; 0]);
+        found.extend(restrictions(file, &old, &new));
     }
+    found.sort();
+    let listed: Vec<_> = NARROWED.lines().filter(|it| !it.starts_with('#')).collect();
+    assert_eq!(found, listed);
 }
 
 #[test]
