@@ -45,6 +45,7 @@ pub struct Diagnostic {
     pub help: Option<String>,
 }
 
+#[doc(hidden)]
 impl Diagnostic {
     /// The lines for a terminal. All but the first are indented.
     pub fn lines(&self) -> Vec<String> {

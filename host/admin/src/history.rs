@@ -142,7 +142,7 @@ impl History {
             .collect()
     }
 
-    pub fn of(&self, sink: &Record) -> SinkHistory {
+    pub(crate) fn of(&self, sink: &Record) -> SinkHistory {
         let events = sink.progress.events().into_iter();
         let events = events.map(|event| EventResponse {
             time: event.time,

@@ -14,6 +14,7 @@
 
 mod admin;
 mod admin_server;
+mod capacity;
 mod config_errors;
 mod debounce;
 mod deploy;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
 use mz_sink_admin::OperatorRequest;
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_core::retry::{Retries, RetryPolicy};
@@ -11,10 +10,11 @@ use mz_sink_health::{Activity, StuckReason};
 use mz_sink_runtime::deployment::LoadedComponent;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, Worker, random_seed};
-use mz_sink_scheduler::{Acquire, Permit};
+use mz_sink_scheduler::Permit;
 use tokio::sync::watch;
 
 use crate::admin;
+use crate::capacity::{NO_SESSIONS, NO_SLOT, take};
 use crate::desired::{DesiredConfig, DesiredState};
 use crate::launcher::Launcher;
 use crate::source::env;
@@ -39,14 +39,6 @@ const GRANTS_WITHIN: Duration = Duration::from_secs(5);
 
 /// A sink stays stopped after this many consecutive permanent failures.
 const PERMANENT_FAILURES: u32 = 5;
-
-/// Waits for a permit are logged after this long.
-const LONG_WAIT: Duration = Duration::from_secs(1);
-
-const NO_SLOT: &str =
-    "waiting for another sink to stop, because the `sinks` limit in serve.toml is reached";
-const NO_SESSIONS: &str = "waiting for connections to Materialize, because all are in use; raise \
-                           `sessions` in the tenant's file or in serve.toml";
 
 /// Runs a sink's successive workers and holds its permits.
 pub struct SinkSupervisor {
@@ -484,20 +476,5 @@ impl SinkSupervisor {
         let (code, text) = (failure.code(), one_line(failure.text()));
         self.launcher.record.progress.mention(code, &text);
         tracing::error!(sink = %self.launcher.name, %code, "{what}: {text}");
-    }
-}
-
-/// Acquires a permit. Shows the sink as waiting meanwhile, and logs `why` if that takes long.
-async fn take(launcher: &Launcher, mut permit: Acquire, why: &str) -> Permit {
-    if let Some(permit) = (&mut permit).now_or_never() {
-        return permit;
-    }
-    launcher.record.is(Activity::Waiting);
-    match tokio::time::timeout(LONG_WAIT, &mut permit).await {
-        Ok(permit) => permit,
-        Err(_) => {
-            tracing::warn!(sink = %launcher.name, "{why}");
-            permit.await
-        }
     }
 }
