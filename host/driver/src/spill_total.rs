@@ -13,6 +13,7 @@ pub struct SpillTotal {
     used: AtomicU64,
 }
 
+#[doc(hidden)]
 impl SpillTotal {
     /// A total of `limit` bytes.
     pub const fn new(limit: u64) -> Self {
