@@ -94,6 +94,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         for index in active.iter().chain(failed) {
             self.reuse(index, table, chunk, &mut vectors)?;
         }
+        if vectors.missing().next().is_some() {
+            // A fenced worker must not pay for the rest of its batch. The copy keeps this read from
+            // changing the version that the next compare-and-set expects.
+            let stored = self.document.clone().read(&self.client)?.map(|it| it.text);
+            if stored.as_deref() != self.control.text() {
+                return Err(Error::Conflict(stored));
+            }
+        }
         vectors.compute(self.client.host(), batch)?;
         if self.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some() {
             let message = "the embeddings service rejected the text of a row: \

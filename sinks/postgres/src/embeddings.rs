@@ -53,11 +53,6 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
         let Some(name) = staging_name(&self.config).filter(|_| batch.info().rows > 0) else {
             return self.write(batch, expected, next);
         };
-        // A fenced worker must neither pay for embeddings nor write dead letters.
-        let stored = self.run(self.checkpoint.read())?;
-        if stored.text() != expected {
-            return Err(Error::Conflict(stored.text().map(str::to_owned)));
-        }
         self.check_vector_columns()?;
         let staging = Staging {
             host: self.host.clone(),
@@ -67,6 +62,11 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
         };
         let mut refused = HashSet::new();
         let stage = |chunk: Chunk, batch: &mut B| {
+            // A fenced worker must neither pay for embeddings nor write dead letters.
+            let stored = self.run(self.checkpoint.read())?;
+            if stored.text() != expected {
+                return Err(Error::Conflict(stored.text().map(str::to_owned)));
+            }
             staging.fill(&self.tables[chunk.view()], &chunk, batch, &mut refused)?;
             Ok(chunk)
         };

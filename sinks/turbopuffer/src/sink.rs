@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
+use mz_sink_guest::embeddings::lost_source;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
@@ -38,6 +39,8 @@ pub struct Turbopuffer<H> {
     pub(crate) is_long_snapshot: bool,
     /// For each view, the namespaces whose embeddings its snapshot can reuse.
     vector_sources: Vec<Vec<String>>,
+    /// A view has lost the sources of a transform. Only writes of data fail, so that `retire` works.
+    lost_source: Option<Error>,
 }
 
 impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
@@ -72,6 +75,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             pinned: BTreeSet::new(),
             epoch: 0,
             is_long_snapshot: false,
+            lost_source: None,
             vector_sources: vec![Vec::new(); views.len()],
             config,
         };
@@ -87,6 +91,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         }
         let stored = convergent::open(&mut sink)?;
         sink.warn_of_unapplied_settings();
+        sink.lost_source = lost_source(&sink.config.transforms, &views, sink.control.text());
         if let Err(error) = schema::check_column_settings(&sink.config, &views) {
             if StoredView::all(stored.as_deref()).is_empty() {
                 return Err(error);
@@ -106,7 +111,15 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), Error> {
-        self.epoch = batch.info().epoch;
+        let info = batch.info();
+        if let Some(error) = self
+            .lost_source
+            .as_ref()
+            .filter(|_| info.upper > info.lower)
+        {
+            return Err(error.clone());
+        }
+        self.epoch = info.epoch;
         let (host, known) = (self.client.host(), self.control.incarnations());
         for (attribute, namespace) in self.document.pointers.stored() {
             if !known.is_active(&namespace) {

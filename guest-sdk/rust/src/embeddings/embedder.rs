@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::{Transform, invalid};
 use crate::convergent::digest;
 use crate::json::{PlainText, push_plain};
-use crate::{Chunk, Column, ColumnType, Error, View};
+use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
 
 /// A transform of one view.
 #[derive(Debug)]
@@ -95,6 +95,37 @@ impl Embedder {
         hash.truncate(32);
         hash
     }
+}
+
+/// The error for a view in the `checkpoint` that has since lost every source of a transform, and so
+/// would silently stop getting its vectors.
+pub fn lost_source(
+    transforms: &[Transform],
+    views: &[View],
+    checkpoint: Option<&str>,
+) -> Option<Error> {
+    views.iter().find_map(|view| {
+        let is_lost =
+            |transform: &&Transform| !transform.sources.iter().any(|it| view.has_setting(it));
+        let mut sources = transforms
+            .iter()
+            .filter(is_lost)
+            .flat_map(|it| &it.sources)
+            .peekable();
+        sources.peek()?;
+        let former = StoredView::find(checkpoint, &view.name)?;
+        let prefix = format!("{}.", view.name);
+        let source = sources.find(|source| {
+            let column = source.strip_prefix(&prefix).unwrap_or(source);
+            former.column_type(column).is_some()
+        })?;
+        Some(invalid(format!(
+            "view `{}` no longer has `{source}`, which a transform embeds: restore the column, or \
+             change `sources`, naming those of other views as `view.column`, and run \
+             `mz-wasm-sink resnapshot`",
+            view.name
+        )))
+    })
 }
 
 /// The view with two more columns for each embedder: its vector as `real[]`, and its hash.

@@ -12,7 +12,7 @@ mod sink;
 mod vectors;
 
 pub use batch::Extended;
-pub use embedder::{Embedder, with_columns};
+pub use embedder::{Embedder, lost_source, with_columns};
 pub use service::{Embedded, Refusal, Service};
 pub use settings::{Element, Transform, check_secret_name};
 pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};

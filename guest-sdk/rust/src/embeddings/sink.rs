@@ -7,8 +7,8 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use super::{Transform, invalid};
-use crate::{Batch, Context, Description, Maintain, Page, ReadBack, Result, Retire, Sink};
+use super::{Transform, invalid, lost_source};
+use crate::{Batch, Context, Description, Error, Maintain, Page, ReadBack, Result, Retire, Sink};
 
 /// The settings of a transform that only a snapshot applies to all rows.
 const STORED: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
@@ -73,7 +73,11 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
 }
 
 /// The sink `S` with the setting `transforms`.
-pub struct WithEmbeddings<S>(S);
+pub struct WithEmbeddings<S> {
+    sink: S,
+    /// Why no data can be written. `open` succeeds, so that the sink can be retired.
+    obstacle: Option<Error>,
+}
 
 impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
     type Host = S::Host;
@@ -103,40 +107,48 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
             config: settings,
             views: context.views,
         };
-        S::open_with(host, context, transforms).map(|(sink, stored)| (Self(sink), stored))
+        let views = context.views.clone();
+        let (sink, stored) = S::open_with(host, context, transforms.clone())?;
+        let obstacle = lost_source(&transforms, &views, stored.as_deref());
+        Ok((Self { sink, obstacle }, stored))
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
-        self.0.checkpoint()
+        self.sink.checkpoint()
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        self.0.write_embedded(batch, expected, next)
+        if let Some(obstacle) = &self.obstacle
+            && batch.info().upper > batch.info().lower
+        {
+            return Err(obstacle.clone());
+        }
+        self.sink.write_embedded(batch, expected, next)
     }
 
     fn close(&mut self) {
-        self.0.close();
+        self.sink.close();
     }
 }
 
 impl<S: StoresEmbeddings + Maintain> Maintain for WithEmbeddings<S> {
     fn maintain(&mut self, committed: u64) -> Result {
-        self.0.maintain(committed)
+        self.sink.maintain(committed)
     }
 }
 
 impl<S: StoresEmbeddings + ReadBack> ReadBack for WithEmbeddings<S> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
-        self.0.rows(view, after, max)
+        self.sink.rows(view, after, max)
     }
 }
 
 impl<S: StoresEmbeddings + Retire> Retire for WithEmbeddings<S> {
     fn belongings(&mut self) -> Result<Vec<String>> {
-        self.0.belongings()
+        self.sink.belongings()
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
-        self.0.retire(expected, keep_data)
+        self.sink.retire(expected, keep_data)
     }
 }

@@ -145,6 +145,16 @@ fn failed_snapshots_keep_their_embeddings_in_few_indices() {
 }
 
 #[test]
+fn a_fenced_worker_embeds_nothing() {
+    let search = Search::start();
+    let mut fenced = Worker::start(&search, config());
+    let _successor = Worker::start(&search, config());
+    let written = fenced.write(Some(10), &[0], [chunk(0, 9, &[("1", Some("a"))])]);
+    assert_eq!(told(written.expect_err("fenced")).0, "conflict");
+    assert!(embedded(&search).is_empty());
+}
+
+#[test]
 fn a_transform_is_not_added_to_an_index_without_a_snapshot() {
     let search = Search::start();
     Worker::start(&search, json!({})).load(10, &[("1", Some("a"))]);

@@ -1,7 +1,5 @@
 //! Vectors from an embeddings service. Most tests store them as `real[]`, which needs no extension.
 
-use std::sync::{Arc, Mutex};
-
 use mz_sink_guest::postgres::{Postgres, Statement, Value as Sql};
 use mz_sink_guest::{Clock, Error, Exchange, Http, HttpError, Request, Response, Retire};
 use serde_json::{Value, json};
@@ -14,14 +12,6 @@ use crate::world::{World, permanent};
 const COLUMNS: &str = "id integer, body text, likes integer";
 const VECTORS: &str = "SELECT id, meaning FROM t ORDER BY id";
 
-/// Embeds a text as its numbers of the letters `a`, `b` and so on. It rejects the text `bad`.
-#[derive(Clone, Default)]
-pub struct Service {
-    embedded: Arc<Mutex<Vec<String>>>,
-    /// A request with this text gets a 503.
-    fails_at: Arc<Mutex<Option<String>>>,
-}
-
 pub struct Answered(Response);
 
 impl Exchange for Answered {
@@ -30,6 +20,7 @@ impl Exchange for Answered {
     }
 }
 
+/// Embeds a text as its numbers of the letters `a`, `b` and so on. It rejects the text `bad`.
 impl Http for Server {
     type Exchange = Answered;
 
@@ -197,6 +188,20 @@ fn a_fenced_worker_embeds_nothing() {
         Err(Error::Conflict(_))
     ));
     assert!(world.embedded().is_empty());
+}
+
+#[test]
+fn a_view_that_loses_its_source_column_stops_the_sink() {
+    let views = |first| vec![view("t", first, &["id"]), view("u", COLUMNS, &["id"])];
+    let mut config = config();
+    config["tables"]["u"] = config["tables"]["t"].clone();
+    let mut world = deployed(views(COLUMNS), config, &["0 + 1|a|0"]);
+    world.views = views("id integer, renamed text, likes integer");
+    let (_, message) = permanent(world.deploy(&["0 + 1|b|0"]));
+    assert!(message.contains("no longer has `body`"), "{message}");
+
+    world.config["transforms"][0]["sources"] = json!(["u.body"]);
+    world.deploy(&["0 + 1|b|0"]).unwrap();
 }
 
 #[test]

@@ -27,9 +27,17 @@ pub struct Server {
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,
     /// The embeddings service.
-    pub service: crate::embeddings::Service,
+    pub service: Service,
     /// Connections without a transaction, with the URL that they were made for.
     idle: Arc<Mutex<Vec<(String, Client)>>>,
+}
+
+/// The state of the embeddings service.
+#[derive(Clone, Default)]
+pub struct Service {
+    pub embedded: Arc<Mutex<Vec<String>>>,
+    /// A request with this text gets a 503.
+    pub fails_at: Arc<Mutex<Option<String>>>,
 }
 
 impl Server {
@@ -38,7 +46,7 @@ impl Server {
             url,
             calls: Arc::default(),
             logs: Arc::default(),
-            service: Default::default(),
+            service: Service::default(),
             idle: Arc::default(),
         }
     }
