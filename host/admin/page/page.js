@@ -76,7 +76,7 @@ function gap(last) {
 
 function look(status) {
   if (status.stuck) return "bad";
-  if (status.is_retrying || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
+  if (status.is_retrying || status.refused_change || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
   if (status.is_ready) return "good";
   return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
 }
@@ -86,6 +86,7 @@ function label(status) {
   if (status.stuck?.code === "history-lost") return status.state === "failed" ? "history lost" : `${status.state}, history lost`;
   if (status.stuck && !["failed", "restarting"].includes(status.state)) return `${status.state}, ${status.stuck.code}`;
   if (status.is_retrying) return `${status.state}, retrying`;
+  if (status.refused_change) return `${status.state}, previous version`;
   return status.snapshot_ratio === null ? status.state : `${status.state} ${Math.floor(status.snapshot_ratio * 100)}%`;
 }
 
@@ -128,7 +129,8 @@ function set(node, text) {
 
 function draw(sink) {
   const { status, parts } = sink;
-  const warning = withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
+  const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
+    : withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
   set(parts.why, status.stuck || status.is_retrying ? status.diagnostic.summary : warning);
   set(parts.state, label(status));
   showSnapshot(parts.bar, status);

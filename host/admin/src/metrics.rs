@@ -80,9 +80,10 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 33] = [
+const FAMILIES: [Family; 34] = [
     each(("state", "state"), false, "State of the sink: 1 for the current state, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
     each(("stuck", "reason"), false, "1 if the sink is not delivering and is unlikely to recover soon on its own, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
+    gauge("change_refused", "1 if the sink runs a previous version because its current files failed; otherwise 0", |s| Some(f64::from(s.is_change_refused))),
     gauge("lag_seconds", "Lag of the committed frontier behind the wall clock", |s| s.lag),
     gauge("history_left_seconds", "How long the sink could be stopped and still resume from its last commit; negative if it could not resume", |s| s.history_left),
     gauge("snapshot_progress_ratio", "Fraction of a streamed snapshot that the sink has read; absent if none is in progress", |s| s.snapshot_unread.map(|unread| 1.0 - unread)),
@@ -142,6 +143,7 @@ struct Sample {
     /// `None` for several sinks.
     state: Option<Activity>,
     stuck: Option<StuckReason>,
+    is_change_refused: bool,
     lag: Option<f64>,
     history_left: Option<f64>,
     hold_age: Option<f64>,
@@ -214,6 +216,7 @@ impl Sample {
             sink: record.name.sink.clone(),
             state: Some(seen.activity),
             stuck: progress.stuck(&seen),
+            is_change_refused: record.refused_change().is_some(),
             lag: lag(worker.committed, seen.activity).map(|lag| lag.as_secs_f64()),
             history_left: seen.margin_ms.map(|ms| ms as f64 / 1000.0),
             snapshot_unread: progress.loading().map(|loading| 1.0 - loading.ratio()),
@@ -256,6 +259,7 @@ impl Sample {
             sink: OTHER.into(),
             state: None,
             stuck: self.stuck.or(other.stuck),
+            is_change_refused: self.is_change_refused || other.is_change_refused,
             lag: largest(self.lag, other.lag),
             history_left: self
                 .history_left

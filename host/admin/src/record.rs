@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use crate::diagnostic::Diagnostic;
 use crate::problem::Problem;
 use crate::rollout::{Rollout, Started};
 
@@ -98,6 +99,10 @@ struct RecordState {
     rollout: Rollout,
     /// The configuration that the sink resumes with, as of its last pause.
     paused_version: Option<u64>,
+    /// The configuration in the sink's files, or why they are invalid.
+    configured: Option<Result<u64, String>>,
+    /// The last failure of a configuration while it was the one in the files.
+    refused: Option<(u64, Problem)>,
 }
 
 /// One sink.
@@ -132,6 +137,8 @@ impl Record {
                 usage: Arc::default(),
                 rollout: Rollout::default(),
                 paused_version: None,
+                configured: None,
+                refused: None,
             }),
         })
     }
@@ -196,8 +203,11 @@ impl Record {
             epoch: progress.epoch,
         });
         if previous.is_some_and(|previous| previous.content != content) {
-            self.progress
-                .record_event("updated", "Switched to another version");
+            let message = match self.refused_change() {
+                Some(_) => "Returned to the previous version",
+                None => "Started another version",
+            };
+            self.progress.record_event("updated", message);
         }
     }
 
@@ -205,6 +215,9 @@ impl Record {
     pub fn rollout_failed(&self, content: u64, code: &str, message: &str) {
         let mut state = self.state();
         state.rollout.failed = Some((content, Problem::conflict(code, message)));
+        if state.configured == Some(Ok(content)) {
+            state.refused = state.rollout.failed.clone();
+        }
         if state
             .rollout
             .started
@@ -212,6 +225,28 @@ impl Record {
         {
             let message = format!("Refused a new version ({code})");
             self.progress.record_warning("update-failed", message);
+        }
+    }
+
+    /// Notes the configuration in the sink's files, or why they are invalid.
+    #[doc(hidden)]
+    pub fn configured(&self, configured: Result<u64, String>) {
+        self.state().configured = Some(configured);
+    }
+
+    /// Why the sink still has a previous version, which will be lost when the process exits.
+    pub(crate) fn refused_change(&self) -> Option<Diagnostic> {
+        let state = self.state();
+        let started = state.rollout.started?;
+        match (state.configured.as_ref()?, &state.refused) {
+            _ if state.activity == Some(Activity::Failed) => None,
+            (Err(error), _) => Some(Diagnostic::parse("config", error)),
+            (Ok(content), Some((refused, problem)))
+                if refused == content && started.content != *content =>
+            {
+                Some(Diagnostic::parse(&problem.code, &problem.detail))
+            }
+            (Ok(_), _) => None,
         }
     }
 

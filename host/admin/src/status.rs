@@ -149,6 +149,8 @@ pub(crate) struct StatusResponse {
     is_retrying: bool,
     /// Why the sink is not delivering, or else its last error, laid out for display.
     diagnostic: Option<Diagnostic>,
+    /// Why the sink's files are not in effect. It runs a previous version until the process exits.
+    refused_change: Option<Diagnostic>,
 }
 
 /// A gap in the changes, and how it was closed.
@@ -173,6 +175,7 @@ impl StatusResponse {
         Self {
             is_retrying: status.is_retrying(),
             diagnostic: status.diagnostic(),
+            refused_change: record.refused_change(),
             status,
             snapshot_ratio: loading.map(|loading| loading.ratio()),
             snapshot_rows: loading.map(|loading| loading.rows),

@@ -185,7 +185,7 @@ fn without_field_list(message: &str) -> String {
 }
 
 /// Leaves out the file and the line, which the author of a resource has never seen.
-fn invalid_spec(error: &ConfigError) -> Rejection {
+pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
     let message = match error {
         ConfigError::Field { field, message, .. } => {
             let message = message.replace("the tenant's file", "the SinkTenant");

@@ -10,10 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use mz_sink_runtime::Builtin;
+use mz_sink_config::tenants::{Documents, Serve};
+use mz_sink_runtime::{Builtin, deployment};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::assignment::invalid_spec;
 use crate::cluster::Secret;
 use crate::status::{Reason, Rejection};
 
@@ -136,7 +138,21 @@ pub fn tenant(
     }
     require_shared_stores(&mut spec)?;
     spec.insert("expand_env".into(), false.into());
-    document(spec)
+    let document = document(spec)?;
+    check_operator_settings(&document, root)?;
+    Ok(document)
+}
+
+/// Finds the errors that would otherwise show only when a worker starts, and so stop running sinks.
+fn check_operator_settings(document: &str, root: &Path) -> Result<(), Rejection> {
+    const NAME: &str = "tenant";
+    let mut documents = Documents::default();
+    documents.tenants.insert(NAME.into(), document.into());
+    let listing = documents.listing(root, Serve::default(), |_| None);
+    // Other errors are reported with the assignment.
+    listing.tenant_config(NAME).map_or(Ok(()), |config| {
+        deployment::check_operator_settings(&config).map_err(|error| invalid_spec(&error))
+    })
 }
 
 struct Resolver<'a> {

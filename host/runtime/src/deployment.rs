@@ -172,6 +172,16 @@ pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
         .map_err(|e| Failure::usage("config", config.refused_url(e)))
 }
 
+/// Checks the operator's settings that the configuration leaves to other crates, without reading a
+/// secret. Internal.
+#[doc(hidden)]
+pub fn check_operator_settings(config: &Config) -> Result<(), mz_sink_config::ConfigError> {
+    capabilities::CAPABILITIES.check_sections(config)?;
+    mz_sink_redis::check_settings(config)?;
+    let options = ConnectOptions::parse(Names::materialize(), &config.materialize.url, None);
+    options.map(drop).map_err(|error| config.refused_url(error))
+}
+
 fn session_config(
     config: &Config,
     inspection: &Inspection,

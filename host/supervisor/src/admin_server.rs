@@ -128,6 +128,7 @@ impl AdminServer {
             let Err(error) = sink else { continue };
             let text = one_line(&error.to_string());
             let record = record(fleet, name, None);
+            record.configured(Err(text.clone()));
             let last = record.progress.last_error();
             // The directory is read again and again.
             if last.is_none_or(|last| last.text != text) {

@@ -129,6 +129,11 @@ impl SinkSupervisor {
                 self.slot = None;
                 self.launcher.record.paused_with(version.sink.content);
                 next = self.change().await;
+                // A change during a pause is deliberate, so its failure must not be hidden.
+                let has_change = |next: &Version| next.sink.content != version.sink.content;
+                if self.request.is_paused && next.as_deref().is_some_and(has_change) {
+                    before = None;
+                }
                 continue;
             }
             if self.slot.is_none() {

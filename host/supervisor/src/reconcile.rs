@@ -206,10 +206,11 @@ impl Reconciler {
         });
         for (name, sink) in round_robin(sinks) {
             let shares = self.resources.shares(&name, &sink);
+            let record = admin_server::record(&self.fleet, &name, Some(&sink));
+            record.configured(Ok(sink.content));
             match self.handles.get(&name) {
                 Some(handle) if handle.is_running() => handle.set_desired(sink),
                 _ => {
-                    let record = admin_server::record(&self.fleet, &name, Some(&sink));
                     let launcher = Launcher {
                         upstream: Arc::new(UpstreamSlot::shared(shares.upstreams.clone())),
                         name: name.clone(),

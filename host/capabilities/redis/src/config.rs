@@ -126,6 +126,13 @@ pub(crate) fn names(config: &Config) -> Vec<String> {
         .collect()
 }
 
+/// Checks the names and types of the settings. Reads no secret. Internal.
+#[doc(hidden)]
+pub fn check_settings(config: &Config) -> Result<(), ConfigError> {
+    let section = config.capability::<BTreeMap<String, Settings>>(SECTION);
+    section.map(drop)
+}
+
 /// Validates every connection. Reads secrets, but does not connect.
 pub(crate) fn endpoints(config: &Config) -> Result<BTreeMap<String, Arc<Endpoint>>, ConfigError> {
     let Some(section) = config.capability::<BTreeMap<String, Settings>>(SECTION)? else {

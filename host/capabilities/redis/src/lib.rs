@@ -26,3 +26,5 @@ mod session;
 mod tests;
 
 pub use capability::RedisClient;
+#[doc(hidden)]
+pub use config::check_settings;

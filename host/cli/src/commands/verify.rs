@@ -122,7 +122,7 @@ fn print(views: &[ViewReport], arguments: &Arguments) -> Result<(), Failure> {
     let text = if arguments.json {
         report::json(views)
     } else {
-        report::text(views)
+        report::text(views, arguments.sample)
     };
     output::print(&output::json(&text))
 }

@@ -46,6 +46,13 @@ impl Listing {
             .collect()
     }
 
+    /// What a valid tenant gives each of its sinks, without environment variables.
+    #[doc(hidden)]
+    pub fn tenant_config(&self, name: &str) -> Option<crate::Config> {
+        let (tenant, file) = self.tenants.get(name)?.as_ref()?;
+        tenant.default_config(file, &|_| None).ok()
+    }
+
     /// Records a tenant whose definition could not be turned into a document. As with an invalid
     /// file, its running sinks keep their grants.
     pub fn add_invalid_tenant(&mut self, name: &str, error: ConfigError) {

@@ -147,6 +147,16 @@ impl Tenant {
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
         let tenant = Self::parse(file, env)?;
+        tenant.default_config(file, env)?;
+        Ok(tenant)
+    }
+
+    /// The configuration of a sink that has only defaults.
+    pub(super) fn default_config(
+        &self,
+        file: &File,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Config, ConfigError> {
         let least = File {
             text: "source.object = 'o'".into(),
             ..file.clone()
@@ -155,8 +165,7 @@ impl Tenant {
             tenant: file.name.clone(),
             sink: "check".into(),
         };
-        SinkFile::read(&least)?.config(&name, &file.path, &tenant, &Serve::default(), env)?;
-        Ok(tenant)
+        SinkFile::read(&least)?.config(&name, &file.path, self, &Serve::default(), env)
     }
 }
 

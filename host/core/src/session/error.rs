@@ -143,7 +143,8 @@ pub enum SessionError {
     /// Changes could not be kept on disk.
     #[error(
         "changes could not be spilled to disk: {0}; check that the directory exists, is writable \
-         and has free space, or set buffer.dir to another directory"
+         and has free space, or set buffer.dir to another directory. Under `serve`, also check that \
+         spill_total is large enough"
     )]
     Spill(String),
     /// Rows that must not be lost could not be kept.

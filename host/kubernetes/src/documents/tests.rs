@@ -218,6 +218,21 @@ fn a_tenant_needs_its_secrets_and_shared_stores() {
             InvalidSpec,
             "spec.deploy_token: is not available",
         ),
+        (
+            json!({ "capabilities": { "redis": { "a": { "url": "redis://a", "timeoutt": "5s" } } } }),
+            InvalidSpec,
+            "unknown field `timeoutt`",
+        ),
+        (
+            json!({ "capabilities": { "reddis": {} } }),
+            InvalidSpec,
+            "spec.capabilities.reddis: unknown section",
+        ),
+        (
+            json!({ "materialize": { "url": "postgres://u@mz/db?sslmode=bogus" } }),
+            InvalidSpec,
+            "spec.materialize.url",
+        ),
         (store("file:a"), StateNotShared, "spec.checkpoint.store"),
         (
             store("materialize:a"),

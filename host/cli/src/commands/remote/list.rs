@@ -5,6 +5,7 @@ use std::time::Duration;
 use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
 use mz_sink_runtime::Failure;
+use serde_json::Value;
 
 use super::{ProcessArguments, name};
 use crate::commands::runtime::block_on;
@@ -40,22 +41,30 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if sinks.is_empty() {
         return output::print("no sink is running\n");
     }
-    let flagged = block_on(with_dead_letters(&arguments.place))?;
-    output::print(&table(&sinks, &flagged))
+    let notes = block_on(notes(&arguments.place))?;
+    output::print(&table(&sinks, &notes))
 }
 
-async fn with_dead_letters(place: &ProcessArguments) -> Result<Vec<String>, Failure> {
-    let mut names = Vec::new();
+/// What the sinks' `Status` lacks, as pairs of a sink's name and a line.
+async fn notes(place: &ProcessArguments) -> Result<Vec<(String, String)>, Failure> {
+    let mut notes = Vec::new();
     for process in place.processes()? {
         // An older process lacks this route, and an unreachable one was already reported.
-        names.extend(
-            process
-                .get::<Vec<String>>("/api/v1/dead-letters")
-                .await
-                .unwrap_or_default(),
-        );
+        let names = process.get::<Vec<String>>("/api/v1/dead-letters").await;
+        let note = "has dead letters: some rows did not reach the target; see `dlq list`";
+        notes.extend(names.into_iter().flatten().map(|name| (name, note.into())));
+        let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
+        notes.extend(sinks.iter().flatten().filter_map(|sink| {
+            let why = sink["refused_change"]["summary"].as_str()?;
+            let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
+            let note = format!(
+                "runs a previous version until the process exits, because its files were \
+                 refused: {why}; see `logs`"
+            );
+            Some((name, note))
+        }));
     }
-    Ok(names)
+    Ok(notes)
 }
 
 /// A time in at most seven columns.
@@ -94,7 +103,7 @@ fn wrapped(text: &str) -> String {
     lines
 }
 
-fn table(sinks: &[Status], with_dead_letters: &[String]) -> String {
+fn table(sinks: &[Status], notes: &[(String, String)]) -> String {
     // The padding sets minimum widths, so that columns stay put between invocations.
     let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
     for column in table.column_iter_mut().skip(2) {
@@ -118,9 +127,8 @@ fn table(sinks: &[Status], with_dead_letters: &[String]) -> String {
     let mut text = lines.next().unwrap_or_default();
     for (sink, line) in sinks.iter().zip(lines) {
         text += &line;
-        if with_dead_letters.contains(&name(sink)) {
-            text +=
-                &wrapped("has dead letters: some rows did not reach the target; see `dlq list`");
+        for (_, note) in notes.iter().filter(|(of, _)| *of == name(sink)) {
+            text += &wrapped(&one_line(note));
         }
         for line in problem(sink) {
             text += &wrapped(&one_line(&line));
@@ -181,7 +189,12 @@ mod tests {
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);
-            for line in table(std::slice::from_ref(&sink), &[name(&sink)]).lines() {
+            for line in table(
+                std::slice::from_ref(&sink),
+                &[(name(&sink), "a long note ".repeat(9))],
+            )
+            .lines()
+            {
                 assert!(line.chars().count() <= 80, "{line}");
             }
         }

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::output::one_line;
 
-/// One paragraph for each view.
-pub(super) fn text(views: &[ViewReport]) -> String {
+/// One paragraph for each view, of which `percent` of the keys were compared.
+pub(super) fn text(views: &[ViewReport], percent: f64) -> String {
     let mut text = String::new();
     for view in views {
         text += &summary(view);
@@ -16,6 +16,9 @@ pub(super) fn text(views: &[ViewReport]) -> String {
         if view.has_more && !view.differences.is_empty() {
             text += "  ... and more: see --show\n";
         }
+    }
+    if percent < 100.0 {
+        text += &format!("only a sample of {percent}% of the keys was compared\n");
     }
     text
 }

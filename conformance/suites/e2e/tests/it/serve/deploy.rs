@@ -433,7 +433,22 @@ async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
     )
     .await;
     let restored = config(&format!("{server}/new"));
-    directory.write("sinks/acme/hook.toml", &restored).unwrap();
+    for (text, is_refused) in [
+        (&*edited, true),
+        (&*restored, false),
+        ("=", true),
+        (&*restored, false),
+    ] {
+        directory.write("sinks/acme/hook.toml", text).unwrap();
+        let started = std::time::Instant::now();
+        loop {
+            let listed = fixture.run(STATUS, "sinks").await.output;
+            if listed.contains("runs a previous version") == is_refused {
+                break;
+            }
+            assert!(started.elapsed() < PATIENCE, "{text}: {listed}");
+        }
+    }
 
     let tenant = fs::read_to_string(directory.path("tenants/acme.toml")).unwrap();
     let narrower = tenant.replace(&format!("'{server}'"), &format!("'{server}/new'"));
