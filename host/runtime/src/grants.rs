@@ -14,6 +14,7 @@ use mz_sink_sandbox::Capability;
 use mz_sink_sandbox::budget::Budget;
 use url::Url;
 
+use crate::capabilities::CAPABILITIES;
 use crate::{Deployment, Failure, Worker};
 use requirements::{HttpAccess, Requirement, Target};
 
@@ -27,6 +28,18 @@ pub fn check_worker(worker: &mut Worker) -> Vec<Finding> {
     let client = worker.http_client();
     let deployment = worker.deployment();
     findings(&deployment.config, client, requirements::of(deployment))
+}
+
+/// Compares the component's imports with its grants. A capability that its schema lists in
+/// `mz:optional-capabilities` need not be granted.
+pub fn check_imports(deployment: &Deployment) -> Vec<Finding> {
+    let (config, inspection) = (&deployment.config, &deployment.inspection);
+    let required = requirements::imports(&inspection.config_schema, &inspection.imports);
+    let required = CAPABILITIES.check_grants(config, &required);
+    let is_required = |finding: &Finding| required.iter().any(|it| it.message == finding.message);
+    let mut findings = CAPABILITIES.check_grants(config, &inspection.imports);
+    findings.retain(|finding| finding.level != Level::Error || is_required(finding));
+    findings
 }
 
 /// Refuses a sink that could not deliver any row.
