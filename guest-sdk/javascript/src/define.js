@@ -117,12 +117,14 @@ function keyedSink(definition) {
  */
 function eventSink(definition) {
   const { name, version = '0.1.0' } = definition;
-  const config = schemaOf(definition.settings ?? {});
+  const schema = schemaOf(definition.settings ?? {});
+  const config = { ...schema, ...(definition.previousRows && { 'mz:previous-rows': true }) };
+  const EventClass = definition.previousRows ? PairedEvent : SinkEvent;
   let settings = /** @type {Settings} */ ({});
   return {
     describe: () => ({ name, version, guarantee: 'at-least-once', envelope: 'upsert', config }),
     open(context) {
-      settings = withDefaults(context.config, config);
+      settings = withDefaults(context.config, schema);
       return undefined;
     },
     checkpoint: () => undefined,
@@ -132,7 +134,7 @@ function eventSink(definition) {
         const { view } = changes[0];
         const snapshot = batch.snapshotOf.includes(view);
         const resync = resyncOf.includes(view);
-        const events = changes.map((change) => new SinkEvent(change, snapshot, resync));
+        const events = changes.map((change) => new EventClass(change, snapshot, resync));
         await deliver(batch, 'send', (reject) => definition.send(events, { settings, view, reject }));
         batch.acknowledge?.(changes[0], changes.length);
       }
@@ -226,6 +228,32 @@ class SinkEvent extends ChangedRow {
       idempotency_key: idempotencyKey,
       row: this._serializable(),
     };
+  }
+}
+
+/** An event of a sink with `previousRows`. The host appends three columns to each of its rows. */
+class PairedEvent extends SinkEvent {
+  /**
+   * @param {Change} change
+   * @param {boolean} snapshot
+   * @param {boolean} resync
+   */
+  constructor(change, snapshot, resync) {
+    super(change, snapshot, resync);
+    const values = /** @type {{ mz_kind: string, mz_before: string | null, mz_changed: string | null }} */ (
+      this._serializable()
+    );
+    const { mz_kind: kind, mz_before: before, mz_changed: changed, ...row } = values;
+    this.kind = kind;
+    this.before = JSON.parse(before ?? 'null');
+    this.after = change.op === 'put' ? row : null;
+    this.changed = JSON.parse(changed ?? 'null');
+    this._row = row;
+  }
+
+  toJSON() {
+    const { kind, before, after, changed } = this;
+    return { ...super.toJSON(), row: this._row, kind, before, after, changed };
   }
 }
 

@@ -219,3 +219,24 @@ test('list gives read-back', async () => {
   const { sink } = await recording({ list });
   assert.deepEqual(await sink.readBack('users', 5), [{ id: 'users', v: 5 }, { id: 'é' }]);
 });
+
+test('with previousRows, an event has its kind and both rows', async () => {
+  const sent = [];
+  const definition = defineSink({ name: 'test', previousRows: true, send: (events) => void sent.push(...events) });
+  assert.equal(definition.describe().config['mz:previous-rows'], true);
+  const columns = { ...items.columns, mz_kind: 'text', mz_before: 'text', mz_changed: 'text' };
+  const sink = await open(definition, { views: [{ ...items, columns }] });
+  await sink.write([
+    put({ id: 1, v: 'b', mz_kind: 'update', mz_before: '{"id":1,"v":"a"}', mz_changed: '["v"]' }),
+    remove({ id: 2, mz_kind: 'delete', mz_before: '{"id":2,"v":null}' }),
+  ]);
+  const fields = ({ kind, before, after, changed }) => [kind, before, after, changed];
+  const expected = [
+    ['update', { id: 1, v: 'a' }, { id: 1, v: 'b' }, ['v']],
+    ['delete', { id: 2, v: null }, null, null],
+  ];
+  const json = JSON.parse(JSON.stringify(sent));
+  assert.deepEqual(sent.map(fields), expected);
+  assert.deepEqual(json.map(fields), expected);
+  assert.deepEqual(json[0].row, { id: 1, v: 'b' });
+});

@@ -67,6 +67,14 @@ export interface SinkEvent {
    * that test doubles may omit it.
    */
   readonly resync?: boolean;
+  /** With `previousRows`: what happened. Nothing is known about what preceded the last two kinds. */
+  readonly kind?: 'insert' | 'update' | 'delete' | 'snapshot' | 'unknown';
+  /** With `previousRows`: the previous row of an update or a delete, as JSON values. */
+  readonly before?: Record<string, string | number | boolean | null> | null;
+  /** With `previousRows`: the new row, as JSON values; null for a delete. */
+  readonly after?: Record<string, string | number | boolean | null> | null;
+  /** With `previousRows`: the names of the columns that an update has changed. */
+  readonly changed?: string[] | null;
   readonly key: (string | null)[];
   readonly values: Row;
   /** The values as JSON, exactly as the host wrote them. */
@@ -102,6 +110,8 @@ export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
 
 /** A sink that delivers every change at least once. */
 export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
+  /** Whether events have `kind`, `before`, `after` and `changed`. */
+  previousRows?: boolean;
   /** Sends events, in their order. */
   send(events: SinkEvent[], context: WriteContext<Types>): unknown;
 }

@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use crate::documents::{Host, for_each_call};
 use crate::guard::guarded;
 use crate::panics::report_panics;
+pub use crate::transition::{Kind, Transition};
 use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
 
 /// A change of a row. It serializes as an object with these fields.

@@ -82,6 +82,8 @@ pub mod documents;
 #[doc(hidden)]
 pub mod embeddings;
 mod error;
+#[doc(hidden)]
+pub mod event_format;
 pub mod events;
 mod export;
 mod guard;
@@ -96,6 +98,7 @@ pub mod redis;
 mod sink;
 mod stored_view;
 pub mod testing;
+mod transition;
 mod versioned;
 mod view;
 

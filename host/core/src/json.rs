@@ -22,16 +22,7 @@ pub fn write_rows(
     range: std::ops::Range<usize>,
     out: &mut Vec<u8>,
 ) {
-    let names: Vec<Vec<u8>> = view
-        .columns
-        .iter()
-        .map(|c| {
-            let mut name = Vec::new();
-            write_string(c.name.as_bytes(), &mut name);
-            name.push(b':');
-            name
-        })
-        .collect();
+    let names = member_names(view);
     out.push(b'[');
     for (n, row) in range.enumerate() {
         if n > 0 {
@@ -50,17 +41,41 @@ pub fn write_rows(
             Op::Delete => b",\"op\":\"delete\",\"n\":",
         });
         write_uint(chunk.count(row), out);
-        out.extend_from_slice(b",\"row\":{");
-        for (i, (column, name)) in view.columns.iter().zip(&names).enumerate() {
-            if i > 0 {
-                out.push(b',');
-            }
-            out.extend_from_slice(name);
-            write_value(chunk.columns[i].get(row), &column.ty, out);
-        }
-        out.extend_from_slice(b"}}");
+        out.extend_from_slice(b",\"row\":");
+        write_row(chunk, view, &names, row, out);
+        out.push(b'}');
     }
     out.push(b']');
+}
+
+/// The name of each column as a JSON string and a colon.
+pub(crate) fn member_names(view: &View) -> Vec<Vec<u8>> {
+    let names = view.columns.iter().map(|column| {
+        let mut name = Vec::new();
+        write_string(column.name.as_bytes(), &mut name);
+        name.push(b':');
+        name
+    });
+    names.collect()
+}
+
+/// Appends the values of one row as a JSON object. `names` are the view's [`member_names`].
+pub(crate) fn write_row(
+    chunk: &Chunk,
+    view: &View,
+    names: &[Vec<u8>],
+    row: usize,
+    out: &mut Vec<u8>,
+) {
+    out.push(b'{');
+    for (i, (column, name)) in view.columns.iter().zip(names).enumerate() {
+        if i > 0 {
+            out.push(b',');
+        }
+        out.extend_from_slice(name);
+        write_value(chunk.columns[i].get(row), &column.ty, out);
+    }
+    out.push(b'}');
 }
 
 fn write_uint(n: u64, out: &mut Vec<u8>) {
@@ -106,7 +121,7 @@ fn write_value(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
 }
 
 /// Writes UTF-8 text as a JSON string.
-fn write_string(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_string(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let mut clean = 0;
     for (i, &b) in text.iter().enumerate() {

@@ -31,6 +31,8 @@ pub mod keys;
 pub mod ledger;
 pub mod live;
 pub mod netting;
+#[doc(hidden)]
+pub mod pairing;
 pub mod planted;
 pub mod plural;
 pub mod release;

@@ -125,7 +125,7 @@ pub fn last_changes<E>(
 }
 
 /// Bytes that compare as the values do, and of which none is a prefix of another.
-fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
+pub(crate) fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
     let bytes = |b: &[u8], out: &mut Vec<u8>| {
         for byte in b {
             out.push(*byte);

@@ -9,6 +9,7 @@ use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::types::View;
 use mz_sink_kit::{Facts, Target};
 use mz_sink_runtime::deployment::load_component;
+use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
 use mz_sink_runtime::{Failure, Sandboxed, checkpoints, load};
 use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
@@ -39,6 +40,7 @@ pub struct SinkUnderTest {
     can_retire: bool,
     schema_policy: SchemaPolicy,
     config_schema: String,
+    pairs_rows: bool,
     emulation: Emulation,
     scenarios: Option<PathBuf>,
 }
@@ -64,11 +66,12 @@ impl SinkUnderTest {
         Ok(Self {
             name: format!("{} {}", inspection.name, inspection.version),
             is_leased: checkpoints::is_leased(&inspection),
+            pairs_rows: pairs_rows(&config, &inspection),
             can_retire: component.has_retirement(),
             schema_policy: mz_sink_runtime::deployment::schema_policy(&config, &inspection),
             facts: Facts {
                 guarantee: inspection.guarantee,
-                envelope: config.source.envelope.unwrap_or(inspection.envelope),
+                envelope: envelope(&config, &inspection),
                 netted: inspection.netted,
                 has_maintenance: component.has_maintenance(),
                 digest: inspection.digest,
@@ -108,6 +111,10 @@ impl Target for SinkUnderTest {
 
     fn schema_policy(&self) -> SchemaPolicy {
         self.schema_policy.clone()
+    }
+
+    fn pairs_rows(&self) -> bool {
+        self.pairs_rows
     }
 
     fn is_leased(&self) -> bool {
@@ -178,6 +185,7 @@ impl Target for SinkUnderTest {
                 config_json: load::sink_settings(config, &self.config_schema),
             },
         );
+        sink.set_pairs_rows(self.pairs_rows);
         sink.interpose(interposer);
         let reader = match &config.test.read {
             Some(command) => Reader::Command(command.clone()),

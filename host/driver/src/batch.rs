@@ -9,7 +9,8 @@ use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, Sink
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::netting;
-use mz_sink_core::release::{STREAMED, Segment, SegmentId};
+use mz_sink_core::pairing;
+use mz_sink_core::release::{STREAMED, Segment};
 use mz_sink_core::session::{DeadLetter, Write};
 use mz_sink_core::types::View;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -18,9 +19,12 @@ use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 use crate::spill::Spill;
 pub(crate) use acknowledged::Acknowledged;
+use part::{Part, load};
 use streamed::{RowRequests, Streamed};
 
 mod acknowledged;
+mod paired;
+mod part;
 mod streamed;
 #[cfg(test)]
 mod tests;
@@ -34,77 +38,23 @@ pub(crate) struct Prepare {
     pub(crate) acknowledged: Acknowledged,
     /// `buffer.memory`.
     pub(crate) memory: usize,
-}
-
-enum Part {
-    Memory(Arc<Chunk>),
-    Spilled {
-        id: SegmentId,
-        view: u32,
-        rows: usize,
-    },
-    /// The rows of a part that netting has kept.
-    Filtered {
-        part: Box<Part>,
-        is_kept: Vec<bool>,
-        rows: usize,
-    },
-}
-
-impl Part {
-    fn of(segment: &Segment) -> Self {
-        match &segment.chunk {
-            Some(chunk) => Self::Memory(chunk.clone()),
-            None => Self::Spilled {
-                id: segment.id,
-                view: segment.view,
-                rows: segment.rows,
-            },
-        }
-    }
-
-    fn filtered(segment: &Segment, is_kept: Vec<bool>) -> Self {
-        match is_kept.iter().filter(|is_kept| **is_kept).count() {
-            rows if rows == segment.rows => Self::of(segment),
-            rows => Self::Filtered {
-                part: Box::new(Self::of(segment)),
-                is_kept,
-                rows,
-            },
-        }
-    }
-
-    fn is_streamed(&self) -> bool {
-        matches!(self, Self::Spilled { id: STREAMED, .. })
-    }
-
-    fn view(&self) -> u32 {
-        match self {
-            Self::Memory(chunk) => chunk.view,
-            Self::Spilled { view, .. } => *view,
-            Self::Filtered { part, .. } => part.view(),
-        }
-    }
-
-    fn rows(&self) -> usize {
-        match self {
-            Self::Memory(chunk) => chunk.rows(),
-            Self::Spilled { rows, .. } | Self::Filtered { rows, .. } => *rows,
-        }
-    }
+    /// Whether the sink gets [previous rows](pairing).
+    pub(crate) pairs_rows: bool,
 }
 
 impl Prepare {
     pub(crate) fn batch(&self, write: &Write) -> Result<BatchReader, SinkError> {
         let mut info = write.info.clone();
-        self.acknowledged.begin(write);
-        let parts = if write.net {
-            let parts = self.net(write).map_err(lost)?;
+        let (mut parts, segments) = self
+            .parts(&write.views, &write.segments, &info.snapshot_of)
+            .map_err(lost)?;
+        self.acknowledged.begin(write, &segments);
+        if write.net {
+            parts = self.net(write).map_err(lost)?;
+        }
+        if write.net || self.pairs_rows {
             info.rows = parts.iter().map(|p| p.rows() as u64).sum();
-            parts
-        } else {
-            write.segments.iter().map(Part::of).collect()
-        };
+        }
         let (mut first, mut streamed) = (0, 0);
         let place = |part: Part| {
             let rows = part.rows() as u64;
@@ -124,9 +74,30 @@ impl Prepare {
             resync_of: Vec::new(),
             pulls: Loaded::default(),
             rejects: Loaded::default(),
-            views: write.views.clone(),
+            views: self.sink_views(&write.views),
             prepare: self.clone(),
         })
+    }
+
+    /// Returns the parts, and the segments with the number of rows that the sink gets of each.
+    fn parts(
+        &self,
+        views: &[View],
+        segments: &[Segment],
+        snapshot_of: &[u32],
+    ) -> Result<(Vec<Part>, Vec<Segment>), PullError> {
+        if self.pairs_rows {
+            return self.pair(views, segments, snapshot_of);
+        }
+        Ok((segments.iter().map(Part::of).collect(), segments.to_vec()))
+    }
+
+    /// The views as the sink sees them.
+    fn sink_views(&self, views: &Arc<[View]>) -> Arc<[View]> {
+        if self.pairs_rows {
+            return views.iter().map(pairing::extended).collect();
+        }
+        views.clone()
     }
 
     /// The last change per key, view by view.
@@ -174,11 +145,15 @@ impl Prepare {
 
     /// Puts the rows that the sink has not acknowledged into the dead-letter log. May wait for a disk.
     pub(crate) fn dead_letter(&self, dead: &DeadLetter) -> io::Result<()> {
-        let mut is_acknowledged = self.acknowledged.of(&dead.segments).into_iter();
-        for segment in &dead.segments {
-            let chunk = load(&Part::of(segment), &self.spill).map_err(io::Error::other)?;
+        let (parts, segments) = self
+            .parts(&dead.views, &dead.segments, &[])
+            .map_err(io::Error::other)?;
+        let views = self.sink_views(&dead.views);
+        let mut is_acknowledged = self.acknowledged.of(&segments).into_iter();
+        for part in &parts {
+            let chunk = load(part, &self.spill).map_err(io::Error::other)?;
             for row in (0..chunk.rows()).filter(|_| is_acknowledged.next() != Some(true)) {
-                let view = &dead.views[chunk.view as usize];
+                let view = &views[chunk.view as usize];
                 self.dead_letters.keep(&refused(
                     view,
                     &chunk,
@@ -207,23 +182,6 @@ fn refused<'a>(
         is_snapshot: false,
         category,
         message,
-    }
-}
-
-fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> {
-    match part {
-        Part::Memory(chunk) => Ok(chunk.clone()),
-        Part::Spilled { id, .. } => spill
-            .read(*id)
-            .map_err(|e| PullError::SourceLost(e.to_string())),
-        Part::Filtered { part, is_kept, .. } => {
-            let all = load(part, spill)?;
-            let mut kept = all.empty_like();
-            for row in (0..all.rows()).filter(|row| is_kept[*row]) {
-                kept.push_from(&all, row);
-            }
-            Ok(Arc::new(kept))
-        }
     }
 }
 
@@ -363,13 +321,9 @@ impl BatchRows for BatchReader {
         if let Some((placed, row, loaded, prepare)) = self.locate(access)
             && let Some(first) = placed.streamed_first
         {
-            return loaded.streamed.poll(
-                context,
-                first + row,
-                max_bytes,
-                &prepare.requests,
-                &prepare.spill,
-            );
+            return loaded
+                .streamed
+                .poll(context, first + row, max_bytes, prepare);
         }
         Poll::Ready(())
     }

@@ -6,6 +6,7 @@ use std::sync::PoisonError;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::pairing;
 use mz_sink_core::replay::{EventKind, ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 
@@ -43,6 +44,8 @@ pub struct ReplayOptions {
     pub stores_state: bool,
     /// Whether an at-least-once sink accepts a part of a snapshot as a snapshot.
     pub replays_snapshots: bool,
+    /// Whether the sink gets [previous rows](pairing).
+    pub pairs_rows: bool,
     /// Whether nothing is written.
     pub is_rehearsal: bool,
 }
@@ -158,7 +161,13 @@ async fn write_rows(
     options: ReplayOptions,
     (expected, next): (&str, &str),
 ) -> Result<(), CommandFailure> {
-    let chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
+    let mut chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
+    for chunk in chunks.iter_mut().filter(|_| options.pairs_rows) {
+        // These rows were rejected before the sink asked for previous rows.
+        if chunk.columns.len() == opened.views[chunk.view as usize].columns.len() {
+            *chunk = pairing::of_unknown_kind(chunk).into();
+        }
+    }
     let rows = Rows::new(writes.info(&chunks), chunks, config, &opened.views);
     let rows = match replayed.first().and_then(|it| it.events) {
         // Any other sink may replace its receiver's rows when it gets a snapshot.

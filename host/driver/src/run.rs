@@ -119,6 +119,7 @@ pub async fn run_with<S: Source>(
     policy.shares_catalog = catalog.is_some();
     policy.hold_limit = policy.hold_limit.filter(|_| lease.is_some());
     let hold_limit = policy.hold_limit.unwrap_or_default();
+    let pairs_rows = policy.pairs_rows;
     let (reply_to, mut replies) = mpsc::unbounded_channel();
     let start = Instant::now();
     let spill = Spill::new(options.spill);
@@ -151,6 +152,7 @@ pub async fn run_with<S: Source>(
         spill: spill.clone(),
         acknowledged: Acknowledged::default(),
         memory: most_waiting,
+        pairs_rows,
         dead_letters: Arc::new(Counted {
             kept_by: options.dead_letters,
             progress: options.progress.clone(),

@@ -43,6 +43,12 @@ pub trait Target: Send + Sync + 'static {
         true
     }
 
+    /// Whether the sink gets each change with its previous row. Internal.
+    #[doc(hidden)]
+    fn pairs_rows(&self) -> bool {
+        false
+    }
+
     /// What the sink declares about schema changes. Only one that follows gets the scenarios for them.
     fn schema_policy(&self) -> SchemaPolicy {
         SchemaPolicy::default()

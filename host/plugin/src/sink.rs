@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::pairing;
 use mz_sink_core::types::{Frontier, View};
 use wasmtime_wasi::I32Exit;
 
@@ -66,6 +67,7 @@ pub struct PluginSink {
     views: Vec<View>,
     /// The size of `read-back` pages, by view.
     page_sizes: HashMap<u32, PageSize>,
+    pairs_rows: bool,
 }
 
 impl PluginSink {
@@ -79,7 +81,32 @@ impl PluginSink {
             instance: None,
             views: Vec::new(),
             page_sizes: HashMap::new(),
+            pairs_rows: false,
         }
+    }
+
+    /// Sets whether the sink's views get the columns of paired rows. Internal.
+    #[doc(hidden)]
+    pub fn set_pairs_rows(&mut self, pairs_rows: bool) {
+        self.pairs_rows = pairs_rows;
+    }
+
+    /// The views as the component sees them.
+    fn sink_views(&self, views: &[View]) -> Result<Vec<View>, SinkError> {
+        if !self.pairs_rows {
+            return Ok(views.to_vec());
+        }
+        let extend = |view: &View| match pairing::reserved_column(view) {
+            None => Ok(pairing::extended(view)),
+            Some(column) => Err(SinkError::Permanent(host_failure(
+                "reserved-column",
+                &format!(
+                    "{} has a column {column}, whose name is needed for previous rows; rename it",
+                    view.name
+                ),
+            ))),
+        };
+        views.iter().map(extend).collect()
     }
 
     /// Lets the sink go on with the counts of earlier workers, and take turns at the processor with the
@@ -110,6 +137,7 @@ impl PluginSink {
     /// # Errors
     /// What the sink says, or [`SinkError::Trapped`] and [`SinkError::Limit`].
     pub async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
+        let sink_views = self.sink_views(views)?;
         let mut instance = match self.instance.take() {
             Some(instance) => instance,
             None => self.instantiate().await.map_err(stopped)?,
@@ -117,11 +145,11 @@ impl PluginSink {
         self.views = views.to_vec();
         let state = instance.store.data_mut();
         let clocks = state.begin_call();
-        state.set_views(views.to_vec());
+        state.set_views(sink_views.clone());
         let context = Context {
             sink_id: self.options.sink_id.clone(),
             config: self.options.config_json.clone(),
-            views: views.iter().map(convert::view).collect(),
+            views: sink_views.iter().map(convert::view).collect(),
         };
         let call = instance.sink.call_open(&mut instance.store, &context);
         let result = clocks.run(call).await;

@@ -12,12 +12,13 @@ use mz_sink_core::session::{
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
 use mz_sink_sandbox::{Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
+use serde_json::Value;
 
 use crate::capabilities::{self, CAPABILITIES};
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
-use crate::{checkpoints, fetch, load};
+use crate::{checkpoints, fetch, load, previous_rows};
 
 /// The component in the sandbox, with its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
@@ -52,8 +53,9 @@ impl Deployment {
     /// The same with a component that was loaded before, and checked with this configuration.
     ///
     /// # Errors
-    /// When the password cannot be used.
+    /// When the password cannot be used, or the source cannot provide the previous rows that the sink asks for.
     pub fn with((component, inspection): LoadedComponent, config: Config) -> Result<Self, Failure> {
+        previous_rows::check(&config, &inspection)?;
         let connect = connect_options(&config)?;
         Ok(Self {
             config,
@@ -69,7 +71,7 @@ impl Deployment {
     /// When a grant, a secret or the place of the checkpoint cannot be used.
     pub fn sink(&self) -> Result<DeployedSink, Failure> {
         let config = &self.config;
-        let sink = PluginSink::new(
+        let mut sink = PluginSink::new(
             self.component.clone(),
             PluginOptions {
                 limits: load::limits(config),
@@ -78,6 +80,7 @@ impl Deployment {
                 config_json: load::sink_settings(config, &self.inspection.config_schema),
             },
         );
+        sink.set_pairs_rows(self.pairs_rows());
         checkpoints::attach(Sandboxed(sink), config, &self.inspection)
     }
 
@@ -99,6 +102,7 @@ impl Deployment {
         let mut policy = self.config.source_policy(self.inspection.guarantee);
         policy.memory_budget = Some(self.config.memory_budget());
         policy.marks_violations = self.declares("mz:key-violations");
+        policy.pairs_rows = self.pairs_rows();
         // Events that were lost with a checkpoint may have been consumed already.
         policy.is_target_volatile =
             self.declares("mz:volatile") && self.inspection.guarantee != Guarantee::AtLeastOnce;
@@ -112,13 +116,12 @@ impl Deployment {
 
     /// Whether the configuration schema has `keyword` set to true, or to settings that all apply.
     pub(crate) fn declares(&self, keyword: &str) -> bool {
-        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
-        match &schema.unwrap_or_default()[keyword] {
-            serde_json::Value::Object(settings) => settings
-                .iter()
-                .all(|(name, value)| self.config.sink[name] == *value),
-            declared => *declared == true,
-        }
+        declares(&self.config, &self.inspection, keyword)
+    }
+
+    /// Whether the sink gets each change with its previous row.
+    pub(crate) fn pairs_rows(&self) -> bool {
+        previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
     /// The configuration of the protocol core.
@@ -150,6 +153,18 @@ pub async fn load_component(
     Ok((component, inspection))
 }
 
+/// A setting in a keyword's object has one value, or an array of alternatives.
+pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
+    let schema = serde_json::from_str::<Value>(&inspection.config_schema);
+    match &schema.unwrap_or_default()[keyword] {
+        Value::Object(settings) => settings.iter().all(|(name, value)| {
+            let actual = &config.sink[name];
+            actual == value || value.as_array().is_some_and(|any| any.contains(actual))
+        }),
+        declared => *declared == true,
+    }
+}
+
 /// Which changes of views and settings a component follows with this configuration.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     let on_change = config.source_policy(inspection.guarantee).schema.on_change;
@@ -177,7 +192,7 @@ fn session_config(
     inspection: &Inspection,
     has_maintenance: bool,
 ) -> SessionConfig {
-    let envelope = config.source.envelope.unwrap_or(inspection.envelope);
+    let envelope = previous_rows::envelope(config, inspection);
     // A sink that asks for the upsert envelope takes a key as a promise: one change for each value.
     // Only a sink for events does not: to it, a key says which changes must stay in order.
     let has_key = inspection.envelope == Envelope::Diff

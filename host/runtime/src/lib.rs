@@ -34,6 +34,8 @@ mod logins;
 pub mod machine;
 pub mod materialize;
 mod notices;
+#[doc(hidden)]
+pub mod previous_rows;
 mod random;
 mod sandbox;
 pub mod scaffold;

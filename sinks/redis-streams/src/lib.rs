@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::digest;
+use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
     Batch, Context, Description, Envelope, Error, Guarantee, Log, Op, Result, Retire, Sink, View,
@@ -27,6 +28,7 @@ const PULL_BYTES: u32 = 1 << 20;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
+#[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
 pub struct Settings {
     /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
@@ -41,6 +43,10 @@ pub struct Settings {
     #[serde(default)]
     #[schemars(extend("default" = "send"))]
     snapshot: Snapshot,
+    /// What an entry says about a change. All formats but `plain` have the previous row.
+    #[serde(default)]
+    #[schemars(extend("default" = "plain"))]
+    event_format: EventFormat,
     /// The maximum size of a row's JSON, in bytes. A larger row becomes a dead letter.
     #[serde(default = "default_max_row_bytes")]
     #[schemars(range(min = 1, max = 536_870_912))]
@@ -94,7 +100,8 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
         }
     }
 
-    fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
+    fn open(host: H, mut context: Context<Settings>) -> Result<(Self, Option<String>)> {
+        context.views = context.config.event_format.own_views(context.views)?;
         let (settings, views) = (&context.config, &context.views);
         let invalid = |message| Err(Error::permanent("invalid-config", message));
         if let Some(name) = settings
@@ -254,15 +261,29 @@ fn append<'a>(
                 )?;
                 continue;
             }
+            let key = row.key(view)?;
             let identity = (
                 sink_id,
                 &view.name,
                 &origins[row.view],
                 is_snapshot,
                 row.timestamp,
-                row.key(view)?,
+                &key,
                 row.ordinal,
             );
+            let idempotency_key = digest(&serde_json::to_string(&identity)?);
+            let transition = settings.event_format.transition(row.row.get())?;
+            let paired = transition.as_ref().map(|transition| PairedChange {
+                sink_id,
+                view: &view.name,
+                op: row.op,
+                timestamp: row.timestamp,
+                count: row.count,
+                is_resync: resyncs[row.view],
+                idempotency_key: &idempotency_key,
+                key: &key,
+                transition,
+            });
             let fields = [
                 ("view", view.name.clone()),
                 (
@@ -271,14 +292,11 @@ fn append<'a>(
                 ),
                 ("timestamp", row.timestamp.to_string()),
                 ("count", row.count.to_string()),
-                (
-                    "idempotency_key",
-                    digest(&serde_json::to_string(&identity)?),
-                ),
-                ("row", row.row.get().into()),
+                ("idempotency_key", idempotency_key.clone()),
             ];
             let fields = fields
                 .into_iter()
+                .chain(payload(settings.event_format, row.row.get(), paired))
                 .chain(resyncs[row.view].then(|| ("resync", "true".into())))
                 .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
             let arguments = trim
@@ -296,6 +314,26 @@ fn append<'a>(
         }
     }
     Ok(())
+}
+
+/// The fields of an entry that hold row values.
+fn payload(
+    format: EventFormat,
+    row: &str,
+    paired: Option<PairedChange>,
+) -> Vec<(&'static str, String)> {
+    let Some(change) = paired else {
+        return vec![("row", row.into())];
+    };
+    if let Some(event) = format.envelope(&change) {
+        return vec![("event", event)];
+    }
+    let mut fields = vec![
+        ("row", change.transition.row.clone()),
+        ("kind", change.transition.kind.as_str().into()),
+    ];
+    fields.extend(change.fields());
+    fields
 }
 
 /// Streams stay, because their consumers may not have read them yet.

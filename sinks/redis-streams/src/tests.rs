@@ -49,13 +49,28 @@ fn entries(
     snapshot_of: &[u32],
     resync_of: &[usize],
 ) -> Vec<BTreeMap<String, String>> {
+    let mut batch = JsonBatch::new([
+        r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"row":{"id":7}}]"#,
+        r#"[{"i":1,"view":1,"ts":5,"ord":0,"op":"delete","n":1,"row":{"id":8}}]"#,
+    ]);
+    batch.info.snapshot_of = snapshot_of.into();
+    batch.resync_of = resync_of.into();
+    append_batch(settings, &["id"], batch)
+}
+
+fn append_batch(
+    settings: &str,
+    columns: &[&str],
+    mut batch: JsonBatch,
+) -> Vec<BTreeMap<String, String>> {
+    let column = |name: &&str| Column {
+        name: (*name).into(),
+        ty: ColumnType::Int64,
+        nullable: false,
+    };
     let view = |name: &str| View {
         name: name.into(),
-        columns: vec![Column {
-            name: "id".into(),
-            ty: ColumnType::Int64,
-            nullable: false,
-        }],
+        columns: columns.iter().map(column).collect(),
         key: vec![0],
     };
     let context = Context {
@@ -63,12 +78,6 @@ fn entries(
         config: serde_json::from_str(settings).expect("settings"),
         views: vec![view("a"), view("b")],
     };
-    let mut batch = JsonBatch::new([
-        r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"row":{"id":7}}]"#,
-        r#"[{"i":1,"view":1,"ts":5,"ord":0,"op":"delete","n":1,"row":{"id":8}}]"#,
-    ]);
-    batch.info.snapshot_of = snapshot_of.into();
-    batch.resync_of = resync_of.into();
     let redis = Recorder::default();
     let (mut sink, _) = StreamsSink::open(&redis, context).expect("a sink");
     sink.write(&mut batch, None, "next").expect("a commit");
@@ -99,4 +108,34 @@ fn ignoring_snapshots_ignores_their_deletes_but_not_resyncs() {
     let entries = entries(r#"{"snapshot":"ignore"}"#, &[1], &[0]);
     let views: Vec<_> = entries.iter().map(|entry| &entry["view"]).collect();
     assert_eq!(views, ["a"]);
+}
+
+#[test]
+fn each_format_with_previous_rows_has_its_fields() {
+    let entry = |format: &str| {
+        let batch = JsonBatch::new([
+            r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"row":{"id":7,"v":2,"mz_kind":"update","mz_before":"{\"id\":7,\"v\":1}","mz_changed":"[\"v\"]"}}]"#,
+        ]);
+        let columns = ["id", "v", "mz_kind", "mz_before", "mz_changed"];
+        append_batch(
+            &format!(r#"{{"event_format":"{format}"}}"#),
+            &columns,
+            batch,
+        )
+        .remove(0)
+    };
+    let (before, after) = (r#"{"id":7,"v":1}"#, r#"{"id":7,"v":2}"#);
+    let fields = entry("before-after");
+    let values = ["kind", "before", "after", "row", "changed"].map(|name| &fields[name]);
+    assert_eq!(values, ["update", before, after, after, r#"["v"]"#]);
+    assert_eq!(
+        fields["idempotency_key"],
+        entries("{}", &[], &[])[0]["idempotency_key"]
+    );
+    for (format, pointer) in [("debezium", "/before/v"), ("cloudevents", "/data/before/v")] {
+        let fields = entry(format);
+        let event: serde_json::Value = serde_json::from_str(&fields["event"]).expect("JSON");
+        assert_eq!(event.pointer(pointer), Some(&1.into()));
+        assert!(!fields.contains_key("row"));
+    }
 }

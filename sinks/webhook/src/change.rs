@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mz_sink_guest::{Column, ColumnType, JsonRow, Op, Result, View};
+use mz_sink_guest::event_format::{EventFormat, PairedChange};
+use mz_sink_guest::events::{Kind, Transition};
+use mz_sink_guest::{Column, ColumnType, Context, JsonRow, Op, Result, View};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use crate::calendar::DateTime;
+use crate::config::Config;
 use crate::liquid::{Object, Value, quoted};
 use crate::progress::RowId;
 
@@ -23,8 +26,18 @@ pub(crate) struct Change<'a> {
     /// The same for all changes of a key, and for all changes of a view without a key.
     pub correlation_key: Rc<str>,
     count: u64,
-    /// The row as the host wrote it.
+    /// The view's columns as the host wrote them.
     pub json: String,
+    /// Present unless `event_format` is plain.
+    previous: Option<Previous<'a>>,
+}
+
+/// What the formats with previous rows need.
+struct Previous<'a> {
+    format: EventFormat,
+    sink_id: &'a str,
+    key: String,
+    transition: Transition,
 }
 
 impl<'a> Change<'a> {
@@ -32,12 +45,15 @@ impl<'a> Change<'a> {
     pub fn new(
         row: &JsonRow,
         id: RowId,
-        sink_id: &str,
+        context: &'a Context<Config>,
         view: &'a View,
         is_snapshot: bool,
         is_resync: bool,
     ) -> Result<Self> {
+        let (sink_id, format) = (context.sink_id.as_str(), context.config.event_format);
         let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
+        let transition = format.transition(row.row.get())?;
+        let json = transition.as_ref().map_or(row.row.get(), |it| &it.row);
         Ok(Self {
             view,
             position: row.position,
@@ -49,7 +65,13 @@ impl<'a> Change<'a> {
             idempotency_key: row.idempotency_key(sink_id, view, is_snapshot)?,
             correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
             count: row.count,
-            json: row.row.get().into(),
+            json: json.into(),
+            previous: transition.map(|transition| Previous {
+                format,
+                sink_id,
+                key,
+                transition,
+            }),
         })
     }
 
@@ -67,12 +89,62 @@ impl<'a> Change<'a> {
             correlation_key: "0".repeat(64).into(),
             count: 1,
             json: String::new(),
+            previous: None,
         }
     }
 
+    /// An [example](Self::example) for each kind of change that has this operation.
+    pub fn examples(view: &'a View, op: Op, is_resync: bool, format: EventFormat) -> Vec<Self> {
+        let example = || Self::example(view, op, is_resync);
+        let kinds: &[_] = match op {
+            _ if format == EventFormat::Plain => return vec![example()],
+            Op::Put => &[Kind::Update, Kind::Insert, Kind::Snapshot],
+            Op::Delete => &[Kind::Delete],
+        };
+        let of_kind = |kind: &Kind| {
+            let mut transition = Transition::new(*kind, String::new());
+            transition.before = matches!(kind, Kind::Update | Kind::Delete)
+                .then(|| Value::Object(example_row(view, false)).json(""));
+            let names = view.columns.iter().map(|column| column.name.clone());
+            transition.changed = (*kind == Kind::Update).then(|| names.collect());
+            let previous = Previous {
+                format,
+                sink_id: "",
+                key: String::new(),
+                transition,
+            };
+            Self {
+                previous: Some(previous),
+                ..example()
+            }
+        };
+        kinds.iter().map(of_kind).collect()
+    }
+
     pub fn default_event(&self) -> String {
+        let Some(previous) = &self.previous else {
+            return self.event_with(&format!(r#""row":{}"#, self.json));
+        };
+        let change = PairedChange {
+            sink_id: previous.sink_id,
+            view: &self.view.name,
+            op: self.op,
+            timestamp: self.time,
+            count: self.count,
+            is_resync: self.is_resync,
+            idempotency_key: &self.idempotency_key,
+            key: &previous.key,
+            transition: &previous.transition,
+        };
+        previous.format.envelope(&change).unwrap_or_else(|| {
+            self.event_with(&format!(r#""row":{},{}"#, self.json, change.members()))
+        })
+    }
+
+    /// The default event, which ends with these members.
+    fn event_with(&self, members: &str) -> String {
         format!(
-            r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}","row":{}}}"#,
+            r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}",{members}}}"#,
             quoted(&self.view.name),
             self.op_name(),
             self.timestamp(),
@@ -84,13 +156,30 @@ impl<'a> Change<'a> {
             },
             self.idempotency_key,
             self.correlation_key,
-            self.json
         )
     }
 
-    /// The variables of a template, which have the names of the default event.
+    /// The variables of a body, which have the names of the default event.
     pub fn variables(&self, row: &Rc<Object>) -> Object {
-        Object::new([
+        let rows = self
+            .previous
+            .iter()
+            .flat_map(|Previous { transition, .. }| {
+                let before = transition.before.as_ref().and_then(|it| self.object(it));
+                let after = (self.op == Op::Put).then(|| row.clone());
+                [("before", before), ("after", after)]
+                    .map(|(name, row)| (name, row.map_or(Value::Null, Value::Object)))
+            });
+        Object::new(self.head_fields(row).chain(rows))
+    }
+
+    /// The variables of a URL or a header. The guards of URLs watch only `row`, so there is no other row.
+    pub fn head_variables(&self, row: &Rc<Object>) -> Object {
+        Object::new(self.head_fields(row))
+    }
+
+    fn head_fields(&self, row: &Rc<Object>) -> impl Iterator<Item = (&'static str, Value)> {
+        let variables = [
             ("view", self.view.name.as_str().into()),
             ("op", self.op_name().into()),
             ("timestamp", self.timestamp().into()),
@@ -102,12 +191,30 @@ impl<'a> Change<'a> {
                 Value::String(self.correlation_key.clone()),
             ),
             ("row", Value::Object(row.clone())),
-        ])
+        ];
+        let of_previous = self
+            .previous
+            .iter()
+            .flat_map(|Previous { transition, .. }| {
+                let changed = transition.changed.as_ref().map(|names| {
+                    let names: Vec<Value> = names.iter().map(|name| name.as_str().into()).collect();
+                    Value::Array(names.into())
+                });
+                [
+                    ("kind", transition.kind.as_str().into()),
+                    ("changed", changed.unwrap_or(Value::Null)),
+                ]
+            });
+        variables.into_iter().chain(of_previous)
     }
 
     /// `None` if the JSON does not have a scalar for each column.
     pub fn row(&self) -> Option<Rc<Object>> {
-        let values: BTreeMap<String, &RawValue> = serde_json::from_str(&self.json).ok()?;
+        self.object(&self.json)
+    }
+
+    fn object(&self, json: &str) -> Option<Rc<Object>> {
+        let values: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
         let fields = self.view.columns.iter().map(|column| {
             let value = match values.get(&column.name)?.get() {
                 "null" => Value::Null,

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{Error, Result, View};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
@@ -17,6 +18,8 @@ pub struct Config {
     #[serde(default)]
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) body: Option<String>,
+    #[serde(default)]
+    pub(crate) event_format: EventFormat,
     #[serde(default)]
     pub(crate) request_per: RequestPer,
     pub(crate) format: Option<Format>,
@@ -157,6 +160,19 @@ impl Config {
             return Err(wrong_setting(format!(
                 "sink.request_per = \"key\" needs a key, and {name} has none: set source.key"
             )));
+        }
+        if self.request_per == RequestPer::Key && self.event_format != EventFormat::Plain {
+            return Err(wrong_setting(
+                "sink.request_per = \"key\" skips changes, so previous rows would be wrong: remove \
+                 it or sink.event_format",
+            ));
+        }
+        let has_body = self.body.is_some() || self.delete.iter().any(|it| it.body.is_some());
+        if has_body && self.event_format.is_envelope() {
+            return Err(wrong_setting(
+                "sink.event_format defines the whole body: remove the body template, or set \
+                 sink.event_format = \"before-after\"",
+            ));
         }
         if self.deletes == Selection::Ignore && self.delete.is_some() {
             return Err(wrong_setting(

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{Clock, Op, Request, Result, View};
 use serde::de::IgnoredAny;
 
@@ -41,6 +42,7 @@ pub(crate) struct Endpoint {
     content_type: String,
     body: Option<Template>,
     has_json_body: bool,
+    event_format: EventFormat,
     /// `None` if each request has one event.
     batch_format: Option<Format>,
     max_bytes: usize,
@@ -66,8 +68,8 @@ impl Endpoint {
                 headers.push((name, Header::Template(template)));
             }
         }
-        let content_type = content_type.unwrap_or("application/json");
         let is_batch = config.request_per == RequestPer::Batch;
+        let content_type = content_type.unwrap_or(config.event_format.content_type(is_batch));
         let escaping = body_escaping(section, content_type, is_batch)?;
         let url = overrides.url.as_ref().unwrap_or(&config.url);
         let body = overrides.body.as_ref().or(config.body.as_ref());
@@ -89,6 +91,7 @@ impl Endpoint {
                 .map(|body| Template::parse(format!("{section}.body"), body, escaping))
                 .transpose()?,
             has_json_body: escaping == Escaping::Json,
+            event_format: config.event_format,
             batch_format: is_batch.then(|| config.format.unwrap_or(Format::Json)),
             max_bytes: config.max_bytes(),
         })
@@ -104,9 +107,10 @@ impl Endpoint {
     ) -> Result {
         let row = example_row(view, key_only);
         // A branch on `resync` would otherwise first run after an outage.
-        [false, true].into_iter().try_for_each(|is_resync| {
-            self.check_example(&Change::example(view, op, is_resync), &row, clock)
-        })
+        [false, true]
+            .into_iter()
+            .flat_map(|is_resync| Change::examples(view, op, is_resync, self.event_format))
+            .try_for_each(|change| self.check_example(&change, &row, clock))
     }
 
     fn check_example(&self, change: &Change, row: &Rc<Object>, clock: &dyn Clock) -> Result {
@@ -249,7 +253,7 @@ impl Endpoint {
 
     fn head_variables(&self, change: &Change, row: &Rc<Object>) -> Object {
         if self.head_uses_rows() {
-            change.variables(row)
+            change.head_variables(row)
         } else {
             // These are the same for all events of a group.
             Object::new([

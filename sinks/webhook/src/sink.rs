@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Envelope, Guarantee, Http, JsonRow, Log, Op, PullError,
     Result, Sink, json_rows,
@@ -42,7 +43,8 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         }
     }
 
-    fn open(host: H, context: Context<Config>) -> Result<(Self, Option<String>)> {
+    fn open(host: H, mut context: Context<Config>) -> Result<(Self, Option<String>)> {
+        context.views = context.config.event_format.own_views(context.views)?;
         let config = &context.config;
         config.validate(&context.views)?;
         let endpoint = Endpoint::new("sink", config, &DeleteOverrides::default())?;
@@ -57,8 +59,9 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                 continue;
             }
             let deletes = delete_endpoint.as_ref().unwrap_or(&endpoint);
-            let key_only =
-                !view.key.is_empty() && config.source_envelope.as_deref() != Some("diff");
+            let key_only = !view.key.is_empty()
+                && config.source_envelope.as_deref() != Some("diff")
+                && config.event_format == EventFormat::Plain;
             if key_only {
                 deletes.check_deletion_url(view, &host)?;
             }
@@ -79,11 +82,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
-        let Context {
-            sink_id,
-            config,
-            views,
-        } = &self.context;
+        let Context { config, views, .. } = &self.context;
         let snapshots = batch.info().snapshot_of;
         // A later snapshot stands for changes that were never sent, so it cannot be ignored.
         let ignores_snapshot =
@@ -94,7 +93,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                 .get(row.view)
                 .ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))?;
             let is_snapshot = snapshots.contains(&(row.view as u32));
-            Change::new(row, id, sink_id, view, is_snapshot, resyncs[row.view])
+            Change::new(row, id, &self.context, view, is_snapshot, resyncs[row.view])
         };
         let is_ignored = |change: &Change| {
             (change.is_snapshot && ignores_snapshot)

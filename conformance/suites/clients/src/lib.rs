@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     /// The clients are the packages `turbopuffer`, `opensearch-py` and `elasticsearch`.
-    /// `standardwebhooks` and `botocore` check signatures.
+    /// `standardwebhooks` and `botocore` check signatures, and `cloudevents` parses CloudEvents.
     Python,
     /// The clients are the packages `@turbopuffer/turbopuffer`, `@opensearch-project/opensearch` and
     /// `@elastic/elasticsearch`. A program's types are checked before it is run.

@@ -22,6 +22,7 @@ from mz_sink.sink import (
     Sink,
     View,
 )
+from mz_sink.transition import Transition
 
 __all__ = [
     "Batch",
@@ -40,6 +41,7 @@ __all__ = [
     "Retryable",
     "Sink",
     "SinkError",
+    "Transition",
     "Unknown",
     "View",
     "json_string",

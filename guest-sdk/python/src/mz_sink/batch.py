@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from mz_sink.chunk import Chunk, Layout
 from mz_sink.keys import digest
 from mz_sink.sink import Context, View
+from mz_sink.transition import Transition
 from mz_sink.values import Value
 
 CHUNK = 1 << 20
@@ -185,6 +186,12 @@ class Change:
     def resync(self) -> bool:
         """Whether this change is part of a resync: see `Batch.resync_of`."""
         return self._chunk.layout.is_resync
+
+    @property
+    def transition(self) -> Transition:
+        """The rows before and after this change. Raises `ValueError` unless the sink has asked for
+        previous rows."""
+        return Transition.parse(self.json, is_delete=self.op == "delete")
 
     @property
     def position(self) -> int:

@@ -191,9 +191,13 @@ class EventSink(_SimpleSink):
     """
 
     send: Callable[..., object]
+    previous_rows: ClassVar[bool] = False
+    """Whether each event has a `transition`, with the rows before and after the change."""
 
     def describe(self) -> Description:
         schema = self._schema("send")
+        if self.previous_rows:
+            schema["mz:previous-rows"] = True
         return Description(self.name, self.version, "at-least-once", "upsert", False, schema)
 
     def write(self, batch: Batch, expected: str | None, next: str) -> None:

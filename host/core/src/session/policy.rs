@@ -92,6 +92,9 @@ pub struct SourcePolicy {
     /// Whether a missing checkpoint at the start means that the sink was retired. Internal.
     #[doc(hidden)]
     pub expects_checkpoint: bool,
+    /// Whether the driver [pairs](crate::pairing) the rows of the diff envelope. Internal.
+    #[doc(hidden)]
+    pub pairs_rows: bool,
     /// Bounds the size of reads. The driver must execute
     /// [`Command::Reserve`](super::Command::Reserve). Internal.
     #[doc(hidden)]

@@ -29,8 +29,9 @@ impl Acknowledged {
     }
 
     /// Starts a new record, unless this is another attempt at the same batch, which may have grown.
-    pub(super) fn begin(&self, write: &Write) {
-        let (mut state, segments) = (self.state(), identify(&write.segments));
+    /// `segments` count the rows that the sink gets.
+    pub(super) fn begin(&self, write: &Write, segments: &[Segment]) {
+        let (mut state, segments) = (self.state(), identify(segments));
         // A snapshot is never skipped, and netting changes the positions.
         if write.net || !write.info.snapshot_of.is_empty() {
             *state = State::default();

@@ -9,8 +9,7 @@ use mz_sink_core::chunk::Chunk;
 use mz_sink_core::session::{Event, StreamedRows};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Part, load};
-use crate::spill::Spill;
+use super::{Part, Prepare, load};
 
 /// Carries [`Event::RowsWanted`] to the run loop.
 pub(crate) type RowRequests = mpsc::UnboundedSender<(Event, oneshot::Sender<StreamedRows>)>;
@@ -38,28 +37,33 @@ impl Streamed {
         context: &mut Context<'_>,
         row: u64,
         max_bytes: usize,
-        requests: &RowRequests,
-        spill: &Spill,
+        prepare: &Prepare,
     ) -> Poll<()> {
         while self.get(row).is_none() {
             self.chunks.clear();
             let pending = self.pending.get_or_insert_with(|| {
                 let (reply_to, response) = oneshot::channel();
                 // If the run loop has ended, the response says so.
-                let _ = requests.send((Event::RowsWanted { row, max_bytes }, reply_to));
+                let _ = prepare
+                    .requests
+                    .send((Event::RowsWanted { row, max_bytes }, reply_to));
                 response
             });
             let response = ready!(Pin::new(pending).poll(context));
             self.pending = None;
             let response = response.unwrap_or_else(|_| Err("the worker has stopped".into()));
-            self.error = self.store(response, spill).err();
+            self.error = self.store(response, prepare).err();
         }
         Poll::Ready(())
     }
 
-    fn store(&mut self, response: StreamedRows, spill: &Spill) -> Result<(), PullError> {
+    fn store(&mut self, response: StreamedRows, prepare: &Prepare) -> Result<(), PullError> {
         for (first, segment) in response.map_err(PullError::SourceLost)? {
-            self.chunks.push((first, load(&Part::of(&segment), spill)?));
+            let mut part = Part::of(&segment);
+            if prepare.pairs_rows {
+                part = Part::Snapshot(Box::new(part));
+            }
+            self.chunks.push((first, load(&part, &prepare.spill)?));
         }
         Ok(())
     }

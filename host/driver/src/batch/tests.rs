@@ -90,6 +90,7 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
         dead_letters: letters,
         acknowledged: Acknowledged::default(),
         memory: usize::MAX,
+        pairs_rows: false,
     };
     prepare.batch(&write).unwrap()
 }

@@ -114,7 +114,7 @@ impl Ledger {
             teed: Vec::new(),
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
-        let mut reader = prepare.batch(&rows_of(write))?;
+        let mut reader = prepare.unpaired().batch(&rows_of(write))?;
         let mut tables = BTreeMap::new();
         for (view, index) in write.views.iter().zip(0..) {
             let table = self.record_view(&mut reader, write, plan, index, &mut pending);

@@ -8,6 +8,7 @@ use mz_sink_core::catalog::{self, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::decode::{Decoder, Fields};
+use mz_sink_core::pairing;
 use mz_sink_core::release::{Start, resume_as_of};
 use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
 use mz_sink_core::scan::Scan;
@@ -53,6 +54,12 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             && time >= frontier
         {
             return Err(ReplayError::TooEarly { frontier, time }.into());
+        }
+        if options.pairs_rows {
+            let extended = pairing::extended(view);
+            let (runs, others) = events(index as u32, &extended, config.envelope, entries);
+            replayed.extend(runs);
+            entries = others;
         }
         if sends_events {
             let (runs, others) = events(index as u32, view, config.envelope, entries);

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::plural::counted;
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
+use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, SourcePolicy, ViewConfig};
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::ledger::MemoryLedger;
@@ -302,13 +303,17 @@ impl<'a, T: Target> Run<'a, T> {
         tap.note("starts");
         let config = self.config.clone();
         let letters = self.letters.clone();
+        let mut policy = SourcePolicy::default();
+        policy.pairs_rows = self.target.pairs_rows();
+        if self.scenario.changes_schema() {
+            policy.schema = self.target.schema_policy();
+            policy.schema.on_change = OnSchemaChange::Follow;
+        }
         self.worker = Some(Worker::start(
             &self.world,
             sink,
             config,
-            self.scenario
-                .changes_schema()
-                .then(|| self.target.schema_policy()),
+            policy,
             self.scenario.resyncs().then(|| self.ledger.clone()),
             tap,
             letters,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError, SourcePolicy};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{Options, Sink, SourceOptions};
@@ -39,7 +39,7 @@ impl Worker {
         world: &World,
         sink: impl Sink,
         config: SessionConfig,
-        schema: Option<SchemaPolicy>,
+        mut policy: SourcePolicy,
         ledger: Option<MemoryLedger>,
         tap: Arc<Tap>,
         letters: Arc<HostLetters>,
@@ -63,11 +63,6 @@ impl Worker {
             shutdown: asked,
             sink_threads: None,
         };
-        let mut policy = SourcePolicy::default();
-        if let Some(schema) = schema {
-            policy.schema = schema;
-            policy.schema.on_change = OnSchemaChange::Follow;
-        }
         if ledger.is_some() {
             (policy.resyncs, policy.keeps_ledger) = (true, true);
             policy.schema.on_change = OnSchemaChange::Follow;

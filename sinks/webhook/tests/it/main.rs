@@ -6,4 +6,5 @@ mod failures;
 mod golden;
 mod host;
 mod limits;
+mod previous_rows;
 mod resync;

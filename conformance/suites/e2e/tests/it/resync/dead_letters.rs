@@ -19,14 +19,14 @@ fn event(request: &Received) -> Event {
     (request.header("idempotency-key").into(), body)
 }
 
-async fn terminate(host: Host) {
+pub(super) async fn terminate(host: Host) {
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap().assert_clean();
 }
 
 impl Site {
     /// Refuses the value `bad` with this status, and records those events.
-    fn refuse_bad(&self, status: u16) -> Arc<Mutex<BTreeSet<Event>>> {
+    pub(super) fn refuse_bad(&self, status: u16) -> Arc<Mutex<BTreeSet<Event>>> {
         let refused = Arc::<Mutex<BTreeSet<_>>>::default();
         let record = refused.clone();
         self.receiver.refuse(move |request| {
@@ -41,7 +41,7 @@ impl Site {
     }
 
     /// Replays everything into a healthy receiver, and returns what it gets.
-    async fn replayed(&self) -> Vec<Event> {
+    pub(super) async fn replayed(&self) -> Vec<Event> {
         self.receiver.refuse(|_| None);
         let before = self.receiver.received().len();
         self.command("dlq replay --all --yes", 0).await;

@@ -8,6 +8,7 @@ mod future;
 mod identity;
 mod keyed;
 mod ledger;
+mod previous_rows;
 mod queries;
 
 use std::ffi::OsStr;

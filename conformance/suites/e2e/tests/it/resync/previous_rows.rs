@@ -1,0 +1,232 @@
+//! Events with the previous row, across crashes, resyncs and replays.
+
+use std::collections::BTreeMap;
+
+use e2e::Host;
+use official_clients::Language;
+use serde_json::{Value, json};
+
+use super::dead_letters::terminate;
+use super::{Site, logged, until};
+
+impl Site {
+    async fn with_format(format: &str) -> Self {
+        let site = Self::new().await;
+        site.init(&site.webhook(), "").await;
+        site.edit("[sink]", &format!("[sink]\nevent_format = '{format}'"));
+        site
+    }
+
+    /// Takes the bodies that the receiver has accepted.
+    fn take_events(&self) -> Vec<Value> {
+        let received = self.receiver.take_received().into_iter();
+        received
+            .map(|it| serde_json::from_slice(&it.body).unwrap())
+            .collect()
+    }
+
+    async fn await_events(&self, host: &mut Host, count: usize) -> Vec<Value> {
+        until(host, async |_| self.receiver.received().len() >= count).await;
+        self.take_events()
+    }
+}
+
+/// `KEY KIND BEFORE AFTER` for each event, sorted.
+fn summary(events: &[Value]) -> Vec<String> {
+    let line = |event: &Value| {
+        let value = |name: &str| event[name]["v"].as_str().unwrap_or("-");
+        let (key, kind) = (&event["row"]["k"], event["kind"].as_str().unwrap());
+        format!("{key} {kind} {} {}", value("before"), value("after"))
+    };
+    let mut lines: Vec<_> = events.iter().map(line).collect();
+    lines.sort();
+    lines
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
+    let site = Site::with_format("before-after").await;
+    site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
+    let mut host = site.start("run");
+    let snapshot = summary(&site.await_events(&mut host, 5).await);
+    assert_eq!(snapshot[0], "1 snapshot - a");
+    site.committed(&mut host).await;
+
+    // The worker dies while an update is in flight, and its history is lost.
+    let in_flight = site.refuse_bad(503);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
+        .await;
+    until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+    host.kill_9().unwrap();
+    site.gap().await;
+    site.receiver.refuse(|_| None);
+    let mut host = site.start("run");
+    logged(&mut host, "resynced", 1).await;
+    let events = site.take_events();
+    let expected = [
+        "1 update a bad",
+        "1 update bad changed",
+        "2 delete b -",
+        "7 insert - new",
+    ];
+    assert_eq!(summary(&events), expected);
+    let first_attempt = in_flight.lock().unwrap().pop_first().unwrap().0;
+    let repeat = events.iter().find(|it| it["row"]["k"] == 1).unwrap();
+    assert_eq!(repeat["idempotency_key"], first_attempt);
+    assert_eq!(repeat["changed"], json!(["v"]));
+
+    let refused = site.refuse_bad(422);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
+        .await;
+    logged(&mut host, "was not delivered to the target", 1).await;
+    site.committed(&mut host).await;
+    terminate(host).await;
+    assert_eq!(
+        site.replayed().await,
+        Vec::from_iter(refused.lock().unwrap().clone())
+    );
+    assert_eq!(summary(&site.take_events()), ["4 update d bad"]);
+
+    site.recreate("AS SELECT k, v FROM data.green").await;
+    let mut host = site.start("run");
+    let expected = [
+        "1 update changed a",
+        "2 insert - green",
+        "3 delete c -",
+        "4 update bad d",
+        "6 insert - f",
+        "7 delete new -",
+    ];
+    assert_eq!(summary(&site.await_events(&mut host, 6).await), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
+    let site = Site::with_format("before-after").await;
+    site.edit("attempts = 100", "attempts = 1\non_failure = 'skip'");
+    let mut host = site.start("run");
+    site.await_events(&mut host, 5).await;
+    site.refuse_bad(503);
+    site.sql(&["UPDATE data.blue SET v = CASE WHEN k = 4 THEN 'bad' ELSE 'good' END"])
+        .await;
+    logged(&mut host, "a batch was skipped", 1).await;
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.replayed().await;
+    let expected = [
+        "1 update a good",
+        "2 update b good",
+        "3 update c good",
+        "4 update d bad",
+        "5 update e good",
+    ];
+    assert_eq!(summary(&site.take_events()), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_above_the_memory_limit_is_paired() {
+    const ROWS: usize = 3000;
+    let site = Site::with_format("before-after").await;
+    site.edit("[sink]", "[sink]\nrequest_per = 'batch'");
+    site.edit("[source]", "[buffer]\nmemory = '2MiB'\n[source]");
+    let (old, new) = ("o".repeat(1000), "n".repeat(1000));
+    let rows: Vec<_> = (6..=ROWS).map(|k| format!("({k}, '')")).collect();
+    site.sql(&[
+        &format!("INSERT INTO data.blue VALUES {}", rows.join(",")),
+        &format!("UPDATE data.blue SET v = '{old}'"),
+    ])
+    .await;
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    site.sql(&[&format!("UPDATE data.blue SET v = '{new}'")])
+        .await;
+    site.committed(&mut host).await;
+    let mut kinds = BTreeMap::<_, usize>::new();
+    for batch in site.take_events() {
+        for event in batch.as_array().unwrap() {
+            if event["kind"] == "update" {
+                assert_eq!(
+                    event["before"],
+                    json!({ "k": event["after"]["k"], "v": old })
+                );
+            }
+            *kinds.entry(event["kind"].clone().to_string()).or_default() += 1;
+        }
+    }
+    let expected = [r#""snapshot""#, r#""update""#].map(|kind| (kind.to_owned(), ROWS));
+    assert_eq!(kinds, expected.into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_sink_changes_its_format_with_a_snapshot() {
+    let site = Site::with_format("plain").await;
+    site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
+    let mut host = site.start("run");
+    site.await_events(&mut host, 5).await;
+    site.refuse_bad(422);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
+        .await;
+    logged(&mut host, "was not delivered to the target", 1).await;
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.receiver.refuse(|_| None);
+
+    site.edit("event_format = 'plain'", "event_format = 'before-after'");
+    let refusal = site.command("run", 3).await;
+    assert!(refusal.contains("resnapshot"), "{refusal}");
+    site.command("resnapshot --yes", 0).await;
+    let mut host = site.start("run");
+    let snapshot = summary(&site.await_events(&mut host, 5).await);
+    assert_eq!(snapshot[0], "1 snapshot - bad");
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.replayed().await;
+    assert_eq!(summary(&site.take_events()), ["1 unknown - bad"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_cannot_be_paired_is_refused() {
+    let site = Site::with_format("debezium").await;
+    site.recreate("AS SELECT k, v AS mz_kind FROM data.blue")
+        .await;
+    let output = site.command("run", 1).await;
+    assert!(output.contains("has a column mz_kind"), "{output}");
+    site.edit("[source]", "[source]\nenvelope = 'upsert'");
+    let output = site.command("run", 2).await;
+    assert!(output.contains("has no previous rows"), "{output}");
+    site.edit("envelope = 'upsert'", "");
+    site.edit("key = [\"k\"]", "");
+    let output = site.command("run", 2).await;
+    assert!(output.contains("paired by key"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_official_sdk_parses_cloud_events() {
+    const PROGRAM: &str = "
+import json, os
+from cloudevents.core.bindings.http import HTTPMessage, from_http_event
+for content_type, body in json.loads(os.environ['REQUESTS']):
+    event = from_http_event(HTTPMessage({'content-type': content_type}, body.encode()))
+    data = event.get_data()
+    assert event.get_time().tzinfo
+    print(event.get_type(), event.get_subject(), data['before'], data['after'])
+";
+    let site = Site::with_format("cloudevents").await;
+    let mut host = site.start("run");
+    site.await_events(&mut host, 5).await;
+    site.sql(&[
+        "UPDATE data.blue SET v = 'z' WHERE k = 1",
+        "DELETE FROM data.blue WHERE k = 1",
+    ])
+    .await;
+    until(&mut host, async |_| site.receiver.received().len() == 2).await;
+    let received = site.receiver.received();
+    let request = |it: &event_receiver::Received| {
+        json!([it.header("content-type"), String::from_utf8_lossy(&it.body)])
+    };
+    let requests = Value::from_iter(received.iter().map(request)).to_string();
+    let output = Language::Python.run(PROGRAM, &[("REQUESTS", &requests)]);
+    let expected = "com.materialize.row.update [\"1\"] {'k': 1, 'v': 'a'} {'k': 1, 'v': 'z'}\n\
+                    com.materialize.row.delete [\"1\"] {'k': 1, 'v': 'z'} None\n";
+    assert_eq!(output.unwrap(), expected);
+}

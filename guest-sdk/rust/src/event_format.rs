@@ -1,0 +1,204 @@
+//! The values of `event_format`, which the built-in event sinks share. Internal; not a stable API.
+//!
+//! A sink lists every value but `plain` under `mz:previous-rows`, and passes its views through
+//! [`EventFormat::own_views`] when it opens.
+
+use std::fmt::Write as _;
+use std::time::{Duration, UNIX_EPOCH};
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::events::{Kind, Transition};
+use crate::transition::own_columns;
+use crate::{Error, Op, PullError, Result, View};
+
+/// The first millisecond of the year 10000, which RFC 3339 cannot express.
+const END_OF_RFC_3339_MS: u64 = 253_402_300_800_000;
+
+/// What an event says about a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum EventFormat {
+    /// A put with the new row, or a delete.
+    #[default]
+    Plain,
+    /// Also the kind of change, the rows before and after it, and the changed columns.
+    BeforeAfter,
+    /// The payload of a Debezium change event.
+    Debezium,
+    /// A CloudEvent in the JSON format.
+    Cloudevents,
+}
+
+impl EventFormat {
+    /// The views without the columns that carry previous rows.
+    ///
+    /// # Errors
+    /// Returns a permanent error if the format needs previous rows and the host provides none.
+    pub fn own_views(self, views: Vec<View>) -> Result<Vec<View>> {
+        if self == Self::Plain {
+            return Ok(views);
+        }
+        let own: Option<_> = views.iter().map(own_columns).collect();
+        own.ok_or_else(|| {
+            let message = "sink.event_format needs previous rows, which this host does not \
+                           provide; upgrade the host, or remove the setting";
+            Error::permanent("invalid-config", message)
+        })
+    }
+
+    /// Reads the JSON of a row. Returns `None` in the plain format.
+    ///
+    /// # Errors
+    /// As [`Transition::parse`].
+    pub fn transition(self, row: &str) -> Result<Option<Transition>, PullError> {
+        let transition = (self != Self::Plain).then(|| Transition::parse(row));
+        transition.transpose()
+    }
+
+    /// Whether a standard defines the whole event.
+    pub fn is_envelope(self) -> bool {
+        matches!(self, Self::Debezium | Self::Cloudevents)
+    }
+
+    /// The media type of one event, or of a JSON array of events.
+    pub fn content_type(self, is_array: bool) -> &'static str {
+        match (self, is_array) {
+            (Self::Cloudevents, false) => "application/cloudevents+json",
+            (Self::Cloudevents, true) => "application/cloudevents-batch+json",
+            _ => "application/json",
+        }
+    }
+
+    /// The event as JSON; `None` unless the format [is an envelope](Self::is_envelope).
+    pub fn envelope(self, change: &PairedChange) -> Option<String> {
+        match self {
+            Self::Plain | Self::BeforeAfter => None,
+            Self::Debezium => Some(change.debezium()),
+            Self::Cloudevents => Some(change.cloud_event()),
+        }
+    }
+}
+
+/// Everything that a format can say about a change.
+pub struct PairedChange<'a> {
+    /// The sink's id.
+    pub sink_id: &'a str,
+    /// The view's name.
+    pub view: &'a str,
+    /// Whether the row was added or removed.
+    pub op: Op,
+    /// Its Materialize time, in milliseconds.
+    pub timestamp: u64,
+    /// Its multiplicity.
+    pub count: u64,
+    /// Whether it is part of a resync.
+    pub is_resync: bool,
+    /// The same for every repeat.
+    pub idempotency_key: &'a str,
+    /// As [`JsonRow::key`](crate::JsonRow::key).
+    pub key: &'a str,
+    /// The rows.
+    pub transition: &'a Transition,
+}
+
+impl PairedChange<'_> {
+    /// `before`, `after` and `changed`, each with its value as JSON.
+    pub fn fields(&self) -> [(&'static str, String); 3] {
+        [
+            ("before", self.before().into()),
+            ("after", self.after().into()),
+            ("changed", json!(self.transition.changed).to_string()),
+        ]
+    }
+
+    /// `kind` and [`Self::fields`] as the members of a JSON object, without its braces.
+    pub fn members(&self) -> String {
+        let mut members = format!(r#""kind":"{}""#, self.transition.kind.as_str());
+        for (name, value) in self.fields() {
+            members.extend([",\"", name, "\":", &value]);
+        }
+        members
+    }
+
+    fn before(&self) -> &str {
+        self.transition.before.as_deref().unwrap_or("null")
+    }
+
+    fn after(&self) -> &str {
+        match self.op {
+            Op::Put => &self.transition.row,
+            Op::Delete => "null",
+        }
+    }
+
+    fn debezium(&self) -> String {
+        let Transition { kind, row, .. } = self.transition;
+        let (op, before) = match (kind, self.op) {
+            // Consumers take the key from `before`, so an unknown delete has its row there too.
+            (_, Op::Delete) => ("d", row.as_str()),
+            (Kind::Insert, _) => ("c", "null"),
+            (Kind::Update, _) => ("u", self.before()),
+            _ => ("r", "null"),
+        };
+        let source = json!({
+            "version": env!("CARGO_PKG_VERSION"),
+            "connector": "materialize",
+            "name": self.sink_id,
+            "ts_ms": self.timestamp,
+            "snapshot": (*kind == Kind::Snapshot).to_string(),
+            "table": self.view,
+            "kind": kind.as_str(),
+            "changed": self.transition.changed,
+            "count": self.count,
+            "resync": self.is_resync,
+            "idempotency_key": self.idempotency_key,
+        });
+        // The outer time is also that of the change, so that a repeat has the same payload.
+        format!(
+            r#"{{"before":{before},"after":{},"source":{source},"op":"{op}","ts_ms":{}}}"#,
+            self.after(),
+            self.timestamp
+        )
+    }
+
+    fn cloud_event(&self) -> String {
+        let (sink, view) = (path_segment(self.sink_id), path_segment(self.view));
+        let mut attributes = json!({
+            "specversion": "1.0",
+            "id": self.idempotency_key,
+            "source": format!("/mz-wasm-sink/{sink}/{view}"),
+            "type": format!("com.materialize.row.{}", self.transition.kind.as_str()),
+            "subject": self.key,
+            "datacontenttype": "application/json",
+        });
+        if self.timestamp < END_OF_RFC_3339_MS {
+            let time = UNIX_EPOCH + Duration::from_millis(self.timestamp);
+            attributes["time"] = humantime::format_rfc3339_millis(time).to_string().into();
+        }
+        let attributes = attributes.to_string();
+        format!(
+            r#"{},"data":{{"view":{},"count":{},"resync":{},{}}}}}"#,
+            attributes.trim_end_matches('}'),
+            json!(self.view),
+            self.count,
+            self.is_resync,
+            self.members()
+        )
+    }
+}
+
+/// Percent-encodes everything but the unreserved characters of RFC 3986.
+fn path_segment(name: &str) -> String {
+    let mut segment = String::new();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            segment.push(byte.into());
+        } else {
+            let _ = write!(segment, "%{byte:02X}");
+        }
+    }
+    segment
+}

@@ -1,0 +1,318 @@
+//! Pairs the retraction and the addition of a key at one timestamp into an update. Internal to the
+//! host; not a stable API.
+//!
+//! ```text
+//!   diff envelope                 what the sink gets
+//!   -1 (7, paid)      ──┐                            mz_kind  mz_before   mz_changed
+//!   +1 (7, shipped)   ──┴──>      put (7, shipped)   update   (7, paid)   ["state"]
+//!   -1 (8, new)       ─────>      delete (8, new)    delete   (8, new)
+//! ```
+//!
+//! A batch has whole timestamps, so pairing needs no state, and a repeated change is paired as it was
+//! the first time. Rows keep their order, and an update has the place and the ordinal of its addition.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::chunk::{Chunk, ColumnData, Value, Values};
+use crate::json;
+use crate::netting::write_ordered;
+use crate::release::Segment;
+use crate::types::{Column, ColumnType, Op, View};
+
+#[cfg(test)]
+mod tests;
+
+/// The columns that follow those of the view: name, type, and whether they are nullable.
+const COLUMNS: [(&str, ColumnType, bool); 3] = [
+    ("mz_kind", ColumnType::Text, false),
+    ("mz_before", ColumnType::Json, true),
+    ("mz_changed", ColumnType::Json, true),
+];
+
+/// The memory of an entry in the index of keys, with its share of the spare capacity.
+const ENTRY_BYTES: usize = 96;
+
+/// The link of a row that has no partner.
+const UNPAIRED: usize = usize::MAX;
+/// The link of a retraction that has become part of an update.
+const ABSORBED: usize = usize::MAX - 1;
+
+/// The view as a sink sees it.
+pub fn extended(view: &View) -> View {
+    let mut view = view.clone();
+    let added = COLUMNS.map(|(name, ty, nullable)| Column {
+        name: name.into(),
+        ty,
+        nullable,
+    });
+    view.columns.extend(added);
+    view
+}
+
+/// The first column whose name [`extended`] needs for itself.
+pub fn reserved_column(view: &View) -> Option<&str> {
+    let mut names = view.columns.iter().map(|column| column.name.as_str());
+    names.find(|name| COLUMNS.iter().any(|(reserved, ..)| reserved == name))
+}
+
+/// Extends the rows of a snapshot.
+pub fn of_snapshot(chunk: &Chunk) -> Chunk {
+    without_before(chunk, "snapshot")
+}
+
+/// Extends changes whose partners are no longer known.
+pub fn of_unknown_kind(chunk: &Chunk) -> Chunk {
+    without_before(chunk, "unknown")
+}
+
+fn without_before(chunk: &Chunk, kind: &str) -> Chunk {
+    let mut added = AddedColumns::new();
+    for _ in 0..chunk.rows() {
+        added.push([Some(kind.as_bytes()), None, None]);
+    }
+    added.append_to(chunk.clone())
+}
+
+struct AddedColumns {
+    columns: [ColumnData; 3],
+    rows: usize,
+}
+
+impl AddedColumns {
+    fn new() -> Self {
+        Self {
+            columns: COLUMNS.map(|(_, ty, _)| ColumnData::for_type(&ty)),
+            rows: 0,
+        }
+    }
+
+    fn push(&mut self, values: [Option<&[u8]>; 3]) {
+        for (column, value) in self.columns.iter_mut().zip(values) {
+            if let Values::Texts(texts) = &mut column.values {
+                texts.push(value.unwrap_or_default());
+            }
+            column.mark(self.rows, value.is_none());
+        }
+        self.rows += 1;
+    }
+
+    fn append_to(self, mut chunk: Chunk) -> Chunk {
+        chunk.columns.extend(self.columns);
+        chunk
+    }
+}
+
+/// The changes of one key at one timestamp, by position.
+#[derive(Clone, Copy)]
+enum KeyChanges {
+    Retraction(usize),
+    Addition(usize),
+    Update {
+        before: usize,
+        after: usize,
+    },
+    /// The key is not unique, so which row replaces which would be a guess.
+    Ambiguous,
+}
+
+impl KeyChanges {
+    fn of(chunk: &Chunk, row: usize, position: usize) -> Self {
+        match (chunk.op(row), chunk.count(row)) {
+            (Op::Delete, 1) => Self::Retraction(position),
+            (Op::Put, 1) => Self::Addition(position),
+            _ => Self::Ambiguous,
+        }
+    }
+
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Retraction(before), Self::Addition(after))
+            | (Self::Addition(after), Self::Retraction(before)) => Self::Update { before, after },
+            _ => Self::Ambiguous,
+        }
+    }
+}
+
+/// Which changes of one view belong together. It keeps eight bytes for each row, and no values.
+///
+/// Create it, [split](Self::split) it into parts that fit into memory, and [read](Self::read) each.
+/// Positions count the rows of all segments.
+pub struct Pairs {
+    view: View,
+    segments: Vec<Segment>,
+    /// The position of each segment's first row, and then the number of rows.
+    starts: Vec<usize>,
+    /// For each row: the position of the row that it replaces, [`UNPAIRED`] or [`ABSORBED`].
+    links: Vec<usize>,
+}
+
+impl Pairs {
+    /// Finds the pairs among whole timestamps. It indexes about `memory` bytes of keys at a time, and
+    /// loads every segment once for each index.
+    ///
+    /// # Errors
+    /// Those of `load`.
+    pub fn new<E>(
+        view: &View,
+        segments: Vec<Segment>,
+        memory: usize,
+        mut load: impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
+    ) -> Result<Self, E> {
+        let (mut starts, mut rows) = (vec![0], 0);
+        for segment in &segments {
+            rows += segment.rows;
+            starts.push(rows);
+        }
+        let (mut links, mut key) = (vec![UNPAIRED; rows], Vec::new());
+        let keyed_rows = if view.key.is_empty() { 0 } else { rows };
+        let passes = (keyed_rows * ENTRY_BYTES).div_ceil(memory.max(1)) as u128;
+        for pass in 0..passes {
+            let mut index = HashMap::<u128, KeyChanges>::new();
+            for (segment, start) in segments.iter().zip(&starts) {
+                let chunk = load(segment)?;
+                for row in 0..chunk.rows() {
+                    key.clear();
+                    key.extend(chunk.timestamps[row].to_be_bytes());
+                    for column in &view.key {
+                        write_ordered(chunk.columns[*column].get(row), &mut key);
+                    }
+                    let hash = xxh3_128(&key);
+                    if hash % passes == pass {
+                        let change = KeyChanges::of(&chunk, row, start + row);
+                        let entry = index.entry(hash).and_modify(|it| *it = it.and(change));
+                        entry.or_insert(change);
+                    }
+                }
+            }
+            for changes in index.into_values() {
+                if let KeyChanges::Update { before, after } = changes {
+                    (links[before], links[after]) = (ABSORBED, before);
+                }
+            }
+        }
+        Ok(Self {
+            view: view.clone(),
+            segments,
+            starts,
+            links,
+        })
+    }
+
+    /// The segments, each with the number of rows that the sink gets of it.
+    pub fn segments(&self) -> impl Iterator<Item = Segment> {
+        let ranges = self.starts.windows(2).map(|it| it[0]..it[1]);
+        self.segments.iter().zip(ranges).map(|(it, range)| Segment {
+            rows: self.rows(range),
+            ..it.clone()
+        })
+    }
+
+    /// The number of rows that [`Self::read`] returns for these positions.
+    pub fn rows(&self, positions: Range<usize>) -> usize {
+        let links = self.links[positions].iter();
+        links.filter(|link| **link != ABSORBED).count()
+    }
+
+    /// Consecutive ranges of positions, each with about `max_bytes` of old and new rows.
+    pub fn split(&self, max_bytes: usize) -> Vec<Range<usize>> {
+        let size = |position| {
+            let segment = &self.segments[self.segment_of(position)];
+            segment.bytes.div_ceil(segment.rows)
+        };
+        let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+        for (position, link) in self.links.iter().enumerate() {
+            bytes += match *link {
+                ABSORBED => continue,
+                UNPAIRED => size(position),
+                before => size(position) + size(before),
+            };
+            if bytes >= max_bytes {
+                parts.push(start..position + 1);
+                (start, bytes) = (position + 1, 0);
+            }
+        }
+        parts.extend((bytes > 0).then_some(start..self.links.len()));
+        parts
+    }
+
+    /// The rows at these positions, with the columns of the [`extended`] view.
+    ///
+    /// # Errors
+    /// Those of `load`.
+    pub fn read<E>(
+        &self,
+        positions: Range<usize>,
+        mut load: impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
+    ) -> Result<Chunk, E> {
+        let kept: Vec<_> = positions.filter(|it| self.links[*it] != ABSORBED).collect();
+        let links = || kept.iter().map(|position| self.links[*position]);
+        let mut replaced: Vec<_> = links().filter(|link| *link != UNPAIRED).collect();
+        replaced.sort_unstable();
+        let old = self.gather(&replaced, &mut load)?;
+        let rows = self.gather(&kept, &mut load)?;
+
+        let names = json::member_names(&self.view);
+        let (mut added, mut before, mut changed) = (AddedColumns::new(), Vec::new(), Vec::new());
+        for (row, link) in links().enumerate() {
+            before.clear();
+            if let Ok(old_row) = replaced.binary_search(&link) {
+                json::write_row(&old, &self.view, &names, old_row, &mut before);
+                self.write_changed((&old, old_row), (&rows, row), &mut changed);
+                added.push([Some(b"update"), Some(&before), Some(&changed)]);
+            } else if rows.op(row) == Op::Delete {
+                json::write_row(&rows, &self.view, &names, row, &mut before);
+                added.push([Some(b"delete"), Some(&before), None]);
+            } else {
+                added.push([Some(b"insert"), None, None]);
+            }
+        }
+        Ok(added.append_to(rows))
+    }
+
+    fn segment_of(&self, position: usize) -> usize {
+        self.starts.partition_point(|start| *start <= position) - 1
+    }
+
+    /// Copies the rows at ascending positions.
+    fn gather<E>(
+        &self,
+        positions: &[usize],
+        load: &mut impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
+    ) -> Result<Chunk, E> {
+        let index = self.segments.first().map_or(0, |segment| segment.view);
+        let mut rows = Chunk::new(index, self.view.columns.iter().map(|c| &c.ty));
+        let mut rest = positions;
+        while let Some(first) = rest.first() {
+            let at = self.segment_of(*first);
+            let chunk = load(&self.segments[at])?;
+            let inside;
+            (inside, rest) = rest.split_at(rest.partition_point(|it| *it < self.starts[at + 1]));
+            for position in inside {
+                rows.push_from(&chunk, position - self.starts[at]);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Replaces `out` with a JSON array of the names of the columns that differ.
+    fn write_changed(&self, old: (&Chunk, usize), new: (&Chunk, usize), out: &mut Vec<u8>) {
+        out.clear();
+        out.push(b'[');
+        for (at, column) in self.view.columns.iter().enumerate() {
+            let is_same = match (old.0.columns[at].get(old.1), new.0.columns[at].get(new.1)) {
+                // Unlike `==`, this agrees with the values' text: NaN is unchanged, and -0 is not 0.
+                (Value::Float(a), Value::Float(b)) => a.total_cmp(&b).is_eq(),
+                (a, b) => a == b,
+            };
+            if !is_same {
+                out.extend((out.len() > 1).then_some(b','));
+                json::write_string(column.name.as_bytes(), out);
+            }
+        }
+        out.push(b']');
+    }
+}

@@ -1,0 +1,106 @@
+//! A run of rows in a batch, which is loaded when the sink reaches it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use mz_sink_core::batch::PullError;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::pairing::{self, Pairs};
+use mz_sink_core::release::{STREAMED, Segment, SegmentId};
+
+use crate::disk::blocking;
+use crate::spill::Spill;
+
+pub(super) enum Part {
+    Memory(Arc<Chunk>),
+    Spilled {
+        id: SegmentId,
+        view: u32,
+        rows: usize,
+    },
+    /// The rows of a part that netting has kept.
+    Filtered {
+        part: Box<Part>,
+        is_kept: Vec<bool>,
+        rows: usize,
+    },
+    /// Changes with their previous rows.
+    Paired {
+        pairs: Arc<Pairs>,
+        positions: Range<usize>,
+        view: u32,
+        rows: usize,
+    },
+    /// Rows of a snapshot, with the columns that pairing adds.
+    Snapshot(Box<Part>),
+}
+
+impl Part {
+    pub(super) fn of(segment: &Segment) -> Self {
+        match &segment.chunk {
+            Some(chunk) => Self::Memory(chunk.clone()),
+            None => Self::Spilled {
+                id: segment.id,
+                view: segment.view,
+                rows: segment.rows,
+            },
+        }
+    }
+
+    pub(super) fn filtered(segment: &Segment, is_kept: Vec<bool>) -> Self {
+        match is_kept.iter().filter(|is_kept| **is_kept).count() {
+            rows if rows == segment.rows => Self::of(segment),
+            rows => Self::Filtered {
+                part: Box::new(Self::of(segment)),
+                is_kept,
+                rows,
+            },
+        }
+    }
+
+    pub(super) fn is_streamed(&self) -> bool {
+        matches!(self, Self::Spilled { id: STREAMED, .. })
+    }
+
+    pub(super) fn view(&self) -> u32 {
+        match self {
+            Self::Memory(chunk) => chunk.view,
+            Self::Spilled { view, .. } | Self::Paired { view, .. } => *view,
+            Self::Filtered { part, .. } | Self::Snapshot(part) => part.view(),
+        }
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        match self {
+            Self::Memory(chunk) => chunk.rows(),
+            Self::Spilled { rows, .. }
+            | Self::Filtered { rows, .. }
+            | Self::Paired { rows, .. } => *rows,
+            Self::Snapshot(part) => part.rows(),
+        }
+    }
+}
+
+pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> {
+    match part {
+        Part::Memory(chunk) => Ok(chunk.clone()),
+        Part::Spilled { id, .. } => spill
+            .read(*id)
+            .map_err(|e| PullError::SourceLost(e.to_string())),
+        Part::Filtered { part, is_kept, .. } => {
+            let all = load(part, spill)?;
+            let mut kept = all.empty_like();
+            for row in (0..all.rows()).filter(|row| is_kept[*row]) {
+                kept.push_from(&all, row);
+            }
+            Ok(Arc::new(kept))
+        }
+        Part::Paired {
+            pairs, positions, ..
+        } => {
+            let load = |segment: &Segment| load(&Part::of(segment), spill);
+            blocking(|| pairs.read(positions.clone(), load)).map(Arc::new)
+        }
+        Part::Snapshot(part) => Ok(Arc::new(pairing::of_snapshot(&*load(part, spill)?))),
+    }
+}

@@ -1,0 +1,55 @@
+//! Whether a sink gets each change with its previous row, and what its source needs for that. Internal.
+
+use mz_sink_config::Config;
+use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_sandbox::Inspection;
+
+use crate::deployment::declares;
+use crate::failure::Failure;
+
+/// The schema keyword with which a sink asks for previous rows.
+const PREVIOUS_ROWS: &str = "mz:previous-rows";
+
+/// Whether the sink asks for previous rows in this configuration.
+pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
+    declares(config, inspection, PREVIOUS_ROWS)
+}
+
+/// The envelope of the subscription. Only the diff envelope has previous rows.
+pub fn envelope(config: &Config, inspection: &Inspection) -> Envelope {
+    if pairs_rows(config, inspection) {
+        Envelope::Diff
+    } else {
+        config.source.envelope.unwrap_or(inspection.envelope)
+    }
+}
+
+/// Refuses a sink or a source whose rows cannot be paired as requested.
+pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+    if !pairs_rows(config, inspection) {
+        return Ok(());
+    }
+    if inspection.guarantee != Guarantee::AtLeastOnce || inspection.netted {
+        let message = format!("only an event sink that is not netted can declare {PREVIOUS_ROWS}");
+        return Err(Failure::usage("component", message));
+    }
+    let views = config.source.views();
+    let lacks_key = views.iter().any(|view| view.key.is_empty());
+    match (config.source.envelope, lacks_key) {
+        (Some(Envelope::Upsert), _) => Err(config
+            .wrong(
+                "source.envelope",
+                "the upsert envelope has no previous rows; remove this setting",
+            )
+            .into()),
+        // The diff envelope infers no key, so every update would silently become two events.
+        (None, true) => Err(config
+            .wrong(
+                "source.key",
+                "previous rows are paired by key; set the key of every view, or set \
+                 source.envelope = \"diff\" to get only inserts and deletes",
+            )
+            .into()),
+        _ => Ok(()),
+    }
+}
