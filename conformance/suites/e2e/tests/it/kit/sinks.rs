@@ -75,6 +75,8 @@ async fn the_sinks_for_events_are_right() {
     let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
     is_right("events", &url, &SOME).await;
     is_right("webhook", &url, &["--calls", "4", "--random", "5"]).await;
+    let paired = format!("{url}event_format = 'debezium'\n");
+    is_right("webhook", &paired, &["--calls", "2", "--only", "changes"]).await;
     let room = format!("{EVENTS}server = \"https://example.com\"\nroom = \"!a:example.com\"\n");
     is_right("matrix", &room, &["--calls", "4", "--random", "5"]).await;
 }

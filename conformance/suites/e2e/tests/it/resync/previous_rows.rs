@@ -1,13 +1,11 @@
 //! Events with the previous row, across crashes, resyncs and replays.
 
-use std::collections::BTreeMap;
-
 use e2e::Host;
 use official_clients::Language;
 use serde_json::{Value, json};
 
 use super::dead_letters::terminate;
-use super::{Site, logged, until};
+use super::{ORDERS, Site, logged, until};
 
 impl Site {
     async fn with_format(format: &str) -> Self {
@@ -98,17 +96,30 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
         "7 delete new -",
     ];
     assert_eq!(summary(&site.await_events(&mut host, 6).await), expected);
+
+    // The ledger does not have the new column, so it knows no previous row.
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.recreate("AS SELECT k, v, 1 AS added FROM data.green")
+        .await;
+    let refusal = site.command("run", 3).await;
+    assert!(refusal.contains("resnapshot"), "{refusal}");
+    assert!(site.take_events().is_empty());
+    site.command("resnapshot --yes", 0).await;
+    let events = site.await_events(&mut site.start("run"), 5).await;
+    assert!(events.iter().all(|it| it["after"]["added"] == 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
     let site = Site::with_format("before-after").await;
     site.edit("attempts = 100", "attempts = 1\non_failure = 'skip'");
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
+        .await;
     let mut host = site.start("run");
     site.await_events(&mut host, 5).await;
     site.refuse_bad(503);
-    site.sql(&["UPDATE data.blue SET v = CASE WHEN k = 4 THEN 'bad' ELSE 'good' END"])
-        .await;
+    site.sql(&["UPDATE data.blue SET v = 'good'"]).await;
     logged(&mut host, "a batch was skipped", 1).await;
     site.committed(&mut host).await;
     terminate(host).await;
@@ -117,44 +128,58 @@ async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
         "1 update a good",
         "2 update b good",
         "3 update c good",
-        "4 update d bad",
+        "4 update bad good",
         "5 update e good",
     ];
     assert_eq!(summary(&site.take_events()), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timestamp_above_the_memory_limit_is_paired() {
+async fn snapshots_resyncs_and_timestamps_may_exceed_the_memory_limit() {
     const ROWS: usize = 3000;
     let site = Site::with_format("before-after").await;
     site.edit("[sink]", "[sink]\nrequest_per = 'batch'");
-    site.edit("[source]", "[buffer]\nmemory = '2MiB'\n[source]");
-    let (old, new) = ("o".repeat(1000), "n".repeat(1000));
+    // So little disk space makes the host stream the snapshot.
+    site.edit(
+        "[source]",
+        "[buffer]\nmemory = '2MiB'\nspill = '2MiB'\n[source]",
+    );
+    site.edit("[commit]", "[commit]\nmax_bytes = '2MiB'");
+    let value = |letter: &str| letter.repeat(1000);
+    let update = |letter| format!("UPDATE data.blue SET v = '{}'", value(letter));
+    let expect = |kind: &str, before: Option<&str>| {
+        let batches = site.take_events();
+        let mut keys = Vec::new();
+        for event in batches.iter().flat_map(|it| it.as_array().unwrap()) {
+            let key = event["after"]["k"].as_u64().unwrap();
+            let before = before.map(|letter| json!({ "k": key, "v": value(letter) }));
+            assert_eq!(
+                (&event["kind"], &event["before"]),
+                (&json!(kind), &json!(before))
+            );
+            keys.push(key as usize);
+        }
+        keys.sort_unstable();
+        assert_eq!(keys, Vec::from_iter(1..=ROWS));
+    };
     let rows: Vec<_> = (6..=ROWS).map(|k| format!("({k}, '')")).collect();
-    site.sql(&[
-        &format!("INSERT INTO data.blue VALUES {}", rows.join(",")),
-        &format!("UPDATE data.blue SET v = '{old}'"),
-    ])
-    .await;
+    let insert = format!("INSERT INTO data.blue VALUES {}", rows.join(","));
+    site.sql(&[&insert, &update("a")]).await;
     let mut host = site.start("run");
     site.committed(&mut host).await;
-    site.sql(&[&format!("UPDATE data.blue SET v = '{new}'")])
-        .await;
+    expect("snapshot", None);
+    terminate(host).await;
+
+    site.edit("spill = '2MiB'", "");
+    site.sql(&[&update("b")]).await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    let mut host = site.start("run");
+    logged(&mut host, "resynced", 1).await;
+    expect("update", Some("a"));
+
+    site.sql(&[&update("c")]).await;
     site.committed(&mut host).await;
-    let mut kinds = BTreeMap::<_, usize>::new();
-    for batch in site.take_events() {
-        for event in batch.as_array().unwrap() {
-            if event["kind"] == "update" {
-                assert_eq!(
-                    event["before"],
-                    json!({ "k": event["after"]["k"], "v": old })
-                );
-            }
-            *kinds.entry(event["kind"].clone().to_string()).or_default() += 1;
-        }
-    }
-    let expected = [r#""snapshot""#, r#""update""#].map(|kind| (kind.to_owned(), ROWS));
-    assert_eq!(kinds, expected.into());
+    expect("update", Some("b"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,7 +197,7 @@ async fn a_running_sink_changes_its_format_with_a_snapshot() {
     site.receiver.refuse(|_| None);
 
     site.edit("event_format = 'plain'", "event_format = 'before-after'");
-    let refusal = site.command("run", 3).await;
+    let refusal = site.command("run", 1).await;
     assert!(refusal.contains("resnapshot"), "{refusal}");
     site.command("resnapshot --yes", 0).await;
     let mut host = site.start("run");
