@@ -218,7 +218,7 @@ mod tests {
             columns: vec![column("k"), column("o")],
             key: vec![0],
         };
-        let tables = tables(&config, &[view]).expect("a table");
+        let tables = tables(&config, &[], &[view]).expect("a table");
         let mut items = vec![json!({ "index": { "status": 201 } }); stored];
         items.push(json!({ "index": { "status": 400, "error": error } }));
         let response = Response {

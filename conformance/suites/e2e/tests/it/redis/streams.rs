@@ -164,3 +164,30 @@ async fn a_batch_that_the_ledger_has_not_recorded_is_not_skipped() {
     let dead_letters = std::fs::read_to_string(redis.world.file("dead-letters.jsonl"));
     assert_eq!(dead_letters.unwrap(), "");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_can_have_its_previous_row() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let config = edited(
+        &redis.config(&[&table]),
+        "builtin:redis",
+        "builtin:redis-streams",
+    ) + "event_format = 'before-after'";
+    let mut host = redis.spawn("run", &config).unwrap();
+    redis.committed(&table, &mut host).await.unwrap();
+    sql(&redis, &table, "UPDATE $t SET v = 'a'").await;
+    redis.committed(&table, &mut host).await.unwrap();
+    let fields = ["kind", "before", "after", "changed"];
+    let line = |entry: &BTreeMap<String, String>| fields.map(|name| entry[name].as_str()).join(" ");
+    let lines: Vec<_> = entries(&redis, &table.name)
+        .await
+        .iter()
+        .map(line)
+        .collect();
+    let expected = [
+        r#"snapshot null {"k":0,"v":"v0"} null"#,
+        r#"update {"k":0,"v":"v0"} {"k":0,"v":"a"} ["v"]"#,
+    ];
+    assert_eq!(lines, expected);
+}
