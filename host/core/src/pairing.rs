@@ -11,7 +11,7 @@
 //! A batch has whole timestamps, so pairing needs no state, and a repeated change is paired as it was
 //! the first time. Rows keep their order, and an update has the place and the ordinal of its addition.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -57,6 +57,12 @@ pub fn extended(view: &View) -> View {
 pub fn reserved_column(view: &View) -> Option<&str> {
     let mut names = view.columns.iter().map(|column| column.name.as_str());
     names.find(|name| COLUMNS.iter().any(|(reserved, ..)| reserved == name))
+}
+
+/// Whether the values of a dead letter are those of an update.
+pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
+    let (kind, ..) = &COLUMNS[0];
+    values.get(*kind).and_then(Option::as_deref) == Some("update")
 }
 
 /// Extends the rows of a snapshot.

@@ -118,6 +118,9 @@ pub enum Stays {
     /// The target counts rows and cannot be read back, and its count of the row is unknown.
     #[doc(hidden)]
     CountUnknown,
+    /// It is an update with its previous row, and the sink no longer asks for those.
+    #[doc(hidden)]
+    PairedUpdate,
 }
 
 impl std::fmt::Display for Stays {
@@ -138,6 +141,10 @@ impl std::fmt::Display for Stays {
                 "the sink cannot read its target back, and the row may have been deleted or replayed \
                  since, so a replay could duplicate it; remove it with `mz-wasm-sink dlq discard` and run \
                  `mz-wasm-sink resnapshot`, which writes the current rows"
+            }
+            Self::PairedUpdate => {
+                "it is an update with its previous row, which a plain event cannot express; replay \
+                 it with the former `event_format`"
             }
             Self::NullKey => {
                 "the object still holds a row with NULL in its key; change that, or discard it"

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Replayed, kept};
+use super::{Replayed, Stays, kept};
 use crate::chunk::Chunk;
 use crate::dead_letter::{Entry, IN_RESYNC};
+use crate::pairing;
 use crate::types::{Envelope, View};
 
 /// The kind of batch that an event was in. Its key and its payload depend on that. Internal.
@@ -41,6 +42,16 @@ pub fn events(
 ) -> (Vec<Replayed>, Vec<Entry>) {
     entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
     let (mut runs, mut others) = (Vec::new(), Vec::new());
+    if envelope == Envelope::Diff && pairing::reserved_column(view).is_none() {
+        // As a plain event, an update would be its addition without its retraction.
+        let is_update = |entry: &mut Entry| entry.text.as_ref().is_some_and(pairing::is_update);
+        let updates: Vec<_> = entries.extract_if(.., is_update).collect();
+        let stays = updates
+            .iter()
+            .map(|it| (it.id.clone(), Stays::PairedUpdate));
+        let stays: BTreeMap<_, _> = stays.collect();
+        runs.extend((!stays.is_empty()).then(|| Replayed::new(index, updates, Vec::new(), stays)));
+    }
     for run in entries.chunk_by(|a, b| EventKind::of(a) == EventKind::of(b)) {
         let mut rows = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
         let mut repeated = Vec::new();

@@ -42,6 +42,28 @@ fn summary(events: &[Value]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_update_is_not_replayed_as_half_of_a_plain_diff() {
+    let site = Site::with_format("before-after").await;
+    site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
+    site.edit("[source]", "[source]\nenvelope = 'diff'");
+    let mut host = site.start("run");
+    site.await_events(&mut host, 5).await;
+    site.refuse_bad(422);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
+        .await;
+    logged(&mut host, "was not delivered to the target", 1).await;
+    site.committed(&mut host).await;
+    terminate(host).await;
+
+    site.edit("'before-after'", "'plain'");
+    site.receiver.refuse(|_| None);
+    site.take_events();
+    let output = site.command("dlq replay --all --yes", 1).await;
+    assert!(output.contains("former `event_format`"), "{output}");
+    assert!(site.take_events().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     let site = Site::with_format("before-after").await;
     site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
