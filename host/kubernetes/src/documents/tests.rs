@@ -231,7 +231,7 @@ fn a_tenant_needs_its_secrets_and_shared_stores() {
         (
             json!({ "materialize": { "url": "postgres://u@mz/db?sslmode=bogus" } }),
             InvalidSpec,
-            "spec.materialize.url",
+            "materialize.url: sslmode must be",
         ),
         (store("file:a"), StateNotShared, "spec.checkpoint.store"),
         (
