@@ -52,8 +52,14 @@ async fn twenty_crashes_at_random_points_lose_and_invent_nothing() {
         traffic.clone(),
     ));
     let mut last = None;
-    for _ in 0..20 {
+    for round in 0..20 {
         let host = world.host_with(&config).unwrap();
+        // On a busy machine, every life could otherwise end before the snapshot is committed.
+        let started = std::time::Instant::now();
+        while round == 10 && world.target.committed().await.unwrap().is_none() {
+            assert!(started.elapsed() < e2e::PATIENCE, "{}", host.output());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         // Some are killed while they start, but most during writes.
         let life = Duration::from_millis(50 + random.below(700 * world.pace()));
         tokio::time::sleep(life).await;
