@@ -23,7 +23,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-pub use entry::{State, Version, reduce};
+pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};

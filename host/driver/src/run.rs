@@ -115,7 +115,7 @@ pub async fn run_with<S: Source>(
     policy.keeps_ledger &= ledger.is_some();
     let ledger = ledger
         .filter(|_| policy.keeps_ledger)
-        .map(|ledger| Ledger::new(ledger, &options.session, options.seed));
+        .map(|ledger| Ledger::new(ledger, &options.session, policy.pairs_rows, options.seed));
     policy.shares_catalog = catalog.is_some();
     policy.hold_limit = policy.hold_limit.filter(|_| lease.is_some());
     let hold_limit = policy.hold_limit.unwrap_or_default();

@@ -172,6 +172,12 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     if checkpoints::is_leased(inspection) {
         policy.settings.bind_to_target(config.target_addresses());
     }
+    // An update has the idempotency key of its addition, so a repeat must not change its form.
+    if previous_rows::pairs_rows(config, inspection) {
+        policy
+            .settings
+            .bind_flag(&previous_rows::setting(inspection));
+    }
     policy
 }
 

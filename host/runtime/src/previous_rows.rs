@@ -3,6 +3,7 @@
 use mz_sink_config::Config;
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
+use serde_json::Value;
 
 use crate::deployment::declares;
 use crate::failure::Failure;
@@ -13,6 +14,17 @@ const PREVIOUS_ROWS: &str = "mz:previous-rows";
 /// Whether the sink asks for previous rows in this configuration.
 pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
     declares(config, inspection, PREVIOUS_ROWS)
+}
+
+/// What turns previous rows on, for messages.
+pub(crate) fn setting(inspection: &Inspection) -> String {
+    let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    let name = schema[PREVIOUS_ROWS]
+        .as_object()
+        .and_then(|it| it.keys().min());
+    name.map_or(PREVIOUS_ROWS.into(), |name| {
+        format!("sink.{}", name.escape_debug())
+    })
 }
 
 /// The envelope of the subscription. Only the diff envelope has previous rows.

@@ -45,7 +45,11 @@ pub(crate) fn session(profile: &Profile, sink_id: &str) -> SessionConfig {
             sink_id.into(),
             "sha256:model".into(),
             views.collect(),
-            profile.envelope,
+            if profile.policy.pairs_rows {
+                Envelope::Diff
+            } else {
+                profile.envelope
+            },
         )
     }
 }

@@ -272,11 +272,18 @@ impl Profile {
     pub(crate) fn draw(seed: u64) -> Self {
         let mut dice = Dice::new(seed ^ 0x6c_65_64_67);
         let profile = Self::without_ledger(seed);
-        match dice.below(20) {
+        let mut profile = match dice.below(20) {
             0..5 => profile.with_ledger(&mut dice),
             5..8 => Self::reverting(seed, &mut dice),
             _ => profile,
+        };
+        if profile.kind == Kind::AtLeastOnce
+            && profile.envelope == Envelope::Upsert
+            && dice.chance(400)
+        {
+            profile.pair_rows();
         }
+        profile
     }
 
     fn without_ledger(seed: u64) -> Self {
@@ -473,7 +480,11 @@ impl Profile {
             if self.stored { " with a store" } else { "" },
             self.ledgers,
             self.envelope,
-            if self.netted { " netted" } else { "" },
+            match (self.policy.pairs_rows, self.netted) {
+                (true, _) => " paired",
+                (_, true) => " netted",
+                _ => "",
+            },
             self.views,
             self.steps,
             self.faults.names().join(" ")

@@ -22,8 +22,8 @@ pub(super) type Digests = BTreeMap<String, String>;
 pub struct StoredSettings {
     paths: BTreeSet<String>,
     values: Value,
-    /// The settings that locate a leased sink's target, by their full names.
-    target: Digests,
+    /// What the host has bound to the checkpoint, by the full names of the settings.
+    bound: Digests,
 }
 
 /// Leaves out the values.
@@ -49,7 +49,7 @@ impl StoredSettings {
         Self {
             paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
             values: values.into(),
-            target: Digests::new(),
+            bound: Digests::new(),
         }
     }
 
@@ -71,11 +71,18 @@ impl StoredSettings {
                 target.insert(format!("{FULL_NAME}sink.{name}"), strings.into());
             }
         }
-        self.target = target
+        let digests = target
             .iter()
-            .map(|(name, value)| (name.clone(), digest(value)))
-            .collect();
+            .map(|(name, value)| (name.clone(), digest(value)));
+        self.bound.extend(digests);
         self.paths.insert(FULL_NAME.into());
+    }
+
+    /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal.
+    #[doc(hidden)]
+    pub fn bind_flag(&mut self, setting: &str) {
+        self.bound
+            .insert(format!("{FULL_NAME}{setting}"), digest(&true.into()));
     }
 
     /// The names of the settings that differ in `other` for a view whose columns are not known.
@@ -111,7 +118,7 @@ impl StoredSettings {
             ))
         };
         let declared = self.paths.iter().filter_map(of_path);
-        declared.chain(self.target.clone()).collect()
+        declared.chain(self.bound.clone()).collect()
     }
 }
 

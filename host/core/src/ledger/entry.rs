@@ -91,3 +91,34 @@ pub fn reduce(versions: &mut Vec<Version>, committed: Option<Frontier>) {
         versions.insert(0, Version::new(time, State::Counted { diff, ordinal: 0 }));
     }
 }
+
+/// The last state in which the target may have a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Presence {
+    /// Since when.
+    pub time: Timestamp,
+    /// Its multiplicity.
+    pub count: i64,
+    /// Whether a change that is in flight removes it.
+    pub is_retracted: bool,
+}
+
+/// Whether the target may have the row with these [reduced](reduce) entries.
+pub fn last_presence(versions: &[Version]) -> Option<Presence> {
+    let (mut last, mut count) = (None, 0_i64);
+    for version in versions {
+        count = match version.state {
+            State::Counted { diff, .. } => count.saturating_add(diff),
+            State::Deleted => 0,
+            State::Present(_) | State::InFlight | State::Rejected => 1,
+        };
+        last = (count > 0).then_some((version.time, count)).or(last);
+    }
+    let is_retracted = count <= 0;
+    last.map(|(time, count)| Presence {
+        time,
+        count,
+        is_retracted,
+    })
+}

@@ -41,9 +41,60 @@ impl Layout {
         }
     }
 
+    /// The layout whose keys identify the rows of a view at a receiver: its key, or else the whole row.
+    pub fn identifying(view: &View) -> Self {
+        if view.key.is_empty() {
+            Self::of(view, Envelope::Diff)
+        } else {
+            Self::of(view, Envelope::Upsert)
+        }
+    }
+
+    /// Whether keys are whole rows.
+    pub fn has_whole_rows(&self) -> bool {
+        self.digested.is_empty()
+    }
+
+    /// Whether a key in this layout tells which row of `view` it is.
+    pub fn identifies_rows_of(&self, view: &View) -> bool {
+        let key = Self::identifying(view).key;
+        if !self.has_whole_rows() || view.key.is_empty() {
+            return self.key == key;
+        }
+        key.iter()
+            .all(|(name, form)| self.key.get(name) == Some(form))
+    }
+
+    /// Whether both layouts have whole rows, and write their common columns in the same way.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        let mut columns = self.key.iter();
+        self.has_whole_rows()
+            && other.has_whole_rows()
+            && columns.all(|(name, form)| other.key.get(name).is_none_or(|it| it == form))
+    }
+
+    /// Appends `key` in the layout `to`. A column that it lacks, or has in another form, is NULL.
+    ///
+    /// # Errors
+    /// Returns an error if `key` is not a key in this layout.
+    pub fn convert(&self, mut key: &[u8], to: &Self, out: &mut Vec<u8>) -> Result<(), Corrupt> {
+        // Both are in the order of their names.
+        let mut columns = self.key.iter().peekable();
+        for wanted in &to.key {
+            let mut found = None;
+            while let Some(column) = columns.next_if(|(name, _)| *name <= wanted.0) {
+                let value: Option<&[u8]>;
+                (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
+                found = value.filter(|_| column == wanted);
+            }
+            append(&found.map(serde_bytes::Bytes::new), out);
+        }
+        Ok(())
+    }
+
     /// Whether a key of one layout identifies the same row in the other.
     pub fn has_key_of(&self, other: &Self) -> bool {
-        self.key == other.key && self.digested.is_empty() == other.digested.is_empty()
+        self.key == other.key && self.has_whole_rows() == other.has_whole_rows()
     }
 
     /// Whether digests in the `older` layout can be computed from rows in this one.

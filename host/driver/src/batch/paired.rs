@@ -9,6 +9,7 @@ use mz_sink_core::types::View;
 
 use super::{Acknowledged, Part, Prepare, load};
 use crate::disk::blocking;
+use crate::ledger::is_spooled;
 
 /// The offsets of a chunk have 32 bits, and a row can be several times larger as JSON.
 const MAX_PART_BYTES: usize = 64 << 20;
@@ -41,10 +42,14 @@ impl Prepare {
                 of_view.cloned().partition(|it| it.id == STREAMED);
             // These are extended as they arrive, or removed by a resync.
             parts.extend(streamed.iter().map(Part::of));
-            if snapshot_of.contains(&index) {
-                parts.extend(held.iter().map(|it| Part::Snapshot(Box::new(Part::of(it)))));
-                continue;
-            }
+            // The deletes that the ledger adds to a snapshot follow it as ordinary changes.
+            let is_snapshot = |it: &Segment| snapshot_of.contains(&index) && !is_spooled(it);
+            let (snapshot, held): (Vec<_>, Vec<_>) = held.into_iter().partition(is_snapshot);
+            parts.extend(
+                snapshot
+                    .iter()
+                    .map(|it| Part::Snapshot(Box::new(Part::of(it)))),
+            );
             let load = |segment: &Segment| load(&Part::of(segment), &self.spill);
             let memory = (self.memory / 2).max(CHUNK_BYTES);
             let pairs = Arc::new(blocking(|| Pairs::new(view, held, memory, load))?);

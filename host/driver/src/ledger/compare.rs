@@ -41,8 +41,12 @@ impl ViewRows<'_> {
         Sorter::new(sort_memory(self.memory))
     }
 
-    fn empty_chunk(&self) -> Chunk {
+    pub(super) fn empty_chunk(&self) -> Chunk {
         Chunk::new(self.index, self.view.columns.iter().map(|c| &c.ty))
+    }
+
+    pub(super) fn warn_of_unfit_key(&self) {
+        tracing::warn!(view = %self.view.name, "a delivered key does not fit the new key type, so its delete is not sent");
     }
 
     async fn next(&mut self) -> Result<Option<Arc<Chunk>>, Error> {
@@ -214,7 +218,7 @@ impl ViewRows<'_> {
                 .is_err()
             {
                 // Only an operator can accept a narrowed key.
-                tracing::warn!(view = %self.view.name, "a delivered key does not fit the new key type, so its delete is not sent");
+                self.warn_of_unfit_key();
                 continue;
             }
             *ordinal = ordinal.saturating_add(1);

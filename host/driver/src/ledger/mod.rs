@@ -7,6 +7,7 @@
 //! ```
 
 mod compare;
+mod convert;
 mod log;
 mod memory;
 mod record;
@@ -29,6 +30,7 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use tracing::Instrument as _;
 
 pub use memory::MemoryLedger;
+pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 
 use crate::batch::Prepare;
@@ -107,6 +109,7 @@ pub(crate) struct Ledger {
     sink_id: String,
     envelope: Envelope,
     sends_events: bool,
+    pairs_rows: bool,
     is_transactional: bool,
     memory: usize,
     spill: u64,
@@ -117,13 +120,19 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn new(options: LedgerOptions, config: &SessionConfig, seed: u64) -> Self {
+    pub(crate) fn new(
+        options: LedgerOptions,
+        config: &SessionConfig,
+        pairs_rows: bool,
+        seed: u64,
+    ) -> Self {
         Self {
             log: Log::new(options.store, seed, options.max_bytes),
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
             sends_events: config.guarantee == Guarantee::AtLeastOnce,
+            pairs_rows,
             is_transactional: config.guarantee == Guarantee::Transactional,
             memory: config.memory_bytes,
             spill: config.spill_bytes,

@@ -9,7 +9,7 @@ use mz_sink_core::ledger::{
 };
 use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Frontier};
+use mz_sink_core::types::{Envelope, Frontier, View};
 
 use super::compare::{ViewRows, sort_memory};
 use super::log::Sorter;
@@ -122,7 +122,7 @@ impl Ledger {
         }
 
         if self.deletes_in_snapshots() {
-            self.warn_of_forgotten_keys(&tables);
+            self.warn_of_forgotten_keys(&write.views);
         }
 
         let manifest = &mut self.log.manifest;
@@ -196,10 +196,10 @@ impl Ledger {
     }
 
     /// A delete has to name the view and the key under which its row was sent.
-    fn warn_of_forgotten_keys(&self, next: &BTreeMap<String, Table>) {
+    fn warn_of_forgotten_keys(&self, views: &[View]) {
         for (name, table) in &self.log.manifest.tables {
-            let is_kept = |it: &Table| it.layout.has_key_of(&table.layout);
-            if !table.runs.is_empty() && !next.get(name).is_some_and(is_kept) {
+            let is_kept = |view: &View| view.name == *name && table.layout.identifies_rows_of(view);
+            if !table.runs.is_empty() && !views.iter().any(is_kept) {
                 tracing::warn!(
                     sink_id = %self.sink_id,
                     view = %name,
@@ -210,8 +210,9 @@ impl Ledger {
         }
     }
 
+    /// A receiver of plain diff events counts rows, and starts again with each snapshot.
     fn deletes_in_snapshots(&self) -> bool {
-        self.sends_events && self.envelope == Envelope::Upsert
+        self.sends_events && (self.envelope == Envelope::Upsert || self.pairs_rows)
     }
 
     /// Returns the view's table with the new entries; `None` if it has none yet.
@@ -227,6 +228,9 @@ impl Ledger {
         let layout = Layout::of(view, self.envelope);
         let stored = self.log.manifest.tables.get(&view.name).cloned();
         let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
+        let convertible = stored
+            .clone()
+            .filter(|it| it.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
         let mut rows = ViewRows {
             log: &mut self.log,
@@ -253,19 +257,30 @@ impl Ledger {
             runs.iter_mut().for_each(|run| run.confirmed = true);
             (Table::new(layout, Vec::new()), runs)
         } else if plan.resync_of.contains(&index) {
-            let table = comparable.ok_or_else(|| {
-                Error::CannotResync(format!(
-                    "the columns that identify a row of {} have changed",
-                    view.name
-                ))
-            })?;
+            let committed = write.info.committed.unwrap_or_default();
+            let table = match (comparable, convertible) {
+                (Some(table), _) => table,
+                (None, Some(table)) if self.pairs_rows && table.layout.agrees_with(&layout) => {
+                    rows.convert(&table, committed).await?
+                }
+                _ => {
+                    let columns = if layout.has_whole_rows() {
+                        "columns"
+                    } else {
+                        "key columns"
+                    };
+                    return Err(Error::CannotResync(format!(
+                        "the {columns} of {} differ from those in the ledger",
+                        view.name
+                    )));
+                }
+            };
             let marks = if self.envelope == Envelope::Upsert {
                 let (marks, all) = rows.resync_by_key(&table, time, spool).await?;
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
                 pending.replacements.extend(replacement);
                 marks
             } else {
-                let committed = write.info.committed.unwrap_or_default();
                 rows.resync_by_count(&table, (committed, time), spool)
                     .await?
             };
@@ -275,8 +290,19 @@ impl Ledger {
             let table = comparable.ok_or(Corrupt)?;
             (Table::new(layout, table.runs), rows.record().await?)
         } else if deletes_in_snapshots {
-            let table = Table::new(layout, comparable.unwrap_or_default().runs);
-            let marks = rows.record_with_deletes(&table, time, spool).await?;
+            let marks;
+            let mut table = Table::new(layout, Vec::new());
+            if let Some(comparable) = comparable.filter(|it| !it.layout.has_whole_rows()) {
+                table.runs = comparable.runs;
+                marks = rows.record_with_deletes(&table, time, spool).await?;
+            } else {
+                // In a ledger that does not match the checkpoint, no change is known to be committed.
+                let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
+                let old = convertible.unwrap_or_default();
+                marks = rows
+                    .replace_with_deletes(&old, (committed, time), spool)
+                    .await?;
+            }
             (table, marks)
         } else {
             pending.teed.push(index);

@@ -12,6 +12,11 @@ use crate::spill::Spill;
 /// Apart from the ids of held segments and of loads. There is one spool at a time.
 const FIRST_ID: SegmentId = 1 << 62;
 
+/// Whether the ledger has added these rows to the batch.
+pub(crate) fn is_spooled(segment: &Segment) -> bool {
+    (FIRST_ID..2 * FIRST_ID).contains(&segment.id)
+}
+
 pub(super) struct Spool {
     spill: Spill,
     pub(super) segments: Vec<Segment>,

@@ -66,6 +66,18 @@ impl Profile {
         self.memory_bytes = self.memory_bytes.max(100);
     }
 
+    /// Gives an event sink previous rows. The judge still expects the states of the upsert envelope.
+    pub(super) fn pair_rows(&mut self) {
+        self.policy.pairs_rows = true;
+        self.netted = false;
+        // Dead letters count as delivered, and a duplicated key is no violation.
+        self.on_failure = OnFailure::Stall;
+        self.faults = self
+            .faults
+            .without(Fault::Rejects)
+            .without(Fault::KeyViolation);
+    }
+
     /// A run in which workers often die with rows in flight, and those rows change back during the
     /// gap. Only the doubts in the ledger can then make a resync send them.
     pub(super) fn reverting(seed: u64, dice: &mut Dice) -> Self {

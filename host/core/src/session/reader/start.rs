@@ -171,12 +171,11 @@ impl Reader {
             return Outcome::Nothing;
         }
         if self.is_second_snapshot_of_events(&plan, config) || !self.expired.resyncs().is_empty() {
-            let earliest = match plan.from {
-                // The new rows must win over those that any worker may have sent.
-                Some(from) => from.max(self.recorded_until.map_or(0, |t| t.saturating_add(1))),
-                // An earlier worker has read at this time or before.
-                None => self.first_held.get_or_insert(as_of).saturating_add(1),
-            };
+            // The new rows must win over those that any worker may have sent. Without a ledger, all that
+            // is known is that earlier workers have read at the first held time or before.
+            let recorded = plan.from.and(self.recorded_until);
+            let sent_until = recorded.unwrap_or_else(|| *self.first_held.get_or_insert(as_of));
+            let earliest = plan.from.unwrap_or(0).max(sent_until.saturating_add(1));
             if as_of < earliest {
                 let error = CatalogError::StandsStill {
                     object: config.views[0].label().into(),

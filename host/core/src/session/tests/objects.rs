@@ -73,10 +73,26 @@ fn replaced(guarantee: Guarantee, time: Result<&'static str, ServerError>) -> Ve
 fn events_of_another_snapshot_have_a_later_time_than_the_last_commit() {
     let convergent = replaced(Guarantee::Convergent, Ok("99"));
     assert_eq!(convergent, ["declare AS OF 99", "fetch"]);
-    let later = replaced(Guarantee::AtLeastOnce, Ok("100"));
-    assert_eq!(later, ["declare AS OF 100", "fetch"]);
     let same = replaced(Guarantee::AtLeastOnce, Ok("99"));
     assert_eq!(same, ["disconnect", "retry after stands-still"]);
+}
+
+#[test]
+fn without_a_ledger_a_repeated_snapshot_of_events_is_later_than_any_interrupted_one() {
+    let mut script = Script::new(refollows(Guarantee::AtLeastOnce));
+    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.time = Ok("200");
+    script.source();
+    // A rival may be sending a snapshot of the other object at 200.
+    script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
+    script.on(Event::Written(Ok(())));
+    let mut told = script.on(Event::Written(Ok(())));
+    told.extend(script.source());
+    assert_eq!(told, ["disconnect", "retry after stands-still"]);
+    script.later();
+    script.catalog.time = Ok("201");
+    script.on(connected(Ok(())));
+    assert_eq!(script.source(), ["declare AS OF 201", "fetch"]);
 }
 
 #[test]

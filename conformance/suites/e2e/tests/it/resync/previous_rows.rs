@@ -58,6 +58,8 @@ async fn an_update_is_not_replayed_as_half_of_a_plain_diff() {
     site.edit("'before-after'", "'plain'");
     site.receiver.refuse(|_| None);
     site.take_events();
+    let output = site.command("run", 1).await;
+    assert!(output.contains("sink.event_format changed"), "{output}");
     let output = site.command("dlq replay --all --yes", 1).await;
     assert!(output.contains("former `event_format`"), "{output}");
     assert!(site.take_events().is_empty());
@@ -119,17 +121,77 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     ];
     assert_eq!(summary(&site.await_events(&mut host, 6).await), expected);
 
-    // The ledger does not have the new column, so it knows no previous row.
+    // An added column was null before, and a dropped one changes no row.
     site.committed(&mut host).await;
-    terminate(host).await;
-    site.recreate("AS SELECT k, v, 1 AS added FROM data.green")
+    site.recreate("AS SELECT k, v, 1 AS added FROM data.green WHERE k < 6")
         .await;
-    let refusal = site.command("run", 3).await;
-    assert!(refusal.contains("resnapshot"), "{refusal}");
-    assert!(site.take_events().is_empty());
+    let events = site.await_events(&mut host, 5).await;
+    assert_eq!(summary(&events)[3..], ["5 update e e", "6 delete f -"]);
+    for event in events.iter().filter(|it| it["kind"] == "update") {
+        let added = |row: &str| &event[row]["added"];
+        assert_eq!(json!([added("before"), added("after")]), json!([null, 1]));
+        assert_eq!(event["changed"], json!(["added"]));
+    }
+    site.committed(&mut host).await;
+    site.recreate("AS SELECT k, v FROM data.green").await;
+    let events = site.await_events(&mut host, 1).await;
+    assert_eq!(summary(&events), ["6 insert - f"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_snapshot_deletes_every_key_that_may_have_been_sent() {
+    let site = Site::with_format("before-after").await;
+    let interrupt = async |statements: &[&str]| {
+        site.sql(statements).await;
+        let in_flight = site.refuse_bad(503);
+        let mut host = site.start("run");
+        until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+        host.kill_9().unwrap();
+        site.receiver.refuse(|_| None);
+    };
+    let complete = async || {
+        site.take_events();
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        terminate(host).await;
+        summary(&site.take_events())
+    };
+
+    // The first snapshot is interrupted twice.
+    interrupt(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"]).await;
+    interrupt(&["DELETE FROM data.blue WHERE k = 2"]).await;
+    site.sql(&[
+        "DELETE FROM data.blue WHERE k = 1",
+        "UPDATE data.blue SET v = 'z' WHERE k = 3",
+    ])
+    .await;
+    let expected = [
+        "1 delete bad -",
+        "2 delete b -",
+        "3 snapshot - z",
+        "4 snapshot - d",
+        "5 snapshot - e",
+    ];
+    assert_eq!(complete().await, expected);
+
+    // An update is in flight when the operator requests a snapshot.
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    let in_flight = site.refuse_bad(503);
+    site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
+        .await;
+    until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+    host.kill_9().unwrap();
+    site.receiver.refuse(|_| None);
+    site.sql(&["DELETE FROM data.blue WHERE k > 3"]).await;
     site.command("resnapshot --yes", 0).await;
-    let events = site.await_events(&mut site.start("run"), 5).await;
-    assert!(events.iter().all(|it| it["after"]["added"] == 1));
+    let expected = ["3 snapshot - z", "4 delete bad -", "5 delete e -"];
+    assert_eq!(complete().await, expected);
+
+    // The ledger counts only the last snapshot.
+    site.sql(&["UPDATE data.blue SET v = 'y'"]).await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    assert_eq!(complete().await, ["3 update z y"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,14 +283,22 @@ async fn a_running_sink_changes_its_format_with_a_snapshot() {
     site.edit("event_format = 'plain'", "event_format = 'before-after'");
     let refusal = site.command("run", 1).await;
     assert!(refusal.contains("resnapshot"), "{refusal}");
+    site.sql(&["DELETE FROM data.blue WHERE k = 2"]).await;
     site.command("resnapshot --yes", 0).await;
     let mut host = site.start("run");
     let snapshot = summary(&site.await_events(&mut host, 5).await);
-    assert_eq!(snapshot[0], "1 snapshot - bad");
+    assert_eq!(snapshot[..2], ["1 snapshot - bad", "2 delete - -"]);
     site.committed(&mut host).await;
     terminate(host).await;
     site.replayed().await;
     assert_eq!(summary(&site.take_events()), ["1 unknown - bad"]);
+
+    site.edit("'before-after'", "'plain'");
+    site.sql(&["DELETE FROM data.blue WHERE k = 3"]).await;
+    site.command("resnapshot --yes", 0).await;
+    let events = site.await_events(&mut site.start("run"), 4).await;
+    let deletes = events.iter().filter(|it| it["op"] == "delete");
+    assert_eq!(Vec::from_iter(deletes.map(|it| &it["row"]["k"])), [3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,150 @@
+//! Compares a view with a table that holds whole rows, or that was written in another layout. A sink
+//! with previous rows needs this, because its ledger is keyed by row and its receiver by key.
+
+use mz_sink_core::ledger::{Layout, RowCodec, Run, State, Table, Version, last_presence};
+use mz_sink_core::types::{Frontier, Timestamp};
+
+use super::Error;
+use super::compare::ViewRows;
+use super::scan::Scan;
+use super::spool::Spool;
+
+/// The bytes of a candidate's rank: whether it was retracted, and its time.
+const RANK_BYTES: usize = 9;
+
+impl ViewRows<'_> {
+    /// Stages `table` in the view's layout, with NULL in added columns.
+    pub(super) async fn convert(
+        &mut self,
+        table: &Table,
+        committed: Frontier,
+    ) -> Result<Table, Error> {
+        let (mut sorter, mut key, mut next_ordinal) = (self.sorter(), Vec::new(), 0_u32);
+        let mut scan = Scan::open(self.log, &table.runs, Some(committed)).await?;
+        while scan.advance(self.log).await? {
+            key.clear();
+            table.layout.convert(&scan.key, &self.layout, &mut key)?;
+            for version in &mut scan.versions {
+                // Two rows can become equal, and equal entries would count once.
+                if let State::Counted { ordinal, .. } = &mut version.state
+                    && version.time < committed
+                {
+                    *ordinal = next_ordinal;
+                    next_ordinal = next_ordinal.wrapping_add(1);
+                }
+                sorter.push(self.log, &key, *version).await?;
+            }
+        }
+        let runs = sorter.finish(self.log).await?;
+        Ok(Table::new(self.layout.clone(), runs))
+    }
+
+    /// Spools a delete for each key that the receiver may have according to `old`, and that a snapshot
+    /// at `time` lacks. Returns entries that replace `old`: those of the snapshot, and doubts about the
+    /// deleted keys in case it is interrupted.
+    pub(super) async fn replace_with_deletes(
+        &mut self,
+        old: &Table,
+        (committed, time): (Option<Frontier>, Timestamp),
+        spool: &mut Spool,
+    ) -> Result<Vec<Run>, Error> {
+        let mut marks = self.sorter();
+        marks.runs = self.record().await?;
+        if old.runs.is_empty() {
+            return Ok(marks.runs);
+        }
+        let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum::<u32>();
+        let identity = Layout::identifying(self.view);
+        let present = self.keys_of(&marks.runs, &identity).await?;
+        let candidates = self.candidates(old, committed, &identity).await?;
+
+        let mut present = Scan::open(self.log, &present, None).await?;
+        let mut has_present = present.advance(self.log).await?;
+        let mut scan = Scan::open(self.log, &candidates, None).await?;
+        let key_codec = RowCodec::new(self.view, &identity, self.log.manifest.seed);
+        let (codec, mut open, mut previous) = (self.codec(), self.empty_chunk(), Vec::new());
+        while scan.advance(self.log).await? {
+            let Some(State::Counted { diff, ordinal: len }) =
+                scan.versions.first().map(|it| it.state)
+            else {
+                continue;
+            };
+            let (key, rest) = scan.key.split_at(len as usize);
+            if key == previous {
+                continue;
+            }
+            key.clone_into(&mut previous);
+            while has_present && present.key.as_slice() < key {
+                has_present = present.advance(self.log).await?;
+            }
+            if has_present && present.key == key {
+                continue;
+            }
+            let (row, whole_rows) = (&rest[RANK_BYTES..], self.layout.has_whole_rows());
+            let change = (time, ordinal, if whole_rows { -diff } else { -1 });
+            // Only an operator can accept a narrowed column.
+            if codec.push_row(row, change, &mut open).is_err()
+                && key_codec.push_row(key, change, &mut open).is_err()
+            {
+                self.warn_of_unfit_key();
+                continue;
+            }
+            ordinal = ordinal.saturating_add(1);
+            // The counts cancel out once the snapshot is committed.
+            let counted =
+                [(diff, 0), (-diff, 1)].map(|(diff, ordinal)| State::Counted { diff, ordinal });
+            let states = if whole_rows {
+                &counted[..]
+            } else {
+                &[State::Deleted]
+            };
+            for state in states {
+                let version = Version::new(time, *state);
+                marks.push(self.log, row, version).await?;
+            }
+            spool.take_if_full(&mut open)?;
+        }
+        spool.take(&mut open)?;
+        marks.finish(self.log).await
+    }
+
+    /// Stages the keys of the view's entries in `runs`.
+    async fn keys_of(&mut self, runs: &[Run], identity: &Layout) -> Result<Vec<Run>, Error> {
+        let (mut sorter, mut key) = (self.sorter(), Vec::new());
+        let mut scan = Scan::open(self.log, runs, None).await?;
+        while scan.advance(self.log).await? {
+            key.clear();
+            self.layout.convert(&scan.key, identity, &mut key)?;
+            let version = Version::new(0, State::InFlight);
+            sorter.push(self.log, &key, version).await?;
+        }
+        sorter.finish(self.log).await
+    }
+
+    /// Stages each row that the receiver may have as its key, its rank and the row in the view's
+    /// layout, so that the row that was sent last comes first for each key. The entry holds its count,
+    /// and the length of its key in place of an ordinal.
+    async fn candidates(
+        &mut self,
+        old: &Table,
+        committed: Option<Frontier>,
+        identity: &Layout,
+    ) -> Result<Vec<Run>, Error> {
+        let (mut sorter, mut ranked) = (self.sorter(), Vec::new());
+        let mut scan = Scan::open(self.log, &old.runs, committed).await?;
+        while scan.advance(self.log).await? {
+            let Some(presence) = last_presence(&scan.versions) else {
+                continue;
+            };
+            ranked.clear();
+            old.layout.convert(&scan.key, identity, &mut ranked)?;
+            let (diff, ordinal) = (presence.count, ranked.len() as u32);
+            ranked.push(u8::from(presence.is_retracted));
+            ranked.extend((!presence.time).to_be_bytes());
+            old.layout.convert(&scan.key, &self.layout, &mut ranked)?;
+            let version = Version::new(0, State::Counted { diff, ordinal });
+            sorter.push(self.log, &ranked, version).await?;
+        }
+        sorter.finish(self.log).await
+    }
+}
