@@ -19,6 +19,7 @@ mod bench;
 mod builtins;
 mod cargo_test;
 mod checks;
+mod clippy;
 mod compat;
 mod conda;
 mod crates;

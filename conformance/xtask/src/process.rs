@@ -59,6 +59,7 @@ pub fn programs(names: &[&str], features: &[&str]) -> Result<PathBuf> {
 pub fn cargo(arguments: &[&str]) -> Result<Command> {
     let mut cargo = command("cargo")?;
     cargo.args(arguments);
+    crate::clippy::configure(&mut cargo, arguments);
     Ok(cargo)
 }
 

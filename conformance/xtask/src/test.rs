@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::background::Background;
 use crate::{
-    cargo_test, checks, crates, deny, guests, install, kubernetes, linters, materialize,
+    cargo_test, checks, clippy, crates, deny, guests, install, kubernetes, linters, materialize,
     meilisearch, opensearch, pgvector, privileged, process, released, sdks, setup, share, sim,
     slow, soak, valkey,
 };
@@ -94,7 +94,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "lints",
         about: "clippy, with every warning an error",
-        run: |_| passed(cargo(&CLIPPY)),
+        run: |_| passed(clippy::run()),
         is_quick: true,
     },
     Step {
@@ -217,15 +217,6 @@ const FULL_ONLY: [&str; 3] = ["install", "valkey", "slow"];
 
 /// These mostly wait, so a run that includes `tests` starts them in the background after that step.
 const WAITING: [&str; 2] = ["kubernetes", "soak"];
-
-const CLIPPY: [&str; 6] = [
-    "clippy",
-    "--workspace",
-    "--all-targets",
-    "--",
-    "-D",
-    "warnings",
-];
 
 fn names() -> Vec<&'static str> {
     STEPS.iter().map(|step| step.name).collect()
