@@ -34,6 +34,7 @@ mod native;
 mod opensearch;
 mod postgres;
 mod process;
+mod queues;
 mod redis;
 mod resync;
 mod secrets;
@@ -76,6 +77,8 @@ enum Command {
     Opensearch(opensearch::Arguments),
     /// Measure the webhook sink beside a loop in Rust and one in Python.
     Webhook(webhook::Arguments),
+    /// Measure the SQS and Pub/Sub sinks beside loops with the vendors' clients.
+    Queues(queues::Arguments),
     /// Measure the same sink in each language.
     Languages(languages::Arguments),
     /// Measure many idle sinks in one process.
@@ -140,6 +143,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Scale(arguments) => postgres::scale::measure(&arguments).await,
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
+        Command::Queues(arguments) => queues::measure(&arguments).await,
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,

@@ -25,6 +25,9 @@ const OPENSEARCH: &str = "opensearch";
 /// With this one, the webhook sink is compared with loops that only send requests.
 const WEBHOOK: &str = "webhook";
 
+/// With this one, the SQS and Pub/Sub sinks are compared with the vendors' clients.
+const QUEUES: &str = "queues";
+
 /// With this one, a resync is compared with a snapshot.
 const RESYNC: &str = "resync";
 
@@ -80,6 +83,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.arg(SECRETS).args(others);
             command
         }
+        Some((first, others)) if first == QUEUES => queues(others)?,
         Some((first, others)) if first == SCALE => alone(SCALE, POSTGRES, others)?,
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
@@ -135,6 +139,16 @@ fn alone(what: &str, sink: &str, arguments: &[String]) -> Result<Command> {
         .arg("--component")
         .arg(process::target()?.join(format!("guests/{sink}.wasm")))
         .args(arguments);
+    Ok(command)
+}
+
+/// It runs the sinks that are embedded in the program.
+fn queues(arguments: &[String]) -> Result<Command> {
+    let folder = build()?;
+    let mut command = Command::new(folder.join("bench"));
+    command.arg(QUEUES).arg("--binaries").arg(&folder);
+    command.arg("--python").arg(packages::bench_python()?);
+    command.args(arguments);
     Ok(command)
 }
 

@@ -39,7 +39,7 @@ const GO_SDK: &str = "guest-sdk/go";
 /// The compiler for Go in conda-forge, without the C compiler that only native programs need.
 const GO: &str = "go-nocgo=1.26.3";
 
-/// The folder with the official Python clients of search services in `.venv`.
+/// The folder with the official Python clients of the targets in `.venv`.
 const PYTHON_CLIENTS: &str = "conformance/suites/clients/python";
 
 /// The folder with the programs that the benchmarks compare sinks with.
@@ -155,7 +155,8 @@ pub fn environment(folder: &str) -> Result<PathBuf> {
     process::run(command.args(["-m", "venv", "--clear"]).arg(&environment))?;
     let mut pip = Command::new(&python);
     pip.args(["-m", "pip", "install", "--quiet", "--require-hashes"]);
-    pip.arg("--disable-pip-version-check");
+    // Most modules of the vendors' packages are never imported, and Python compiles the others then.
+    pip.args(["--disable-pip-version-check", "--no-compile"]);
     process::run(pip.arg("--requirement").arg(&lock))
         .context("pip needs access to a package index")?;
     copy(&lock, &done)?;

@@ -53,6 +53,11 @@ pub fn test(share: &share::Share) -> Result<()> {
     }
     soak(&["redis", "--cycles", "20"])?;
     soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
+    if share.is_full {
+        for sink in ["sqs", "pubsub"] {
+            soak(&["lifecycle", "--sink", sink, "--seed", LIFECYCLE_SEEDS])?;
+        }
+    }
     soak(&["serve", "--cycles", share.serve_cycles, "--sinks", "20"])?;
     soak(&["memory", "--batches", share.batches, "--longest", "5000"])
 }

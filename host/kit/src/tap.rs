@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use mz_sink_sandbox::Hazard;
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
 use tokio::sync::{oneshot, watch};
@@ -154,6 +156,23 @@ impl Tap {
     }
 }
 
+/// The data of a Pub/Sub request, decoded so that it can be searched for a row's values.
+fn pubsub_data(url: &str, body: &[u8]) -> Option<String> {
+    url.strip_suffix(":publish")?;
+    let request: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let decode = |message: &serde_json::Value| {
+        let data = STANDARD.decode(message["data"].as_str()?).ok()?;
+        Some(format!("\n{}", String::from_utf8_lossy(&data)))
+    };
+    Some(
+        request["messages"]
+            .as_array()?
+            .iter()
+            .filter_map(decode)
+            .collect(),
+    )
+}
+
 impl Interposer for Tap {
     fn before(&self, call: Call<'_>) -> (u64, Pause<FaultAction>) {
         if self.is_dead() {
@@ -206,7 +225,8 @@ impl Interposer for Tap {
         drop(log);
         let body: Arc<str> = match call {
             Call::Http { url, body, .. } if self.record.keeps_bodies => {
-                format!("{url}\n{}", String::from_utf8_lossy(body)).into()
+                let decoded = pubsub_data(url, body).unwrap_or_default();
+                format!("{url}\n{}{decoded}", String::from_utf8_lossy(body)).into()
             }
             Call::Other { body, .. } if self.record.keeps_bodies => {
                 String::from_utf8_lossy(body).into()

@@ -8,8 +8,10 @@
 //! ```
 //!
 //! Every request is answered with 204, unless a test has ordered a [`Fault`] for it. A request whose
-//! answer was lost counts as received, as it would for a real endpoint.
+//! answer was lost counts as received, as it would for a real endpoint. Requests that send
+//! messages to Amazon SQS or Google Pub/Sub get a 200 that confirms each message instead.
 
+mod acknowledgement;
 mod fault;
 mod record;
 mod server;

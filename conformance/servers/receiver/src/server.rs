@@ -17,6 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::acknowledgement;
 use crate::fault::Fault;
 
 /// A request that was received.
@@ -208,6 +209,7 @@ async fn answer(
         headers: head.headers,
         body,
     };
+    let acknowledgement = acknowledgement::body(&request);
     let fault = {
         let mut state = lock(state);
         state.arrived += 1;
@@ -222,6 +224,12 @@ async fn answer(
     };
     let mut response = Response::new(Full::default());
     *response.status_mut() = StatusCode::NO_CONTENT;
+    if let (None, Some(body)) = (&fault, acknowledgement) {
+        *response.status_mut() = StatusCode::OK;
+        *response.body_mut() = body.to_string().into();
+        let json = HeaderValue::from_static("application/json");
+        response.headers_mut().insert("content-type", json);
+    }
     match fault {
         None => {}
         Some(Fault::Delay(time)) => tokio::time::sleep(time).await,

@@ -1,5 +1,5 @@
-//! The official clients of turbopuffer, OpenSearch and Elasticsearch, and the official programs that
-//! check signatures, with versions pinned by lock files. Tests run programs with them.
+//! The official clients of turbopuffer, OpenSearch, Elasticsearch, SQS and Pub/Sub, and the official
+//! programs that check signatures, with versions pinned by lock files. Tests run programs with them.
 //!
 //! `cargo xtask setup` installs them into folders that git ignores. This crate must not depend on
 //! what the programs do.
@@ -15,6 +15,7 @@ use anyhow::{Context, Result, bail, ensure};
 pub enum Language {
     /// The clients are the packages `turbopuffer`, `opensearch-py` and `elasticsearch`.
     /// `standardwebhooks` and `botocore` check signatures, and `cloudevents` parses CloudEvents.
+    /// Only this language has `boto3`, `moto` and `google-cloud-pubsub`.
     Python,
     /// The clients are the packages `@turbopuffer/turbopuffer`, `@opensearch-project/opensearch` and
     /// `@elastic/elasticsearch`. A program's types are checked before it is run.
@@ -42,8 +43,14 @@ impl Language {
     }
 }
 
+/// The interpreter that has the Python packages, for programs that run beside a test.
+#[doc(hidden)]
+pub fn python_interpreter() -> Result<std::path::PathBuf> {
+    installed("python/.venv/bin/python")
+}
+
 fn python(program: &str, folder: &Path) -> Result<Command> {
-    let python = installed("python/.venv/bin/python")?;
+    let python = python_interpreter()?;
     let file = folder.join("program.py");
     std::fs::write(&file, program)?;
     let mut command = Command::new(python);

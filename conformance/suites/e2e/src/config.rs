@@ -5,6 +5,9 @@ use serde_json::json;
 /// The API key that the emulator requires. No output of the program may contain it.
 pub const API_KEY: &str = "canary-api-key-6f1d";
 
+/// The environment variable in which every process under test has [`API_KEY`].
+pub const API_KEY_VARIABLE: &str = "TURBOPUFFER_API_KEY";
+
 /// A complete configuration with short waits; tests change it with [`edited`].
 pub(crate) fn config(
     materialize_url: &str,

@@ -116,9 +116,16 @@ impl Host {
     ) -> anyhow::Result<Self> {
         let (file, output) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
         end_with_parent(&mut command);
+        // A test must not use the developer's cloud account or emulator.
+        for (name, _) in std::env::vars_os() {
+            let is_cloud = |prefix: &&str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+            if ["AWS_", "GOOGLE_", "PUBSUB_"].iter().any(is_cloud) {
+                command.env_remove(name);
+            }
+        }
         let child = command
             .args(arguments)
-            .env("TURBOPUFFER_API_KEY", API_KEY)
+            .env(crate::API_KEY_VARIABLE, API_KEY)
             // The cache of compiled components, unless the configuration names another directory.
             .env("XDG_CACHE_HOME", programs::user_cache()?)
             // Each test sees only its own processes.

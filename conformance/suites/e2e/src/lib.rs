@@ -29,7 +29,7 @@ mod target;
 mod traffic;
 mod world;
 
-pub use config::{API_KEY, edited, without_secret};
+pub use config::{API_KEY, API_KEY_VARIABLE, edited, without_secret};
 pub use directory::Directory;
 pub use host::{Ended, Host};
 pub use kv::{Kv, Stored};

@@ -30,6 +30,7 @@ mod postgres;
 mod postgres_failures;
 mod postgres_servers;
 mod postgres_sessions;
+mod queues;
 mod redis;
 mod registry;
 mod renewal;

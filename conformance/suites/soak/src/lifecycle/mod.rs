@@ -30,6 +30,7 @@ use futures::{StreamExt, stream};
 
 use plan::Plan;
 use scenario::{Failure, RunOptions};
+use targets::SinkKind;
 
 /// Which seeds to run, and how.
 #[derive(clap::Args)]
@@ -46,6 +47,9 @@ pub struct Options {
     /// Run only these steps of the seed, as a failure prints them.
     #[arg(long, value_delimiter = ',', requires = "seed")]
     steps: Option<Vec<usize>>,
+    /// Play every seed against this sink, instead of each against its own.
+    #[arg(long, value_name = "NAME", value_parser = SinkKind::named)]
+    sink: Option<&'static SinkKind>,
     /// Seeds that run at the same time.
     #[arg(long, default_value_t = 6)]
     jobs: usize,
@@ -70,6 +74,9 @@ pub async fn run(options: &Options) -> Result<()> {
         seeds.extend((options.first..).take(options.seeds.try_into()?));
     }
     let mut plans: Vec<_> = seeds.into_iter().map(Plan::generate).collect();
+    for plan in &mut plans {
+        plan.sink = options.sink.unwrap_or(plan.sink);
+    }
     if let Some(kept) = &options.steps {
         for plan in &mut plans {
             plan.steps.retain(|step| kept.contains(&step.number));
@@ -113,8 +120,8 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         format!(" --steps {}", numbers.join(","))
     };
     println!(
-        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --seed {seed}{steps} --verbose\n",
-        failure.error
+        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --seed {seed}{steps} --verbose\n",
+        failure.error, plan.sink.name
     );
     Some(seed)
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use e2e::Random;
 
 use super::source::{Extra, Shape};
-use super::targets::{SINKS, SinkKind};
+use super::targets::SinkKind;
 
 const STEPS: usize = 8;
 
@@ -114,7 +114,7 @@ impl Plan {
         }
         Self {
             seed,
-            sink: &SINKS[(seed % SINKS.len() as u64) as usize],
+            sink: SinkKind::of_seed(seed),
             follows,
             starts_empty,
             steps,

@@ -1,5 +1,7 @@
 //! The sinks of this repository are right, whatever fails.
 
+use queue_sim::Service;
+
 use super::{EVENTS, KV, Kit};
 
 const TURBOPUFFER: &str = r#"sink_id = "kit"
@@ -78,7 +80,15 @@ async fn the_sinks_for_events_are_right() {
     let paired = format!("{url}event_format = 'debezium'\n");
     is_right("webhook", &paired, &["--calls", "2", "--only", "changes"]).await;
     let room = format!("{EVENTS}server = \"https://example.com\"\nroom = \"!a:example.com\"\n");
-    is_right("matrix", &room, &["--calls", "4", "--random", "5"]).await;
+    let queue = |service: Service| {
+        let settings = service.config("https://example.com", "kit.fifo", "NOT_SET");
+        format!("sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\n{settings}")
+    };
+    let (sqs, pubsub) = (queue(Service::Sqs), queue(Service::PubSub));
+    for (sink, config) in e2e::share([("matrix", room), ("sqs", sqs), ("pubsub", pubsub)]) {
+        let arguments = ["--target", "receiver", "--calls", "4", "--random", "5"];
+        is_right(sink, &config, &arguments).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::Row;
+use super::{Row, Sink};
 use crate::lifecycle::row::VALUE;
 
 /// Ignores events whose idempotency key it has seen, and those older than the last one for their key.
@@ -14,7 +14,11 @@ pub fn consume(events: &[Value]) -> Result<Vec<Row>> {
     let mut latest = BTreeMap::new();
     for event in events {
         let field = |name| event[name].as_str().context("an event lacks a field");
-        let (row, time) = (Row::from_json(&event["row"], VALUE)?, field("timestamp")?);
+        let row = Row::from_json(&event["row"], VALUE)?;
+        let time = match event["timestamp"].as_u64() {
+            Some(milliseconds) => milliseconds.to_string(),
+            None => field("timestamp")?.to_owned(),
+        };
         // This orders both decimal numbers and RFC 3339.
         let time = (time.len(), time);
         let is_late = latest.get(&row.key).is_some_and(|(last, _)| *last > time);
@@ -23,4 +27,11 @@ pub fn consume(events: &[Value]) -> Result<Vec<Row>> {
         }
     }
     Ok(latest.into_values().filter_map(|(_, row)| row).collect())
+}
+
+/// The checkpoint of a sink for which the host keeps it in a file.
+pub fn checkpoint(sink: &Sink) -> Option<String> {
+    let text = std::fs::read_to_string(sink.file("checkpoint")).unwrap_or_default();
+    let line = text.lines().find(|line| line.starts_with('{'));
+    line.map(str::to_owned)
 }

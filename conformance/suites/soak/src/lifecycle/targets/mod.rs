@@ -4,6 +4,7 @@ mod emulated;
 mod events;
 mod opensearch;
 mod postgres;
+mod queue;
 mod redis;
 mod redis_streams;
 mod turbopuffer;
@@ -11,8 +12,9 @@ mod webhook;
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use futures::future::LocalBoxFuture;
+use queue_sim::Service;
 
 use super::gate::Gate;
 use super::plan::Plan;
@@ -36,17 +38,38 @@ macro_rules! kind {
     };
 }
 
-/// Consecutive seeds take these in turn.
-pub static SINKS: &[SinkKind] = &[
-    kind!("postgres", Postgres::start(Table::Keyed)),
-    kind!("postgres-keyless", Postgres::start(Table::Keyless)),
-    kind!("postgres-user-table", Postgres::start(Table::OfUser)),
-    kind!("redis", redis::Redis::start()),
-    kind!("redis-streams", redis_streams::RedisStreams::start()),
-    kind!("webhook", webhook::Webhook::start()),
-    kind!("turbopuffer", turbopuffer::Turbopuffer::start()),
-    kind!("opensearch", opensearch::OpenSearch::start()),
+/// Consecutive seeds take these groups in turn, and then the sinks within a group. Add a sink to the
+/// group of a similar one, because another group would change the sink of every recorded seed.
+pub static SINKS: [&[SinkKind]; 8] = [
+    &[kind!("postgres", Postgres::start(Table::Keyed))],
+    &[kind!("postgres-keyless", Postgres::start(Table::Keyless))],
+    &[kind!("postgres-user-table", Postgres::start(Table::OfUser))],
+    &[kind!("redis", redis::Redis::start())],
+    &[kind!("redis-streams", redis_streams::RedisStreams::start())],
+    &[
+        kind!("webhook", webhook::Webhook::start()),
+        kind!("sqs", queue::Queue::start(Service::Sqs)),
+        kind!("pubsub", queue::Queue::start(Service::PubSub)),
+    ],
+    &[kind!("turbopuffer", turbopuffer::Turbopuffer::start())],
+    &[kind!("opensearch", opensearch::OpenSearch::start())],
 ];
+
+impl SinkKind {
+    pub fn of_seed(seed: u64) -> &'static Self {
+        let groups = SINKS.len() as u64;
+        let group = SINKS[(seed % groups) as usize];
+        &group[(seed / groups % group.len() as u64) as usize]
+    }
+
+    pub fn named(name: &str) -> Result<&'static Self> {
+        let kinds = || SINKS.into_iter().flatten();
+        kinds().find(|kind| kind.name == name).with_context(|| {
+            let names: Vec<_> = kinds().map(|kind| kind.name).collect();
+            format!("the sinks are {}", names.join(", "))
+        })
+    }
+}
 
 /// What a sink's README promises. The checks allow nothing else.
 #[derive(Clone, Copy)]

@@ -57,9 +57,7 @@ sink.max_bytes = {max_bytes}"
     }
 
     async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>> {
-        let text = std::fs::read_to_string(sink.file("checkpoint")).unwrap_or_default();
-        let line = text.lines().find(|line| line.starts_with('{'));
-        Ok(line.map(str::to_owned))
+        Ok(events::checkpoint(sink))
     }
 
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
