@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod delivery;
+mod fakes;
 mod faults;
 mod vendors;
 
