@@ -78,6 +78,8 @@ mod chunk;
 #[doc(hidden)]
 pub mod component;
 pub mod convergent;
+#[doc(hidden)]
+pub mod delivery;
 pub mod documents;
 #[doc(hidden)]
 pub mod embeddings;
@@ -94,6 +96,8 @@ mod json_rows;
 pub mod nested;
 mod panics;
 pub mod postgres;
+#[doc(hidden)]
+pub mod queue;
 pub mod redis;
 mod sink;
 mod stored_view;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
 
-use crate::presets;
 use crate::target::{Preset, Target, TargetError};
+use crate::{presets, queues};
 
 /// Selects a built-in sink even if a file has its name.
 const PREFIX: &str = "builtin:";
@@ -53,6 +53,20 @@ static BUILTINS: &[Builtin] = &[
         default_target: None,
         compressed: include_bytes!("../components/redis-streams.wasm.gz"),
         preset: presets::redis_streams,
+    },
+    Builtin {
+        name: "sqs",
+        example_target: "https://sqs.eu-west-1.amazonaws.com/123456789012/orders.fifo",
+        default_target: None,
+        compressed: include_bytes!("../components/sqs.wasm.gz"),
+        preset: queues::sqs,
+    },
+    Builtin {
+        name: "pubsub",
+        example_target: "projects/my-project/topics/orders",
+        default_target: None,
+        compressed: include_bytes!("../components/pubsub.wasm.gz"),
+        preset: queues::pubsub,
     },
 ];
 
@@ -131,6 +145,26 @@ impl Builtin {
             address,
             collection,
             is_set,
+            variable: &|_| None,
+        })
+    }
+
+    /// [`Self::preset`] with the values of environment variables, such as a region. Internal.
+    ///
+    /// # Errors
+    /// Returns an error if this sink cannot write to such an address.
+    #[doc(hidden)]
+    pub fn preset_in(
+        &self,
+        address: &str,
+        collection: &str,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Preset, TargetError> {
+        (self.preset)(&Target {
+            address,
+            collection,
+            is_set: &|name| variable(name).is_some(),
+            variable,
         })
     }
 }

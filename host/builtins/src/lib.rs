@@ -6,6 +6,7 @@
 
 mod builtin;
 mod presets;
+mod queues;
 mod target;
 
 pub use builtin::Builtin;

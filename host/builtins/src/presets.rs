@@ -7,7 +7,7 @@ use url::Url;
 
 use crate::target::{Preset, Target, TargetError, decode, take_password};
 
-const HTTP: &[&str] = &["https", "http"];
+pub(crate) const HTTP: &[&str] = &["https", "http"];
 
 pub(crate) fn postgres(target: &Target) -> Result<Preset, TargetError> {
     const PASSWORD: &str = "PGPASSWORD";
@@ -174,7 +174,7 @@ pub(crate) fn redis_streams(target: &Target) -> Result<Preset, TargetError> {
 }
 
 /// The URL in the form of a grant.
-fn base_url(url: &Url) -> Result<String, TargetError> {
+pub(crate) fn base_url(url: &Url) -> Result<String, TargetError> {
     if !url.username().is_empty() || url.password().is_some() {
         return Err(TargetError::Unsupported(
             "this login (credentials belong in [secrets])",

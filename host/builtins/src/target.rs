@@ -8,6 +8,8 @@ pub(crate) struct Target<'a> {
     pub address: &'a str,
     pub collection: &'a str,
     pub is_set: &'a dyn Fn(&str) -> bool,
+    /// The value of an environment variable. Presets must not read credentials with it.
+    pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl Target<'_> {
@@ -40,6 +42,9 @@ pub struct Preset {
     pub sends_events: bool,
     /// For an event sink whose checkpoint is local: what distinguishes its receiver from others.
     pub receiver: Option<String>,
+    /// Why the tables may be used only from a file that the operator has asked for, and what to do.
+    #[doc(hidden)]
+    pub needs_file: Option<&'static str>,
 }
 
 /// Why a target cannot be used. Never quotes the address, which may hold a password.
@@ -55,6 +60,10 @@ pub enum TargetError {
     /// It has a part that the sink cannot use.
     #[error("cannot have {0}")]
     Unsupported(&'static str),
+    /// It does not name a target of this sink.
+    #[doc(hidden)]
+    #[error("must be {0}")]
+    Expected(&'static str),
 }
 
 pub(crate) fn decode(text: &str) -> String {

@@ -211,7 +211,7 @@ impl Scaffold {
         target: &str,
     ) -> Result<Self, Failure> {
         let collection = portable_name(&full_name[2]);
-        let preset = sink.preset(target, &collection, &|name| variable(name).is_some());
+        let preset = sink.preset_in(target, &collection, &variable);
         let preset = preset.map_err(|error| {
             let text = format!("--to {error}; for example, --to {}", sink.example_target);
             Failure::usage("arguments", text)

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::convergent::digest;
+use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
-    Batch, Context, Description, Envelope, Error, Guarantee, Log, Op, Result, Retire, Sink, View,
+    Batch, Context, Description, Envelope, Error, Guarantee, Log, Result, Retire, Sink, View,
     json_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
@@ -51,17 +51,6 @@ pub struct Settings {
     #[serde(default = "default_max_row_bytes")]
     #[schemars(range(min = 1, max = 536_870_912))]
     max_row_bytes: usize,
-}
-
-/// What to do with the rows of a snapshot.
-#[derive(Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum Snapshot {
-    /// Append them.
-    #[default]
-    Send,
-    /// Append only later changes.
-    Ignore,
 }
 
 fn default_connection() -> String {
@@ -233,24 +222,15 @@ fn append<'a>(
     batch: &mut impl Batch,
     positions: &mut Positions<'a>,
 ) -> Result {
-    let Context {
-        sink_id,
-        config: settings,
-        views,
-    } = context;
-    let info = batch.info();
-    let snapshots = info.snapshot_of;
-    // A later snapshot stands for changes that were never appended, so it cannot be ignored.
-    let ignores_snapshot = settings.snapshot == Snapshot::Ignore && info.committed.is_none();
-    let origins: Vec<_> = (0..views.len()).map(|view| batch.origin(view)).collect();
-    let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
+    let settings = &context.config;
+    let reader = EventReader::new(context, batch, settings.event_format, settings.snapshot);
     let trim = settings
         .max_length
         .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
     while let Some(chunk) = batch.next_json(PULL_BYTES)? {
         for row in json_rows(&chunk)? {
-            let (view, is_snapshot) = (&views[row.view], snapshots.contains(&(row.view as u32)));
-            if is_snapshot && ignores_snapshot {
+            let (view, state) = reader.view(&row)?;
+            if state.is_ignored {
                 continue;
             }
             if row.row.get().len() > settings.max_row_bytes {
@@ -261,43 +241,22 @@ fn append<'a>(
                 )?;
                 continue;
             }
-            let key = row.key(view)?;
-            let identity = (
-                sink_id,
-                &view.name,
-                &origins[row.view],
-                is_snapshot,
-                row.timestamp,
-                &key,
-                row.ordinal,
-            );
-            let idempotency_key = digest(&serde_json::to_string(&identity)?);
-            let transition = settings.event_format.transition(row.row.get())?;
-            let paired = transition.as_ref().map(|transition| PairedChange {
-                sink_id,
-                view: &view.name,
-                op: row.op,
-                timestamp: row.timestamp,
-                count: row.count,
-                is_resync: resyncs[row.view],
-                idempotency_key: &idempotency_key,
-                key: &key,
-                transition,
-            });
+            let change = reader.change(row)?;
             let fields = [
                 ("view", view.name.clone()),
-                (
-                    "op",
-                    if row.op == Op::Put { "put" } else { "delete" }.into(),
-                ),
+                ("op", change.op_name().into()),
                 ("timestamp", row.timestamp.to_string()),
                 ("count", row.count.to_string()),
-                ("idempotency_key", idempotency_key.clone()),
+                ("idempotency_key", change.idempotency_key.clone()),
             ];
             let fields = fields
                 .into_iter()
-                .chain(payload(settings.event_format, row.row.get(), paired))
-                .chain(resyncs[row.view].then(|| ("resync", "true".into())))
+                .chain(payload(
+                    settings.event_format,
+                    row.row.get(),
+                    change.paired(),
+                ))
+                .chain(change.is_resync.then(|| ("resync", "true".into())))
                 .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
             let arguments = trim
                 .iter()

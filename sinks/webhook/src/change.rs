@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::delivery::{EventReader, RowId};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::events::{Kind, Transition};
 use mz_sink_guest::{Column, ColumnType, Context, JsonRow, Op, Result, View};
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
 
 use crate::calendar::DateTime;
 use crate::config::Config;
 use crate::liquid::{Object, Value, quoted};
-use crate::progress::RowId;
 
 pub(crate) struct Change<'a> {
     pub view: &'a View,
@@ -20,7 +20,8 @@ pub(crate) struct Change<'a> {
     pub id: RowId,
     pub time: u64,
     pub op: Op,
-    pub is_snapshot: bool,
+    /// Whether `snapshot = "ignore"` applies to it.
+    pub is_ignored: bool,
     pub is_resync: bool,
     pub idempotency_key: String,
     /// The same for all changes of a key, and for all changes of a view without a key.
@@ -46,10 +47,9 @@ impl<'a> Change<'a> {
         row: &JsonRow,
         id: RowId,
         context: &'a Context<Config>,
-        view: &'a View,
-        is_snapshot: bool,
-        is_resync: bool,
+        reader: &EventReader<'a>,
     ) -> Result<Self> {
+        let (view, state) = reader.view(row)?;
         let (sink_id, format) = (context.sink_id.as_str(), context.config.event_format);
         let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
         let transition = format.transition(row.row.get())?;
@@ -60,9 +60,9 @@ impl<'a> Change<'a> {
             id,
             time: row.timestamp,
             op: row.op,
-            is_snapshot,
-            is_resync,
-            idempotency_key: row.idempotency_key(sink_id, view, is_snapshot)?,
+            is_ignored: state.is_ignored,
+            is_resync: state.is_resync,
+            idempotency_key: row.idempotency_key(sink_id, view, state.is_snapshot)?,
             correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
             count: row.count,
             json: json.into(),
@@ -83,7 +83,7 @@ impl<'a> Change<'a> {
             id: (0, 0),
             time: 0,
             op,
-            is_snapshot: false,
+            is_ignored: false,
             is_resync,
             idempotency_key: "0".repeat(64),
             correlation_key: "0".repeat(64).into(),
@@ -240,10 +240,6 @@ impl<'a> Change<'a> {
         DateTime::new(self.time as f64)
             .map_or_else(|| self.time.to_string(), |date| date.to_string())
     }
-}
-
-pub(crate) fn digest(text: &str) -> String {
-    hex::encode(Sha256::digest(text))
 }
 
 pub(crate) fn key_names(view: &View) -> Vec<&str> {

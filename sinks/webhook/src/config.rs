@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use mz_sink_guest::delivery::Snapshot;
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{Error, Result, View};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -29,7 +30,7 @@ pub struct Config {
     in_flight: Option<f64>,
     max_retries: Option<f64>,
     #[serde(default)]
-    pub(crate) snapshot: Selection,
+    pub(crate) snapshot: Snapshot,
     #[serde(default)]
     pub(crate) deletes: Selection,
     pub(crate) source_envelope: Option<String>,

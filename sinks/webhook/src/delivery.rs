@@ -10,30 +10,25 @@
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::delivery::{Backoff, EventReader};
 use mz_sink_guest::{
     Batch, Clock, Error, Exchange, Failure, Http, HttpError, Info, Level, Log, Result,
 };
 
-use crate::change::{Change, digest};
+use crate::change::Change;
 use crate::config::{Action, Config, RequestPer};
 use crate::endpoint::Event;
 use crate::progress::{Progress, Rejection};
 use crate::queue::Queue;
 use crate::responses::{self, Statuses};
 
-/// How many backoffs may follow each other without a success.
-const MAX_BACKOFFS: u32 = 5;
-/// Each further backoff is twice as long.
-const FIRST_BACKOFF_MS: u32 = 100;
-/// If the endpoint asks for a longer pause, the host waits instead.
-const MAX_RETRY_AFTER_MS: u32 = 60_000;
-
 /// A request in flight, with at least one event.
 struct Flight<'a, H: Http> {
     events: Vec<Event<'a>>,
     exchange: H::Exchange,
-    /// The number of backoffs before it started.
-    backoffs: u64,
+    /// The round of the backoff in which it started.
+    round: u64,
 }
 
 pub(crate) struct Delivery<'a, H: Http> {
@@ -47,8 +42,7 @@ pub(crate) struct Delivery<'a, H: Http> {
     flights: VecDeque<Flight<'a, H>>,
     /// The correlation keys of the events in flight.
     busy: HashSet<Rc<str>>,
-    backoffs: u64,
-    consecutive_backoffs: u32,
+    backoff: Backoff,
     /// Empty without `max_retries`.
     queue: Queue<'a>,
     /// The time until which the sink has slept. The host's clock may be coarser.
@@ -61,24 +55,23 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
         host: &'a H,
         config: &'a Config,
         batch: &'a mut dyn Batch,
-        resyncs: &[bool],
+        reader: &EventReader,
         progress: &'a mut Progress,
     ) -> Self {
         let info = batch.info();
-        progress.begin(&info, resyncs);
+        progress.begin(reader);
         Self {
             host,
             config,
             batch,
             can_grow: info.snapshot_of.is_empty()
-                && !resyncs.contains(&true)
+                && !reader.states.iter().any(|view| view.is_resync)
                 && info.committed.is_some_and(|it| it < info.upper),
             info,
             progress,
             flights: VecDeque::new(),
             busy: HashSet::new(),
-            backoffs: 0,
-            consecutive_backoffs: 0,
+            backoff: Backoff::default(),
             queue: Queue::default(),
             slept_until_ms: 0,
             has_logged_split: false,
@@ -197,12 +190,11 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
     /// Retries the events until all are settled.
     fn settle(&mut self, mut next: Option<Flight<'a, H>>) -> Result {
         while let Some(flight) = next {
-            let backoffs = flight.backoffs;
+            let round = flight.round;
             let Some((events, failure)) = self.receive(flight)? else {
                 break;
             };
-            // A request from before the last backoff says nothing about the time after it.
-            if backoffs == self.backoffs {
+            if round == self.backoff.round() {
                 self.back_off(failure)?;
             }
             next = self.start(events)?;
@@ -220,7 +212,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
                 return Ok(Some(Flight {
                     events,
                     exchange,
-                    backoffs: self.backoffs,
+                    round: self.backoff.round(),
                 }));
             }
             Ok(Err(error)) => self.reject_or_fail(&events, error)?,
@@ -305,7 +297,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             match action {
                 Action::Done => {
                     self.progress.settle(self.batch, &event.change);
-                    self.consecutive_backoffs = 0;
+                    self.backoff.reset();
                 }
                 Action::Reject => {
                     let Failure { code, message, .. } = failure();
@@ -356,7 +348,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
     ) -> Result<Option<(Vec<Event<'a>>, Failure)>> {
         let requested = failure.retry_after_ms.unwrap_or(0);
         let max_retries = self.config.max_retries();
-        let Some(max_retries) = max_retries.filter(|_| requested <= MAX_RETRY_AFTER_MS) else {
+        let Some(max_retries) = max_retries.filter(|_| Backoff::can_wait(&failure)) else {
             return Ok(Some((events, failure)));
         };
         let counts = events
@@ -364,7 +356,7 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
             .map(|it| self.progress.count_failure(&it.change));
         let failures = counts.min().unwrap_or(1);
         if failures <= max_retries {
-            let pause = requested.max(FIRST_BACKOFF_MS << (failures.min(MAX_BACKOFFS) - 1));
+            let pause = Backoff::pause_ms(failures - 1, &failure);
             self.log_retry(&failure, pause);
             self.requeue(events, pause);
         } else if events.len() > 1 {
@@ -400,19 +392,15 @@ impl<'a, H: Http + Clock + Log> Delivery<'a, H> {
     }
 
     fn back_off(&mut self, failure: Failure) -> Result {
-        let requested = failure.retry_after_ms.unwrap_or(0);
-        if self.consecutive_backoffs >= MAX_BACKOFFS || requested > MAX_RETRY_AFTER_MS {
+        let Some(pause) = self.backoff.next_pause_ms(&failure) else {
             // Whatever else was accepted need not be sent again.
             for flight in std::mem::take(&mut self.flights) {
                 self.receive(flight)?;
             }
             return Err(Error::Retryable(failure));
-        }
-        let pause = requested.max(FIRST_BACKOFF_MS << self.consecutive_backoffs);
+        };
         self.log_retry(&failure, pause);
         self.host.sleep_ms(pause);
-        self.backoffs += 1;
-        self.consecutive_backoffs += 1;
         Ok(())
     }
 }

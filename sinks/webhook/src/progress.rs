@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mz_sink_guest::{Batch, Info, Result};
+use mz_sink_guest::delivery::{EventReader, RowId, SettledRows};
+use mz_sink_guest::{Batch, Result};
 
 use crate::change::Change;
 use crate::endpoint::Event;
@@ -22,10 +23,6 @@ impl Rejection {
     }
 }
 
-/// A row's view, and its index among the rows of that view. Unlike its position, this stays the same when a
-/// deferred batch grows.
-pub(crate) type RowId = (usize, usize);
-
 #[derive(Default)]
 struct Retry {
     /// The failed attempts that count towards `max_retries`.
@@ -36,32 +33,21 @@ struct Retry {
 
 #[derive(Default)]
 pub(crate) struct Progress {
-    start: [u64; 2],
-    end: [u64; 2],
-    /// By view. A resync can replace a failed batch with other rows in the same interval.
-    resyncs: Vec<bool>,
     /// Whether the last attempt was deferred, so that the next one can have more rows.
     pub is_deferred: bool,
-    /// By view and index.
-    settled: Vec<Vec<bool>>,
+    settled: SettledRows,
     retries: HashMap<RowId, Retry>,
     /// The requests that were halved, by their first row and their length.
     halved: HashSet<(RowId, usize)>,
 }
 
 impl Progress {
-    pub fn begin(&mut self, info: &Info, resyncs: &[bool]) {
-        let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);
-        let has_grown = std::mem::take(&mut self.is_deferred) && info.snapshot_of.is_empty();
-        if start != self.start || resyncs != self.resyncs || (end != self.end && !has_grown) {
-            *self = Self {
-                start,
-                resyncs: resyncs.into(),
-                settled: vec![Vec::new(); resyncs.len()],
-                ..Self::default()
-            };
+    pub fn begin(&mut self, reader: &EventReader) {
+        let was_deferred = std::mem::take(&mut self.is_deferred);
+        if !self.settled.begin(reader, was_deferred) {
+            self.retries.clear();
+            self.halved.clear();
         }
-        self.end = end;
     }
 
     /// Records a failed attempt, and returns how many there have been.
@@ -98,8 +84,8 @@ impl Progress {
         events.first().is_some_and(is_halved)
     }
 
-    pub fn is_settled(&self, (view, index): RowId) -> bool {
-        self.settled.get(view).and_then(|rows| rows.get(index)) == Some(&true)
+    pub fn is_settled(&self, id: RowId) -> bool {
+        self.settled.contains(id)
     }
 
     pub fn settle(&mut self, batch: &mut dyn Batch, change: &Change) {
@@ -108,11 +94,8 @@ impl Progress {
     }
 
     /// Never sends this row again.
-    pub fn skip(&mut self, (view, index): RowId) {
-        if let Some(rows) = self.settled.get_mut(view) {
-            rows.resize(rows.len().max(index + 1), false);
-            rows[index] = true;
-        }
+    pub fn skip(&mut self, id: RowId) {
+        self.settled.insert(id);
     }
 
     /// Makes a dead letter of the change, at most once.

@@ -1,11 +1,9 @@
 //! Opens the sink, and passes each batch from changes to requests.
 
-use std::collections::BTreeMap;
-
+use mz_sink_guest::delivery::EventReader;
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Envelope, Guarantee, Http, JsonRow, Log, Op, PullError,
-    Result, Sink, json_rows,
+    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink, json_rows,
 };
 
 use crate::change::Change;
@@ -82,36 +80,23 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
-        let Context { config, views, .. } = &self.context;
-        let snapshots = batch.info().snapshot_of;
-        // A later snapshot stands for changes that were never sent, so it cannot be ignored.
-        let ignores_snapshot =
-            config.snapshot == Selection::Ignore && batch.info().committed.is_none();
-        let resyncs: Vec<_> = (0..views.len()).map(|view| batch.is_resync(view)).collect();
-        let change_of = |row: &JsonRow, id| {
-            let view = views
-                .get(row.view)
-                .ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))?;
-            let is_snapshot = snapshots.contains(&(row.view as u32));
-            Change::new(row, id, &self.context, view, is_snapshot, resyncs[row.view])
-        };
+        let config = &self.context.config;
+        let mut reader =
+            EventReader::new(&self.context, batch, config.event_format, config.snapshot);
         let is_ignored = |change: &Change| {
-            (change.is_snapshot && ignores_snapshot)
-                || (change.op == Op::Delete && config.deletes == Selection::Ignore)
+            change.is_ignored || (change.op == Op::Delete && config.deletes == Selection::Ignore)
         };
         let per_key = config.request_per == RequestPer::Key;
         let pull_bytes = if per_key { WINDOW_BYTES } else { PULL_BYTES };
-        let mut delivery = Delivery::new(&self.host, config, batch, &resyncs, &mut self.progress);
+        let mut delivery = Delivery::new(&self.host, config, batch, &reader, &mut self.progress);
         let mut grouper = Grouper::default();
-        let mut counts = BTreeMap::new();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
             let mut changes = Vec::new();
             for row in json_rows(&rows)? {
-                let count = counts.entry(row.view).or_insert(0);
-                let id = (row.view, std::mem::replace(count, *count + 1));
+                let id = reader.next_id(&row)?;
                 // Settled events still determine which others share a request.
                 if config.request_per == RequestPer::Batch || !delivery.progress.is_settled(id) {
-                    changes.push(change_of(&row, id)?);
+                    changes.push(Change::new(&row, id, &self.context, &reader)?);
                 }
             }
             if per_key {

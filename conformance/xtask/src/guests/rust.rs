@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 18] = [
+const GUESTS: [Guest; 20] = [
     Guest {
         package: "kv-sink",
         component: "kv-rust",
@@ -41,6 +41,14 @@ const GUESTS: [Guest; 18] = [
     Guest {
         package: "redis-streams-sink",
         component: "redis-streams",
+    },
+    Guest {
+        package: "sqs-sink",
+        component: "sqs",
+    },
+    Guest {
+        package: "pubsub-sink",
+        component: "pubsub",
     },
     Guest {
         package: "turbopuffer-sink",

@@ -151,6 +151,9 @@ impl Endpoints {
             ))?,
         };
         let scaffold = Scaffold::new(builtin, &source, &self.key, to)?;
+        if let Some(reason) = scaffold.preset.needs_file {
+            return Err(Failure::usage("arguments", reason));
+        }
         let text = scaffold.toml();
         let config = scaffold.parse(&text, Path::new(ORIGIN))?;
         Ok(Some((

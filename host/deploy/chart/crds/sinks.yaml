@@ -112,7 +112,7 @@ spec:
                 description: Which component runs.
                 properties:
                   builtin:
-                    description: "A built-in sink, as an alternative to an image: postgres, turbopuffer, opensearch, webhook, redis, redis-streams."
+                    description: "A built-in sink, as an alternative to an image: postgres, turbopuffer, opensearch, webhook, redis, redis-streams, sqs, pubsub."
                     enum:
                     - postgres
                     - turbopuffer
@@ -120,12 +120,16 @@ spec:
                     - webhook
                     - redis
                     - redis-streams
+                    - sqs
+                    - pubsub
                     - builtin:postgres
                     - builtin:turbopuffer
                     - builtin:opensearch
                     - builtin:webhook
                     - builtin:redis
                     - builtin:redis-streams
+                    - builtin:sqs
+                    - builtin:pubsub
                     type: string
                   digest:
                     description: "The digest that the component must have: `sha256:` and 64 hex digits."

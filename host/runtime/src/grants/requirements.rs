@@ -8,6 +8,7 @@ use mz_sink_core::check::Level;
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use url::Url;
 
 use crate::Deployment;
 
@@ -35,10 +36,11 @@ pub(super) struct HttpAccess {
 
 pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
     let (inspection, settings) = (&deployment.inspection, &deployment.config.sink);
-    match builtin(inspection) {
-        Some(name) => of_builtin(name, settings),
-        None => declared(&inspection.config_schema, settings),
+    let mut requirements = declared(&inspection.config_schema, settings);
+    if let Some(name) = builtin(inspection) {
+        requirements.extend(of_builtin(name, settings));
     }
+    requirements
 }
 
 /// Compares digests, because any component can take the name of a built-in one.
@@ -63,9 +65,16 @@ fn builtin(inspection: &Inspection) -> Option<&'static str> {
 pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let properties = schema["properties"].as_object().into_iter().flatten();
+    let setting = |name: &str| {
+        let default = &schema["properties"][name]["default"];
+        settings[name].as_str().or(default.as_str())
+    };
     let requirements = properties.filter_map(|(name, property)| {
-        let value = settings[name].as_str().or(property["default"].as_str())?;
-        let target = match property["mz:grant"].as_str()? {
+        let (value, grant) = (setting(name)?, &property["mz:grant"]);
+        if grant.is_object() {
+            return required(name, exact_request(grant, value, setting), Level::Error);
+        }
+        let target = match grant.as_str()? {
             "postgres" => Target::Postgres(value.into()),
             "redis" => Target::Redis(value.into()),
             method @ ("GET" | "POST" | "PUT" | "PATCH" | "DELETE") => {
@@ -76,6 +85,30 @@ pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
         required(name, Some(target), Level::Error)
     });
     requirements.collect()
+}
+
+/// The object form of `mz:grant`: a `method`, a `path` at the server of `url`, and `headers`.
+fn exact_request<'a>(
+    grant: &Value,
+    url: &str,
+    setting: impl Fn(&str) -> Option<&'a str>,
+) -> Option<Target> {
+    // Replaces each `<NAME>` by that setting. `None` if one has no value.
+    let expand = |template: &str| {
+        let mut parts = template.split('<');
+        let mut text = parts.next()?.to_owned();
+        for part in parts {
+            let (name, rest) = part.split_once('>')?;
+            text.extend([setting(name)?, rest]);
+        }
+        Some(text)
+    };
+    let mut url = Url::parse(url).ok()?;
+    url.set_path(&expand(grant["path"].as_str()?)?.replace('%', "%25"));
+    let headers = headers(grant).into_iter();
+    let headers = headers.filter_map(|(name, value)| Some((name, expand(&value)?)));
+    let method = grant["method"].as_str()?;
+    Some(http(method, url.as_str(), false, headers.collect()))
 }
 
 /// The imports that the schema does not list in `mz:optional-capabilities`.
@@ -90,6 +123,7 @@ pub(super) fn imports(schema: &str, imports: &[String]) -> Vec<String> {
     required.cloned().collect()
 }
 
+/// The built-in sinks that predate `mz:grant`. A new one declares that keyword instead.
 pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
     let string = |name: &str| settings[name].as_str();
     let connection = || string("connection").unwrap_or("main").to_owned();

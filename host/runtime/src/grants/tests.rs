@@ -67,7 +67,9 @@ fn only_certain_denials_of_built_in_sinks_are_reported() {
     }
     for builtin in crate::Builtin::all() {
         let case = format!("\n{} |", builtin.name);
-        assert!(CASES.contains(&case), "{}", builtin.name);
+        let declares =
+            || String::from_utf8_lossy(&builtin.component().unwrap()).contains("mz:grant");
+        assert!(CASES.contains(&case) || declares(), "{}", builtin.name);
     }
 }
 
@@ -87,4 +89,23 @@ fn any_component_can_declare_which_settings_need_a_grant() {
     assert_eq!(check("url = 'https://b.test'; link = 'https://c.test'"), "");
     assert!(check("url = 'https://c.test'").starts_with("Error sink.url"));
     assert!(check("db = 'other'").starts_with("Error sink.db"));
+}
+
+#[test]
+fn a_component_can_declare_the_exact_request_for_a_setting() {
+    let schema = r#"{"properties": {"server": {"default": "https://b.test/ignored", "mz:grant": {
+        "method": "POST", "path": "/x/<name>", "headers": {"authorization": "{{sign:<rule>}}"}
+    }}}}"#;
+    for (settings, is_granted) in [
+        ("name = 'y'", true),
+        ("name = 'z'", false),
+        ("name = 'y'; server = 'https://c.test'", false),
+        ("name = 'y'; rule = 'undefined'", false),
+    ] {
+        let config = config(settings);
+        let requirements = requirements::declared(schema, &config.sink);
+        assert_eq!(requirements.len(), 1);
+        let found = summary(findings(&config, None, requirements));
+        assert_eq!(found.is_empty(), is_granted, "{settings}: {found}");
+    }
 }

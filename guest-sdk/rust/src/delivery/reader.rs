@@ -1,0 +1,199 @@
+//! Turns the rows of a batch into changes with their keys, and those into JSON.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::RowId;
+use crate::convergent::digest;
+use crate::event_format::{EventFormat, PairedChange};
+use crate::events::{Event, Transition};
+use crate::{Batch, Context, Info, JsonRow, Op, PullError, Result, View};
+
+/// What to do with the rows of the first snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Snapshot {
+    /// Send them.
+    #[default]
+    Send,
+    /// Send only later changes.
+    Ignore,
+}
+
+/// What the rows of one view are in a batch.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ViewState {
+    /// Whether they are part of a snapshot.
+    pub is_snapshot: bool,
+    /// As [`Batch::is_resync`].
+    pub is_resync: bool,
+    /// Whether `snapshot = "ignore"` applies to them.
+    pub is_ignored: bool,
+    origin: Option<String>,
+}
+
+/// Interprets the rows of one attempt at a batch.
+pub struct EventReader<'a> {
+    /// As [`Batch::info`].
+    pub info: Info,
+    /// By view.
+    pub states: Vec<ViewState>,
+    sink_id: &'a str,
+    views: &'a [View],
+    format: EventFormat,
+    /// How many rows of each view have an id.
+    counts: Vec<usize>,
+}
+
+impl<'a> EventReader<'a> {
+    /// The views of `context` must have passed through [`EventFormat::own_views`].
+    pub fn new<C>(
+        context: &'a Context<C>,
+        batch: &impl Batch,
+        format: EventFormat,
+        snapshot: Snapshot,
+    ) -> Self {
+        let info = batch.info();
+        // A later snapshot stands for changes that were never sent, so it cannot be ignored.
+        let ignores_snapshot = snapshot == Snapshot::Ignore && info.committed.is_none();
+        let state = |view: usize| {
+            let is_snapshot = info.snapshot_of.contains(&(view as u32));
+            ViewState {
+                is_snapshot,
+                is_resync: batch.is_resync(view),
+                is_ignored: is_snapshot && ignores_snapshot,
+                origin: batch.origin(view),
+            }
+        };
+        Self {
+            states: (0..context.views.len()).map(state).collect(),
+            info,
+            sink_id: &context.sink_id,
+            views: &context.views,
+            format,
+            counts: vec![0; context.views.len()],
+        }
+    }
+
+    /// The view of a row, and its state.
+    ///
+    /// # Errors
+    /// Returns [`PullError::Malformed`] if the sink has no such view.
+    pub fn view(&self, row: &JsonRow) -> Result<(&'a View, &ViewState), PullError> {
+        let found = self.views.get(row.view).zip(self.states.get(row.view));
+        found.ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))
+    }
+
+    /// Numbers a row. Call it once for every row, in order.
+    ///
+    /// # Errors
+    /// As [`Self::view`].
+    pub fn next_id(&mut self, row: &JsonRow) -> Result<RowId, PullError> {
+        self.view(row)?;
+        let count = &mut self.counts[row.view];
+        Ok((row.view, std::mem::replace(count, *count + 1)))
+    }
+
+    /// Reads a row.
+    ///
+    /// # Errors
+    /// Returns an error if the row does not match its view.
+    pub fn change<'r>(&self, row: JsonRow<'r>) -> Result<Change<'r>>
+    where
+        'a: 'r,
+    {
+        let (view, state) = self.view(&row)?;
+        let key = row.key(view)?;
+        // Receivers store these keys, so the derivation must never change.
+        let identity = (
+            self.sink_id,
+            &view.name,
+            &state.origin,
+            state.is_snapshot,
+            row.timestamp,
+            &key,
+            row.ordinal,
+        );
+        Ok(Change {
+            view,
+            row,
+            is_resync: state.is_resync,
+            idempotency_key: digest(&serde_json::to_string(&identity)?),
+            key,
+            is_snapshot: state.is_snapshot,
+            sink_id: self.sink_id,
+            format: self.format,
+            transition: self.format.transition(row.row.get())?,
+        })
+    }
+}
+
+/// A row with its keys.
+pub struct Change<'a> {
+    /// Its view.
+    pub view: &'a View,
+    /// The row as the host wrote it.
+    pub row: JsonRow<'a>,
+    /// Whether it is part of a resync.
+    pub is_resync: bool,
+    /// The same for every repeat. It includes [`Batch::origin`].
+    pub idempotency_key: String,
+    /// As [`JsonRow::key`].
+    pub key: String,
+    is_snapshot: bool,
+    sink_id: &'a str,
+    format: EventFormat,
+    transition: Option<Transition>,
+}
+
+impl Change<'_> {
+    /// `put` or `delete`.
+    pub fn op_name(&self) -> &'static str {
+        match self.row.op {
+            Op::Put => "put",
+            Op::Delete => "delete",
+        }
+    }
+
+    /// The change with its previous row; `None` in the plain format.
+    pub fn paired(&self) -> Option<PairedChange<'_>> {
+        self.transition.as_ref().map(|transition| PairedChange {
+            sink_id: self.sink_id,
+            view: &self.view.name,
+            op: self.row.op,
+            timestamp: self.row.timestamp,
+            count: self.row.count,
+            is_resync: self.is_resync,
+            idempotency_key: &self.idempotency_key,
+            key: &self.key,
+            transition,
+        })
+    }
+
+    /// The envelope of the format, or else an [`Event`] with any previous row.
+    pub(crate) fn to_json(&self) -> Result<String> {
+        let paired = self.paired();
+        if let Some(envelope) = paired.as_ref().and_then(|it| self.format.envelope(it)) {
+            return Ok(envelope);
+        }
+        let event = Event {
+            view: &self.view.name,
+            op: self.row.op,
+            timestamp: self.row.timestamp,
+            count: self.row.count,
+            snapshot: self.is_snapshot,
+            resync: self.is_resync,
+            idempotency_key: self.idempotency_key.clone(),
+            row: match &paired {
+                Some(paired) => serde_json::from_str(&paired.transition.row)?,
+                None => self.row.row,
+            },
+        };
+        let mut json = serde_json::to_string(&event)?;
+        if let Some(paired) = paired {
+            json.pop();
+            json.extend([",", &paired.members(), "}"]);
+        }
+        Ok(json)
+    }
+}

@@ -1,0 +1,51 @@
+//! Remembers which rows need not be sent again if the host repeats a batch.
+
+use super::{EventReader, ViewState};
+
+/// A row's view, and its index among the rows of that view. Unlike its position, this stays the same
+/// when a deferred batch grows.
+pub type RowId = (usize, usize);
+
+/// The rows of the current batch that were accepted or became dead letters.
+#[derive(Default)]
+pub struct SettledRows {
+    start: [u64; 2],
+    end: [u64; 2],
+    /// A resync, a swap or a replay can have other rows in the same interval.
+    views: Vec<ViewState>,
+    /// A bit set for each view.
+    bits: Vec<Vec<u64>>,
+}
+
+impl SettledRows {
+    /// Starts an attempt, and returns whether it is at the same batch as the last one. If not, all rows
+    /// are forgotten. After a deferred attempt, the same batch can have more rows.
+    pub fn begin(&mut self, reader: &EventReader, was_deferred: bool) -> bool {
+        let info = &reader.info;
+        let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);
+        let may_grow = was_deferred && info.snapshot_of.is_empty();
+        let is_same =
+            start == self.start && reader.states == self.views && (end == self.end || may_grow);
+        if !is_same {
+            self.start = start;
+            self.views.clone_from(&reader.states);
+            self.bits = vec![Vec::new(); self.views.len()];
+        }
+        self.end = end;
+        is_same
+    }
+
+    /// Whether the row is settled.
+    pub fn contains(&self, (view, index): RowId) -> bool {
+        let word = self.bits.get(view).and_then(|words| words.get(index / 64));
+        word.is_some_and(|word| word & (1 << (index % 64)) != 0)
+    }
+
+    /// Marks the row as settled.
+    pub fn insert(&mut self, (view, index): RowId) {
+        if let Some(words) = self.bits.get_mut(view) {
+            words.resize(words.len().max(index / 64 + 1), 0);
+            words[index / 64] |= 1 << (index % 64);
+        }
+    }
+}
