@@ -153,7 +153,7 @@ impl Arguments {
             let config = folder.path().join("bench.toml");
             let text = format!(
                 "sink_id = 'bench'\nmaterialize.url = '{}'\ncheckpoint.store = 'file:checkpoint'\n\
-                 source = {{ object = '{OBJECT}', key = ['id'] }}\n{}",
+                 source = {{ object = '{OBJECT}', key = ['id'], key_check = 'trust' }}\n{}",
                 materialize.url(),
                 service.config(origin, queue, "API_KEY"),
             );
