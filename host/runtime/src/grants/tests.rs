@@ -67,8 +67,8 @@ fn only_certain_denials_of_built_in_sinks_are_reported() {
     }
     for builtin in crate::Builtin::all() {
         let case = format!("\n{} |", builtin.name);
-        let declares =
-            || String::from_utf8_lossy(&builtin.component().unwrap()).contains("mz:grant");
+        let source = format!("../../sinks/{}/src/lib.rs", builtin.name);
+        let declares = || std::fs::read_to_string(source).is_ok_and(|it| it.contains("mz:grant"));
         assert!(CASES.contains(&case) || declares(), "{}", builtin.name);
     }
 }
