@@ -83,10 +83,17 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
 
 /// Checks who uses the secrets, and where they may go.
 fn check_secrets(file: &File) -> Result<(), Wrong> {
-    for (name, rule) in &file.signing {
+    for (name, rule) in &file.signing.keys {
         for (field, secret) in rule.secrets() {
             secrets::check_of_host(secret, &file.secrets)
                 .map_err(|message| (format!("signing.{name}.{field}"), message))?;
+        }
+        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, file)?;
+    }
+    for (name, rule) in &file.signing.identities {
+        if let Some(secret) = rule.secret() {
+            secrets::check_of_host(secret, &file.secrets)
+                .map_err(|message| (format!("signing.{name}.identity.secret"), message))?;
         }
         check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, file)?;
     }
@@ -97,7 +104,8 @@ fn check_secrets(file: &File) -> Result<(), Wrong> {
     file.grants.check(&file.secrets)?;
     let of_host = crate::host_secrets::of_host(
         &file.postgres,
-        &file.signing,
+        &file.signing.keys,
+        &file.signing.identities,
         &file.registries,
         &file.grants,
         &file.capabilities,
@@ -118,7 +126,7 @@ fn check_secrets(file: &File) -> Result<(), Wrong> {
 /// then pass as one of the other. Those of AWS name their region and service.
 fn check_shared_keys(file: &File) -> Result<(), Wrong> {
     let mut keys = BTreeMap::new();
-    for (name, rule) in &file.signing {
+    for (name, rule) in &file.signing.keys {
         let is_aws = matches!(rule.scheme, SigningScheme::AwsV4 { .. });
         match keys.insert(&rule.secret, (name, is_aws)) {
             Some((other, is_other_aws)) if !(is_aws && is_other_aws) => {

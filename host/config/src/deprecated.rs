@@ -44,7 +44,8 @@ pub(crate) fn upgrade(file: &mut File) -> Vec<String> {
 /// without `hosts` may then be a leftover password, which the sink must not be able to send.
 fn may_have_host_secrets(file: &File) -> bool {
     !file.postgres.is_empty()
-        || !file.signing.is_empty()
+        || !file.signing.keys.is_empty()
+        || !file.signing.identities.is_empty()
         || !file.registries.is_empty()
         || !file.capabilities.0.is_empty()
         || file.grants.proxy.is_some()

@@ -20,7 +20,7 @@ use super::memory_budget::MaterializeSection;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::secrets::SecretSource;
-use super::signing::SigningRule;
+use super::signing::SigningSection;
 use super::source::SourceSection;
 use super::test::Test;
 use super::values::{bytes, duration};
@@ -53,7 +53,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) secrets: BTreeMap<String, SecretSource>,
     #[serde(default)]
-    pub(super) signing: BTreeMap<String, SigningRule>,
+    pub(super) signing: SigningSection,
     #[serde(default)]
     pub(super) postgres: BTreeMap<String, PostgresConnection>,
     #[serde(default)]

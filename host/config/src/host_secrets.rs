@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::capabilities::CapabilitySections;
 use super::grants::Grants;
+use super::identity::IdentityRule;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::signing::SigningRule;
@@ -12,6 +13,7 @@ use super::signing::SigningRule;
 pub(super) fn of_host<'a>(
     postgres: &'a BTreeMap<String, PostgresConnection>,
     signing: &'a BTreeMap<String, SigningRule>,
+    identities: &'a BTreeMap<String, IdentityRule>,
     registries: &'a BTreeMap<String, Registry>,
     grants: &'a Grants,
     capabilities: &'a CapabilitySections,
@@ -24,6 +26,7 @@ pub(super) fn of_host<'a>(
     let proxy = grants.proxy.iter().flat_map(|proxy| &proxy.password_secret);
     let capabilities = capabilities.secrets().into_iter().map(|(_, name)| name);
     others
+        .chain(identities.values().filter_map(IdentityRule::secret))
         .chain(capabilities)
         .chain(registries)
         .chain(proxy)

@@ -11,6 +11,7 @@ mod capabilities;
 mod check;
 mod checkpoint;
 mod component;
+mod credentials;
 mod dead_letter;
 mod deprecated;
 mod error;
@@ -18,6 +19,7 @@ mod expand;
 mod file;
 mod grants;
 mod host_secrets;
+mod identity;
 mod json_schema;
 mod ledger;
 mod limits;
@@ -49,6 +51,8 @@ pub use dead_letter::DeadLetterStore;
 pub use error::ConfigError;
 pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
+#[doc(hidden)]
+pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
 #[doc(hidden)]
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
@@ -113,7 +117,7 @@ pub struct Config {
     pub grants: Grants,
     /// Where secrets come from, by name.
     pub secret_sources: BTreeMap<String, SecretSource>,
-    /// How the host signs requests for the sink, by name.
+    /// How the host signs requests for the sink with stored keys, by name.
     pub signing: BTreeMap<String, SigningRule>,
     /// The PostgreSQL connections that the sink may use, by name.
     pub postgres: BTreeMap<String, PostgresConnection>,
@@ -134,6 +138,8 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    identity_rules: BTreeMap<String, IdentityRule>,
+    has_placeholder_secrets: bool,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
     memory_budget: mz_sink_core::budget::MemoryBudget,
@@ -256,7 +262,9 @@ impl Config {
             grants: file.grants,
             capabilities: file.capabilities,
             secret_sources: file.secrets,
-            signing: file.signing,
+            signing: file.signing.keys,
+            identity_rules: file.signing.identities,
+            has_placeholder_secrets: false,
             postgres: file.postgres,
             registries: file.registries,
             checkpoint: file.checkpoint,
@@ -304,19 +312,6 @@ impl Config {
         self.named_component.as_ref()
     }
 
-    /// Gives `placeholder` to each secret whose environment variable is not set, for emulated servers.
-    #[must_use]
-    pub fn with_placeholder_secrets(mut self, placeholder: &str) -> Self {
-        let of_secrets = self.secret_sources.values().flat_map(|secret| &secret.env);
-        for name in of_secrets.chain(&self.materialize.password_env) {
-            self.variables
-                .0
-                .entry(name.clone())
-                .or_insert_with(|| placeholder.into());
-        }
-        self
-    }
-
     /// The names of the `[capabilities.NAME]` sections.
     pub fn capability_names(&self) -> impl Iterator<Item = &str> {
         self.capabilities.0.keys().map(String::as_str)
@@ -349,72 +344,6 @@ impl Config {
         tenants::collect("", &[(&self.file, &text)])
     }
 
-    /// The password for Materialize, if one is configured outside the URL.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    pub fn materialize_password(&self) -> Result<Option<String>, ConfigError> {
-        let Materialize {
-            password_env,
-            password_file,
-            ..
-        } = &self.materialize;
-        let password = match (password_env, password_file) {
-            (Some(name), _) => secrets::from_env(name, self.variables.0.get(name))
-                .map_err(|message| self.wrong("materialize.password_env", message))?,
-            (_, Some(path)) => secrets::from_file(path)
-                .map_err(|message| self.wrong("materialize.password_file", message))?,
-            (None, None) => return Ok(None),
-        };
-        Ok(Some(password))
-    }
-
-    /// Reads the secrets that the sink can use over HTTP; runs their commands, each for 30 s at most.
-    ///
-    /// # Errors
-    /// For the first one that cannot be read.
-    pub fn secrets(&self) -> Result<Vec<SecretValue>, ConfigError> {
-        self.secrets_by(|name| self.secret(name))
-    }
-
-    /// The same, with `read` to read the value of a secret.
-    ///
-    /// # Errors
-    /// The first one of `read`.
-    pub fn secrets_by(
-        &self,
-        mut read: impl FnMut(&str) -> Result<String, ConfigError>,
-    ) -> Result<Vec<SecretValue>, ConfigError> {
-        let of_host = host_secrets::of_host(
-            &self.postgres,
-            &self.signing,
-            &self.registries,
-            &self.grants,
-            &self.capabilities,
-        );
-        let sources = self.secret_sources.iter();
-        sources
-            .filter(|(name, _)| !of_host.contains(name))
-            .map(|(name, source)| Ok(source.bound(name, read(name)?)))
-            .collect()
-    }
-
-    /// The versions of all files with secrets. If they are others than before, some may have changed.
-    pub fn secret_files(&self) -> Vec<Option<FileVersion>> {
-        let files = self
-            .secret_sources
-            .values()
-            .filter_map(|source| source.file.as_ref());
-        files.map(|file| FileVersion::of(file)).collect()
-    }
-
-    /// Whether a secret comes through a pipe, which gives it only once.
-    pub fn is_piped(&self, secret: &str) -> bool {
-        let source = self.secret_sources.get(secret);
-        let file = source.and_then(|source| source.file.as_ref());
-        file.is_some_and(|file| file.exists() && FileVersion::of(file).is_none())
-    }
-
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
     pub fn postgres_for_sink(&self) -> impl Iterator<Item = (&String, &PostgresConnection)> {
         let of_letters = self.dead_letter_store.as_ref().map(|it| &it.connection);
@@ -425,23 +354,6 @@ impl Config {
         ];
         let connections = self.postgres.iter();
         connections.filter(move |(name, _)| !of_host.contains(&Some(*name)))
-    }
-
-    /// Reads the URL of a PostgreSQL connection, and the password if it is apart. To be called for
-    /// every connection, since the secrets may have changed.
-    ///
-    /// # Errors
-    /// When a secret cannot be read.
-    pub fn postgres_url(
-        &self,
-        connection: &PostgresConnection,
-    ) -> Result<(String, Option<String>), ConfigError> {
-        let url = match &connection.url_secret {
-            Some(name) => self.secret(name)?,
-            None => connection.url.clone().unwrap_or_default(),
-        };
-        let password = connection.password_secret.as_ref();
-        Ok((url, password.map(|name| self.secret(name)).transpose()?))
     }
 
     /// The registry of an image, with its name. There is none if the configuration has no registries
@@ -460,28 +372,6 @@ impl Config {
             }
             found => Ok(found),
         }
-    }
-
-    /// Reads the password of a registry. May block.
-    ///
-    /// # Errors
-    /// When it cannot be read, or there is none.
-    pub fn registry_password(&self, registry: &Registry) -> Result<String, ConfigError> {
-        self.secret(registry.password_secret.as_deref().unwrap_or_default())
-    }
-
-    /// Reads the value of a secret.
-    ///
-    /// # Errors
-    /// When there is none of this name, or it cannot be read.
-    pub fn secret(&self, name: &str) -> Result<String, ConfigError> {
-        let Some(source) = self.secret_sources.get(name) else {
-            return Err(self.wrong("secrets", format!("{name} is missing; add it")));
-        };
-        let variable = source.env.as_ref();
-        let variable = variable.and_then(|env| self.variables.0.get(env));
-        let read = source.read(variable);
-        read.map_err(|(field, message)| self.wrong(&postgres::secret_field(name, field), message))
     }
 
     /// Checks the sink's own settings against the schema that it came with.
@@ -531,6 +421,9 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
     let directory = path.parent().unwrap_or(Path::new(""));
     file.admin.start_at(directory);
     file.capabilities.start_at(directory);
+    for rule in file.signing.identities.values_mut() {
+        rule.start_at(directory);
+    }
     let paths = [
         &mut file.materialize.password_file,
         &mut file.buffer.dir,

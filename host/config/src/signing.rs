@@ -1,7 +1,11 @@
 //! Rules by which the host signs requests, so that a sink never needs the key.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+
+use super::identity::{Cloud, IdentityRule, IdentitySection};
 
 /// A rule, under the name that the sink uses for it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -51,6 +55,7 @@ enum Type {
     #[serde(rename = "hmac-sha256")]
     HmacSha256,
     AwsV4,
+    Google,
 }
 
 /// A request signing rule. Which settings apply depends on its type.
@@ -59,7 +64,7 @@ enum Type {
 pub(crate) struct Written {
     #[serde(rename = "type")]
     of: Type,
-    secret: String,
+    secret: Option<String>,
     hosts: Vec<String>,
     header: Option<String>,
     template: Option<String>,
@@ -69,49 +74,156 @@ pub(crate) struct Written {
     session_token_secret: Option<String>,
     region: Option<String>,
     service: Option<String>,
+    identity: Option<IdentitySection>,
+    /// The OAuth scopes of a rule of type `google`. Default: cloud-platform.
+    scopes: Option<Vec<String>>,
+}
+
+/// Any entry of `[signing]`. [`SigningRule`] is released, so it cannot gain an identity.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "Written")]
+pub(crate) enum AnyRule {
+    Key(SigningRule),
+    Identity(IdentityRule),
+}
+
+/// The `[signing]` section, by the kind of rule.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "BTreeMap<String, AnyRule>")]
+pub(crate) struct SigningSection {
+    pub keys: BTreeMap<String, SigningRule>,
+    pub identities: BTreeMap<String, IdentityRule>,
+}
+
+impl From<BTreeMap<String, AnyRule>> for SigningSection {
+    fn from(rules: BTreeMap<String, AnyRule>) -> Self {
+        let mut section = Self::default();
+        for (name, rule) in rules {
+            match rule {
+                AnyRule::Key(rule) => section.keys.extend([(name, rule)]),
+                AnyRule::Identity(rule) => section.identities.extend([(name, rule)]),
+            }
+        }
+        section
+    }
+}
+
+/// Checks a whole `[signing]` section, and keeps the rules that have a key.
+pub(crate) fn key_rules<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, SigningRule>, D::Error> {
+    SigningSection::deserialize(deserializer).map(|section| section.keys)
 }
 
 impl TryFrom<Written> for SigningRule {
     type Error = String;
 
-    fn try_from(mut written: Written) -> Result<Self, String> {
-        let need = |name: &str, value: &mut Option<String>| {
-            let value = value.take();
-            value.ok_or_else(|| format!("{name} is required for this type; add it"))
-        };
-        let scheme = match written.of {
-            Type::StandardWebhooks => SigningScheme::StandardWebhooks,
-            Type::HmacSha256 => SigningScheme::HmacSha256 {
-                header: need("header", &mut written.header)?,
-                template: written.template.take().unwrap_or("{hex}".into()),
-                message: written.message.take().unwrap_or("{body}".into()),
-                timestamp_header: written.timestamp_header.take(),
-            },
-            Type::AwsV4 => SigningScheme::AwsV4 {
-                access_key_secret: need("access_key_secret", &mut written.access_key_secret)?,
-                session_token_secret: written.session_token_secret.take(),
-                region: need("region", &mut written.region)?,
-                service: need("service", &mut written.service)?,
-            },
-        };
-        let left = [
-            ("header", written.header),
-            ("template", written.template),
-            ("message", written.message),
-            ("timestamp_header", written.timestamp_header),
-            ("access_key_secret", written.access_key_secret),
-            ("session_token_secret", written.session_token_secret),
-            ("region", written.region),
-            ("service", written.service),
-        ];
-        if let Some((name, _)) = left.iter().find(|(_, value)| value.is_some()) {
-            return Err(format!("{name} does not apply to this type; remove it"));
+    fn try_from(written: Written) -> Result<Self, String> {
+        match written.try_into()? {
+            AnyRule::Key(rule) => Ok(rule),
+            AnyRule::Identity(_) => Err("a rule with an identity has no key".into()),
         }
-        Ok(Self {
-            secret: written.secret,
-            hosts: written.hosts,
+    }
+}
+
+impl TryFrom<Written> for AnyRule {
+    type Error = String;
+
+    fn try_from(mut written: Written) -> Result<Self, String> {
+        let rule = match written.of {
+            Type::StandardWebhooks => written.with_key(SigningScheme::StandardWebhooks)?,
+            Type::HmacSha256 => {
+                let scheme = SigningScheme::HmacSha256 {
+                    header: required("header", &mut written.header)?,
+                    template: written.template.take().unwrap_or("{hex}".into()),
+                    message: written.message.take().unwrap_or("{body}".into()),
+                    timestamp_header: written.timestamp_header.take(),
+                };
+                written.with_key(scheme)?
+            }
+            Type::AwsV4 => written.aws()?,
+            Type::Google => {
+                let identity = required("identity", &mut written.identity)?;
+                let cloud = identity.google(written.scopes.take())?;
+                written.with_identity(cloud)
+            }
+        };
+        refuse_unused(&[
+            ("secret", written.secret.is_some()),
+            ("header", written.header.is_some()),
+            ("template", written.template.is_some()),
+            ("message", written.message.is_some()),
+            ("timestamp_header", written.timestamp_header.is_some()),
+            ("access_key_secret", written.access_key_secret.is_some()),
+            (
+                "session_token_secret",
+                written.session_token_secret.is_some(),
+            ),
+            ("region", written.region.is_some()),
+            ("service", written.service.is_some()),
+            ("identity", written.identity.is_some()),
+            ("scopes", written.scopes.is_some()),
+        ])?;
+        Ok(rule)
+    }
+}
+
+impl Written {
+    fn aws(&mut self) -> Result<AnyRule, String> {
+        let keys = [
+            &self.secret,
+            &self.access_key_secret,
+            &self.session_token_secret,
+        ];
+        match (self.identity.take(), keys.iter().any(|key| key.is_some())) {
+            (Some(identity), false) => {
+                let region = required("region", &mut self.region)?;
+                let cloud = identity.aws(region, required("service", &mut self.service)?)?;
+                Ok(self.with_identity(cloud))
+            }
+            (None, true) => {
+                let scheme = SigningScheme::AwsV4 {
+                    access_key_secret: required("access_key_secret", &mut self.access_key_secret)?,
+                    session_token_secret: self.session_token_secret.take(),
+                    region: required("region", &mut self.region)?,
+                    service: required("service", &mut self.service)?,
+                };
+                self.with_key(scheme)
+            }
+            (Some(_), true) => Err("identity conflicts with stored keys; remove it, or remove \
+                                    secret, access_key_secret and session_token_secret"
+                .into()),
+            (None, false) => {
+                Err("has no credentials; add identity, or secret and access_key_secret".into())
+            }
+        }
+    }
+
+    fn with_key(&mut self, scheme: SigningScheme) -> Result<AnyRule, String> {
+        Ok(AnyRule::Key(SigningRule {
+            secret: required("secret", &mut self.secret)?,
+            hosts: std::mem::take(&mut self.hosts),
             scheme,
-        })
+        }))
+    }
+
+    fn with_identity(&mut self, cloud: Cloud) -> AnyRule {
+        let hosts = std::mem::take(&mut self.hosts);
+        AnyRule::Identity(IdentityRule { hosts, cloud })
+    }
+}
+
+/// Takes a setting that the type of a rule or identity needs.
+pub(crate) fn required<T>(name: &str, value: &mut Option<T>) -> Result<T, String> {
+    let value = value.take();
+    value.ok_or_else(|| format!("{name} is required for this type; add it"))
+}
+
+/// Refuses the first setting that is still present after the type has taken its own.
+pub(crate) fn refuse_unused(settings: &[(&str, bool)]) -> Result<(), String> {
+    match settings.iter().find(|(_, is_present)| *is_present) {
+        Some((name, _)) => Err(format!("{name} does not apply to this type; remove it")),
+        None => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use super::*;
 
 mod deprecated;
 mod grants;
+mod identity;
 mod secrets;
 mod typed;
 

@@ -55,6 +55,11 @@ rbac:
   # Lets the namespace roles admin and edit manage Sinks, and view read them.
   aggregate: true
 
+serviceAccount:
+  # For a cloud identity: eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account. Only tenants
+  # whose SinkTenant names the identity can use it.
+  annotations: {}
+
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1

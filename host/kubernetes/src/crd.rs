@@ -11,7 +11,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use crate::api::{GROUP, Kind, VERSION};
-use crate::documents::{is_path_setting, is_process_setting};
+use crate::documents::{TOKEN_DIRECTORIES, is_path_setting, is_process_setting};
 use crate::status::{SinkStatus, TenantStatus};
 
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
@@ -32,6 +32,11 @@ fn tenant_definition() -> Value {
     spec["properties"]["postgres"]["additionalProperties"]["properties"]["password_file"] =
         json!({ "description": "The password, if it is not in the URL." });
     use_secret_refs(&mut spec);
+    let rule = &mut spec["properties"]["signing"]["additionalProperties"]["properties"];
+    rule["identity"]["properties"]["token_file"] = json!({
+        "description": format!("The path of a projected token, in one of {}.", TOKEN_DIRECTORIES.join(", ")),
+        "type": "string",
+    });
     rules::add_to_tenant(&mut spec);
     spec["description"] =
         "The grants and limits of the tenant's sinks. The limits apply to each sink.".into();

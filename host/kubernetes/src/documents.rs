@@ -5,7 +5,8 @@
 //! | `Sink` | `state` instead of `enabled`, and `component.builtin` instead of `component.file` |
 //! | `SinkTenant` | `namespaces`; a `secretKeyRef` instead of each path; no `deploy_token`, `env`, `command` or `${VAR}`; shared stores are required |
 //!
-//! Neither can therefore name a file or a variable of the pod, and only a `SinkTenant` a Secret.
+//! Neither can therefore name a file or a variable of the pod, and only a `SinkTenant` a Secret. The
+//! exception is the `token_file` of a `SinkTenant`'s cloud identity, which is in [`TOKEN_DIRECTORIES`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,6 +19,14 @@ use serde_json::{Map, Value, json};
 use crate::assignment::invalid_spec;
 use crate::cluster::Secret;
 use crate::status::{Reason, Rejection};
+
+/// Where tokens for cloud identities are projected: by IRSA, by EKS Pod Identity, and by the operator.
+/// The pod's other files, such as its token for the API server, must not be sent anywhere.
+pub const TOKEN_DIRECTORIES: [&str; 3] = [
+    "/var/run/secrets/eks.amazonaws.com/serviceaccount",
+    "/var/run/secrets/pods.eks.amazonaws.com/serviceaccount",
+    "/var/run/secrets/tokens",
+];
 
 /// Whether a setting of a tenant is a path in its file.
 pub fn is_path_setting(name: &str) -> bool {
@@ -172,6 +181,9 @@ impl Resolver<'_> {
             if is_process_setting(name) {
                 let message = "is not available on Kubernetes; use a file with a secretKeyRef";
                 return Err(invalid(&field, message));
+            } else if field.starts_with("spec.signing.") && field.ends_with(".identity.token_file")
+            {
+                check_token_file(&field, item)?;
             } else if is_path_setting(name) {
                 *item = json!(self.path(&field, item)?);
             } else {
@@ -194,6 +206,24 @@ impl Resolver<'_> {
         let path = key.path(self.root).to_string_lossy().into_owned();
         self.used.insert(key);
         Ok(path)
+    }
+}
+
+fn check_token_file(field: &str, value: &Value) -> Result<(), Rejection> {
+    let parts = value.as_str().and_then(|path| path.rsplit_once('/'));
+    match parts {
+        Some((directory, name))
+            if TOKEN_DIRECTORIES.contains(&directory) && !matches!(name, "" | "." | "..") =>
+        {
+            Ok(())
+        }
+        _ => {
+            let directories = TOKEN_DIRECTORIES.join(", ");
+            Err(invalid(
+                field,
+                format!("must be the path of a file in one of {directories}"),
+            ))
+        }
     }
 }
 

@@ -103,7 +103,8 @@ fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Opt
             .secret_sources
             .keys()
             .map(|it| format!("{{{{secret:{it}}}}}"));
-        let rules = config.signing.keys().map(|it| format!("{{{{sign:{it}}}}}"));
+        let rules = config.signing.keys().chain(config.identity_rules().keys());
+        let rules = rules.map(|it| format!("{{{{sign:{it}}}}}"));
         let defined: Vec<_> = secrets.chain(rules).collect();
         headers.retain(|(_, value)| !defined.iter().any(|it| value.contains(it)));
     }

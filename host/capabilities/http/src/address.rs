@@ -54,6 +54,14 @@ impl AddressRules {
         })
     }
 
+    /// Rules that allow every address.
+    pub(super) fn any() -> Self {
+        Self {
+            private: vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())],
+            nat64: Vec::new(),
+        }
+    }
+
     /// The rules with the ranges of others, too.
     pub(super) fn extend(&mut self, others: Self) {
         self.private.extend(others.private);

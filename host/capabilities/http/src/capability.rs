@@ -1,6 +1,7 @@
 //! Connects the HTTP client to the sandbox.
 
 use mz_sink_config::Config;
+use mz_sink_core::check::Finding;
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 
@@ -53,6 +54,10 @@ impl Capability for HttpClient {
 
     fn configure(config: &Config) -> Result<Self, SetupError> {
         crate::config::client(config)
+    }
+
+    async fn preflight(config: &Config) -> Vec<Finding> {
+        crate::identity::check(config).await
     }
 
     fn max_request_bytes(&self) -> usize {

@@ -10,7 +10,7 @@ use mz_sink_sandbox::SetupError;
 use crate::{
     AwsSettings, Binding, Egress, EgressProxy, EndpointOverride, HmacSettings, HttpClient,
     HttpGrant, HttpOptions, HttpPolicy, HttpRate, KeyStore, Keys, PolicyError, Secret, SigningRule,
-    SigningScheme, TlsFiles, TlsSettings,
+    SigningScheme, TlsFiles, TlsSettings, identity,
 };
 
 /// Builds the client. Reads the secrets.
@@ -21,13 +21,13 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     let stand_ins = config.test.stand_ins.iter();
     let stand_ins = stand_ins.map(|(place, url)| EndpointOverride::new("test.emulate", place, url));
     let stand_ins = stand_ins.collect::<Result<_, _>>().map_err(refused)?;
-    let (store, (secrets, signing)) = ConfigKeyStore::open(config)?;
     // Emulators replace all servers, so a test needs neither the certificates nor the proxy.
     let (tls, proxy) = if config.test.stand_ins.is_empty() {
         (tls(config).map_err(refused)?, proxy(config)?)
     } else {
         (TlsSettings::default(), None)
     };
+    let (store, (secrets, signing)) = ConfigKeyStore::open(config, proxy.clone())?;
     let options = HttpOptions {
         policy,
         secrets,
@@ -117,6 +117,8 @@ pub fn rate(rate: &config::HttpRate) -> HttpRate {
 /// Where the secrets of a configuration come from.
 struct ConfigKeyStore {
     config: Config,
+    /// For the credential endpoints of identities.
+    proxy: Option<EgressProxy>,
     last: Mutex<SecretSnapshot>,
 }
 
@@ -129,6 +131,8 @@ struct SecretSnapshot {
     texts: BTreeMap<String, String>,
     secrets: Vec<(SecretValue, Secret)>,
     signing: Vec<(SigningScheme, SigningRule)>,
+    /// The rules that have an identity, each with its key if it has one.
+    identities: Vec<(Option<String>, SigningRule)>,
     /// Errors for secrets that keep their previous value.
     errors: BTreeSet<String>,
 }
@@ -140,11 +144,12 @@ impl std::fmt::Debug for ConfigKeyStore {
 }
 
 impl ConfigKeyStore {
-    fn open(config: &Config) -> Result<(Self, Keys), ConfigError> {
-        let reading = SecretSnapshot::new(config, None)?;
+    fn open(config: &Config, proxy: Option<EgressProxy>) -> Result<(Self, Keys), ConfigError> {
+        let reading = SecretSnapshot::new(config, proxy.as_ref(), None)?;
         let keys = reading.keys();
         let store = Self {
             config: config.clone(),
+            proxy,
             last: Mutex::new(reading),
         };
         Ok((store, keys))
@@ -168,7 +173,7 @@ impl KeyStore for ConfigKeyStore {
     fn read(&self) -> (Option<Keys>, Vec<String>) {
         // Commands may take long, and others look at the files meanwhile.
         let last = self.last().clone();
-        let new = match SecretSnapshot::new(&self.config, Some(&last)) {
+        let new = match SecretSnapshot::new(&self.config, self.proxy.as_ref(), Some(&last)) {
             Ok(new) => new,
             Err(error) => return (None, vec![error.to_string()]),
         };
@@ -185,7 +190,11 @@ impl SecretSnapshot {
     ///
     /// # Errors
     /// What is wrong, if there is no last reading.
-    fn new(config: &Config, last: Option<&Self>) -> Result<Self, ConfigError> {
+    fn new(
+        config: &Config,
+        proxy: Option<&EgressProxy>,
+        last: Option<&Self>,
+    ) -> Result<Self, ConfigError> {
         // If a file changes after this, it is read again.
         let files = config.secret_files();
         let mut texts = BTreeMap::new();
@@ -204,6 +213,23 @@ impl SecretSnapshot {
         let rules = config.signing.iter();
         let rules = rules.map(|(name, rule)| Ok((name, rule, scheme(rule, &mut read)?)));
         let rules = rules.collect::<Result<Vec<_>, ConfigError>>()?;
+        let keys = config.identity_rules().values().map(|rule| {
+            let secret = rule.secret().filter(|_| !config.is_emulated());
+            secret.map(|name| read(name)).transpose()
+        });
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let identities = config.identity_rules().iter().zip(keys).enumerate();
+        let identities = identities.map(|(index, ((name, rule), key))| {
+            let before = last.and_then(|last| last.identities.get(index));
+            let new = match before {
+                // This keeps its cached token.
+                Some(before) if before.0 == key => Ok(before.clone()),
+                _ => identity::rule(config, (name, rule), key.as_deref(), proxy)
+                    .map(|rule| (key, rule)),
+            };
+            or_before(new, before, &mut errors)
+        });
+        let identities = identities.collect::<Result<_, _>>()?;
         let secrets = values.into_iter().enumerate().map(|(index, value)| {
             let new = bound(&value).map(|secret| (value, secret));
             let new = new.map_err(|error| config.refused(error));
@@ -221,6 +247,7 @@ impl SecretSnapshot {
         });
         Ok(Self {
             signing: signing.collect::<Result<_, _>>()?,
+            identities,
             files,
             texts,
             secrets,
@@ -231,14 +258,17 @@ impl SecretSnapshot {
     fn keys(&self) -> Keys {
         let secrets = self.secrets.iter().map(|(_, secret)| secret.clone());
         let signing = self.signing.iter().map(|(_, rule)| rule.clone());
-        (secrets.collect(), signing.collect())
+        let identities = self.identities.iter().map(|(_, rule)| rule.clone());
+        (secrets.collect(), signing.chain(identities).collect())
     }
 
     fn has_values_of(&self, other: &Self) -> bool {
         let secrets = self.secrets.iter().zip(&other.secrets);
         let signing = self.signing.iter().zip(&other.signing);
+        let identities = self.identities.iter().zip(&other.identities);
         secrets.into_iter().all(|(new, old)| new.0 == old.0)
             && signing.into_iter().all(|(new, old)| new.0 == old.0)
+            && identities.into_iter().all(|(new, old)| new.0 == old.0)
     }
 }
 
@@ -323,7 +353,7 @@ mod tests {
         let text = "sink_id = 's'\nmaterialize.url = 'postgres://h'\nsource.object = 'a.b.T'\n\
                     grants.http = ['https://h']\nsecrets.a = { file = 'key', hosts = ['https://h'] }";
         let config = Config::parse(text, &folder.path().join("f"), |_| None).unwrap();
-        let (store, _) = ConfigKeyStore::open(&config).unwrap();
+        let (store, _) = ConfigKeyStore::open(&config, None).unwrap();
         assert!(!store.may_have_changed());
         write("the first value");
         assert!(store.may_have_changed() && store.read().0.is_none());
@@ -348,7 +378,7 @@ mod tests {
                     signing.d = { type = 'hmac-sha256', header = 'x', secret = 'c', hosts = \
                     ['https://h'] }";
         let config = Config::parse(text, &folder.path().join("f"), |_| None).unwrap();
-        let (store, _) = ConfigKeyStore::open(&config).unwrap();
+        let (store, _) = ConfigKeyStore::open(&config, None).unwrap();
         let values = || {
             let last = store.last();
             let values = last.secrets.iter().map(|(value, _)| value.value.clone());

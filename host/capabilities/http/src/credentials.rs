@@ -25,6 +25,8 @@ pub(super) struct Credentials {
     /// The same for each server.
     masks: HashMap<Origin, Mask>,
     nothing: Mask,
+    /// Increases when secrets or rules change, but not when an identity issues a token.
+    pub(super) generation: u64,
 }
 
 /// A value that a secret or a signing rule has or had.
@@ -76,8 +78,40 @@ impl Credentials {
         before: &Self,
     ) -> Result<Self, MaskError> {
         let of_secrets = secrets.iter().map(Value::of_secret);
-        let of_rules = signing.iter().filter_map(Value::of_rule);
-        let mut values: Vec<_> = of_secrets.chain(of_rules).collect();
+        let with_keys = signing.iter().filter(|rule| rule.identity().is_none());
+        let values = of_secrets.chain(with_keys.filter_map(Value::of_rule));
+        let values = values.collect();
+        Ok(Self {
+            generation: before.generation + 1,
+            ..Self::masking(values, (secrets, signing), servers, before)?
+        })
+    }
+
+    /// These credentials, but also masking the token that `rule` is about to send.
+    ///
+    /// # Errors
+    /// Returns an error if there are too many secrets to mask.
+    pub(super) fn with_token(
+        &self,
+        rule: &SigningRule,
+        servers: &[Origin],
+    ) -> Result<Self, MaskError> {
+        let keys = (self.secrets.0.clone(), self.signing.0.clone());
+        Self::masking(Vec::from_iter(Value::of_rule(rule)), keys, servers, self)
+    }
+
+    /// Whether the token that `rule` sends is masked.
+    pub(super) fn masks_token(&self, rule: &SigningRule) -> bool {
+        Value::of_rule(rule).is_none_or(|value| self.values.contains(&value))
+    }
+
+    /// Masks `values`, and the most recent ones of `before`.
+    fn masking(
+        mut values: Vec<Value>,
+        (secrets, signing): (Vec<Secret>, Vec<SigningRule>),
+        servers: &[Origin],
+        before: &Self,
+    ) -> Result<Self, MaskError> {
         for value in &before.values {
             let same = values.iter().filter(|known| known.instead == value.instead);
             if same.count() < VALUES && !values.contains(value) {
@@ -98,6 +132,7 @@ impl Credentials {
             signing: SigningRules(signing),
             values,
             nothing: Mask::default(),
+            generation: before.generation,
         })
     }
 

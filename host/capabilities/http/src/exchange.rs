@@ -75,6 +75,7 @@ impl Shared {
             let timeout = ready.timeout;
             HttpError::NotSent(format!("the secrets were not reloaded within {timeout:?}"))
         })?);
+        self.authorize(ready, ends).await?;
         let response = self.attempt(ready, (limiters, ends), budget).await?;
         // Some services answer with 403 to credentials that have expired.
         let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN]
@@ -83,13 +84,14 @@ impl Shared {
         if !is_refused {
             return Ok(response);
         }
-        match timeout_at(ends, self.keyring.instead_of(&ready.credentials)).await {
-            Ok(Some(other)) => {
+        match timeout_at(ends, self.replace_refused(ready)).await {
+            Ok(Ok(true)) => {
                 drop(response);
-                ready.renew(other);
+                self.authorize(ready, ends).await?;
                 self.attempt(ready, (limiters, ends), budget).await
             }
-            Ok(None) if !self.keyring.is_stale() => Ok(response),
+            Ok(Ok(false)) if !self.keyring.is_stale() => Ok(response),
+            Ok(Err(error)) => Err(error),
             // A sink takes the refusal as final, but the source of the secret may recover.
             _ => Err(HttpError::NotSent(format!(
                 "the server responded with {}, and the secrets cannot be reloaded; check their \
@@ -97,6 +99,53 @@ impl Shared {
                 response.status
             ))),
         }
+    }
+
+    /// Gives a request the current token of its rule's identity, if it has one.
+    async fn authorize(&self, ready: &mut PreparedRequest, ends: Instant) -> Result<(), HttpError> {
+        let rule = ready.signing.as_ref();
+        let Some(rule) = rule.filter(|rule| rule.identity().is_some()) else {
+            return Ok(());
+        };
+        let obtain = async {
+            let error = match rule.with_token().await {
+                Err(error) => error,
+                obtained => return obtained,
+            };
+            // The key may have been rotated in a source that is not watched, such as a command.
+            let other = self.keyring.instead_of(&ready.credentials).await;
+            match other.as_ref().and_then(|other| other.rule(rule.name())) {
+                Some(rule) => rule.with_token().await,
+                None => Err(error),
+            }
+        };
+        let signing = timeout_at(ends, obtain).await.map_err(|_| {
+            rule.no_credentials(&format!(
+                "none arrived within {:?}; check that this machine can reach the identity's endpoint",
+                ready.timeout
+            ))
+        })??;
+        if let Some(rule) = signing {
+            let masked = self.keyring.mask_token(&rule);
+            masked.map_err(|error| rule.no_credentials(&error.to_string()))?;
+            ready.signing = Some(rule);
+        }
+        Ok(())
+    }
+
+    /// Returns whether there are other credentials for a request that a server has refused.
+    async fn replace_refused(&self, ready: &mut PreparedRequest) -> Result<bool, HttpError> {
+        let refused = ready.signing.clone();
+        let other = self.keyring.instead_of(&ready.credentials).await;
+        let has_other_secrets = other.is_some();
+        if let Some(other) = other {
+            ready.renew(other);
+        }
+        let has_other_token = match (&ready.signing, &refused) {
+            (Some(rule), Some(refused)) => rule.replace_token(refused).await?,
+            _ => false,
+        };
+        Ok(has_other_secrets || has_other_token)
     }
 
     async fn attempt(
@@ -204,24 +253,29 @@ impl Shared {
     /// What went wrong, without the URL and without secrets.
     fn failure(&self, error: reqwest::Error, url: &Url) -> HttpError {
         let not_sent = error.is_connect() || error.is_builder();
-        let error = error.without_url();
-        let mut text = error.to_string();
-        let mut source = error.source();
-        while let Some(inner) = source {
-            text += &format!(": {inner}");
-            source = inner.source();
-        }
-        if let Some(advice) = super::tls::advice(&text) {
-            text += &format!("; {advice}");
-        } else if text.contains("tcp connect error") {
-            text += "; check the URL and that the server is up";
-        }
-        let text = self.keyring.current().mask(url).text(text);
+        let text = self.keyring.current().mask(url).text(describe(error));
         match not_sent {
             true => HttpError::NotSent(text),
             false => HttpError::MaybeSent(text),
         }
     }
+}
+
+/// Describes an error with its causes and advice, but without the URL.
+pub(super) fn describe(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(inner) = source {
+        text += &format!(": {inner}");
+        source = inner.source();
+    }
+    if let Some(advice) = super::tls::advice(&text) {
+        text += &format!("; {advice}");
+    } else if text.contains("tcp connect error") {
+        text += "; check the URL and that the server is up";
+    }
+    text
 }
 
 /// The encoding of a whole body; of several, all of them.

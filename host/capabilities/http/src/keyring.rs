@@ -117,7 +117,7 @@ impl Keyring {
     pub(super) async fn instead_of(&self, refused: &Arc<Credentials>) -> Option<Arc<Credentials>> {
         let store = self.source.as_ref()?;
         let mut times = self.times.lock().await;
-        let is_other = |current: &Arc<Credentials>| !Arc::ptr_eq(current, refused);
+        let is_other = |current: &Arc<Credentials>| current.generation != refused.generation;
         // Another request may have had the same answer.
         if !is_other(&self.current()) {
             let is_due = is_over(times.read, if store.is_stale() { LOOK } else { READ });
@@ -131,6 +131,18 @@ impl Keyring {
             }
         }
         Some(self.current()).filter(is_other)
+    }
+
+    /// Masks the token of an identity from now on. To be called before it is sent.
+    ///
+    /// # Errors
+    /// Returns an error if there are too many secrets to mask.
+    pub(super) fn mask_token(&self, rule: &SigningRule) -> Result<(), MaskError> {
+        if self.current().masks_token(rule) {
+            return Ok(());
+        }
+        let known = &self.known;
+        known.update(|current| current.with_token(rule, &known.servers))
     }
 
     /// See [`KeyStore::is_stale`].
@@ -165,6 +177,16 @@ impl Known {
         current.clone()
     }
 
+    /// Holds the lock throughout, so that a concurrent update cannot lose a value to mask.
+    fn update(
+        &self,
+        change: impl FnOnce(&Credentials) -> Result<Credentials, MaskError>,
+    ) -> Result<(), MaskError> {
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        *current = Arc::new(change(&current)?);
+        Ok(())
+    }
+
     fn read(&self, store: &dyn KeyStore) {
         let (keys, mistakes) = store.read();
         for mistake in mistakes {
@@ -175,12 +197,8 @@ impl Known {
         let Some((secrets, signing)) = keys else {
             return;
         };
-        match Credentials::new(secrets, signing, &self.servers, &self.current()) {
-            Ok(made) => {
-                let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-                *current = Arc::new(made);
-                tracing::info!("HTTP secrets have changed; using the new ones");
-            }
+        match self.update(|current| Credentials::new(secrets, signing, &self.servers, current)) {
+            Ok(()) => tracing::info!("HTTP secrets have changed; using the new ones"),
             Err(error) => tracing::warn!(
                 "the new HTTP secrets are invalid, so the previous ones stay in use: {error}"
             ),

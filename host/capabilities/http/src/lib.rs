@@ -24,6 +24,7 @@ mod exchange;
 mod faults;
 mod headers;
 mod host;
+mod identity;
 mod keyring;
 mod mask;
 mod message;

@@ -19,6 +19,7 @@ use crate::error::ConfigError;
 use crate::expand::Notes;
 use crate::file::Materialize;
 use crate::grants::Grants;
+use crate::identity::IdentityRule;
 use crate::json_schema::AnyTable;
 use crate::ledger::{LedgerSettings, LedgerStore};
 use crate::limits::Limits;
@@ -28,7 +29,7 @@ use crate::postgres::PostgresConnection;
 use crate::rate::HttpRate;
 use crate::registry::Registry;
 use crate::secrets::SecretSource;
-use crate::signing::SigningRule;
+use crate::signing::{SigningRule, SigningSection};
 use crate::values::{bytes, duration_or_never};
 
 const MIB: u64 = 1 << 20;
@@ -154,9 +155,12 @@ pub struct Tenant {
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSource>,
     /// Request signing rules, by name.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::signing::key_rules")]
     #[schemars(with = "BTreeMap<String, crate::signing::Written>")]
     pub signing: BTreeMap<String, SigningRule>,
+    /// The rules in `[signing]` that have a cloud identity.
+    #[serde(skip)]
+    pub(super) identity_rules: BTreeMap<String, IdentityRule>,
     /// The PostgreSQL connections, by name.
     #[serde(default)]
     pub postgres: BTreeMap<String, PostgresConnection>,
@@ -194,6 +198,13 @@ pub struct Tenant {
     pub digest: u64,
     #[serde(skip)]
     pub(super) notes: Notes,
+}
+
+/// A second view of a tenant's file, because the released [`Tenant::signing`] cannot hold identities.
+#[derive(Deserialize)]
+struct SigningOnly {
+    #[serde(default)]
+    signing: SigningSection,
 }
 
 /// The number of sinks that a tenant may have unless it sets `sinks`.
@@ -284,6 +295,12 @@ impl Tenant {
             token.start_at(folder);
         }
         tenant.capabilities.start_at(folder);
+        let (SigningOnly { signing }, _) = parse::read_trusted(&file.text, &file.path, env)?;
+        tenant.identity_rules = signing.identities;
+        for rule in tenant.identity_rules.values_mut() {
+            rule.start_at(folder);
+            rule.pin_token_url();
+        }
         let secrets = tenant.secrets.values_mut().map(|secret| &mut secret.file);
         let registries = tenant.registries.values_mut().flat_map(Registry::files);
         let paths = secrets.chain(registries).chain(tenant.grants.files());

@@ -24,6 +24,7 @@ use crate::error::ConfigError;
 use crate::file::{self, Buffer, Commit, Retry};
 use crate::json_schema::AnyTable;
 use crate::ledger::LedgerStore;
+use crate::signing::SigningSection;
 use crate::source::{Source, SourceSection};
 use crate::{ComponentPlace, Config, HttpRate, Image, Test, parse, registry};
 
@@ -261,7 +262,10 @@ impl SinkFile {
             grants: tenant.grants,
             capabilities: tenant.capabilities,
             secrets: tenant.secrets,
-            signing: tenant.signing,
+            signing: SigningSection {
+                keys: tenant.signing,
+                identities: tenant.identity_rules,
+            },
             postgres: tenant.postgres,
             registries: tenant.registries,
             checkpoint: Checkpoint {

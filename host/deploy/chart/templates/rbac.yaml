@@ -4,6 +4,9 @@ metadata:
   name: mz-wasm-sink
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sink.labels" . | nindent 4 }}
+  {{- with (.Values.serviceAccount | default dict).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 # The fixed name makes Helm refuse a second release, whose pods would compete for the same Sinks.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -171,6 +171,36 @@ fn a_sink_cannot_leave_its_grants() {
 }
 
 #[test]
+fn an_identity_can_read_only_projected_tokens_and_only_a_tenant_has_one() {
+    let signing = |file: &str| {
+        let identity = json!({ "type": "web-identity", "role_arn": "arn", "token_file": file });
+        json!({ "signing": { "aws": {
+            "type": "aws-v4", "region": "r", "service": "s", "hosts": ["https://a.test"], "identity": identity,
+        }}})
+    };
+    let projected = "/var/run/secrets/eks.amazonaws.com/serviceaccount/token";
+    for (file, is_allowed) in [
+        (projected, true),
+        ("/var/run/secrets/kubernetes.io/serviceaccount/token", false),
+        ("/var/run/secrets/tokens/../mz-wasm-sink/token", false),
+        ("token", false),
+    ] {
+        let mut tenant = signing(file);
+        tenant["grants"] = json!({ "http": ["https://a.test"] });
+        let mut mirror = Mirror::create().unwrap();
+        let validation = assign(&mut mirror, tenant, json!({})).validate();
+        assert_eq!(validation.sinks[&name()].is_ok(), is_allowed, "{file}");
+    }
+    let mut mirror = Mirror::create().unwrap();
+    let validation = assign(&mut mirror, json!({}), signing(projected)).validate();
+    let message = validation.sinks[&name()].clone().unwrap_err().message;
+    assert!(
+        message.contains("spec.signing: only the operator"),
+        "{message}"
+    );
+}
+
+#[test]
 fn a_tenant_needs_its_secrets_and_shared_stores() {
     use Reason::{InvalidSpec, SecretNotFound, StateNotShared};
     let foreign =

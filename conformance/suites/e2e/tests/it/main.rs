@@ -5,6 +5,7 @@ mod admin;
 mod bad_answers;
 mod bad_input;
 mod check;
+mod cloud_identity;
 mod connecting;
 mod crash_points;
 mod credentials;

@@ -35,14 +35,14 @@ pub struct AwsSettings {
     pub service: String,
 }
 
-pub(super) struct AwsV4 {
+pub(crate) struct AwsV4 {
     credentials: Credentials,
     region: String,
     service: String,
 }
 
 impl AwsV4 {
-    pub(super) fn new(settings: AwsSettings) -> Result<Self, SettingError> {
+    pub(crate) fn new(settings: AwsSettings) -> Result<Self, SettingError> {
         let AwsSettings {
             access_key,
             secret,

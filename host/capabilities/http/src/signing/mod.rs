@@ -5,6 +5,7 @@
 //! time. A rule signs only for its own hosts.
 
 mod aws;
+mod bearer;
 mod custom;
 mod key;
 #[cfg(test)]
@@ -21,9 +22,11 @@ use url::Url;
 use super::HttpError;
 use super::config_error::PolicyError;
 use super::denial::{Denial, Denied};
+use super::identity::TokenCache;
 use super::placeholder::{self, Kind};
 use super::url_prefix::UrlPrefixes;
-use aws::AwsV4;
+pub(crate) use aws::AwsV4;
+pub(crate) use bearer::Bearer;
 use custom::HmacSha256;
 use webhook::Webhook;
 
@@ -51,6 +54,9 @@ pub struct SigningRule {
     name: String,
     hosts: UrlPrefixes,
     scheme: Arc<dyn Scheme>,
+    /// The source of short-lived credentials. With it, `scheme` is a placeholder until
+    /// [`Self::with_token`] replaces it.
+    identity: Option<TokenCache>,
 }
 
 impl std::fmt::Debug for SigningRule {
@@ -62,13 +68,13 @@ impl std::fmt::Debug for SigningRule {
 }
 
 /// What is wrong with one setting of a rule: its name, and the reason.
-type SettingError = (&'static str, String);
+pub(crate) type SettingError = (&'static str, String);
 
 /// The headers of a signature.
-type Signed = Vec<(HeaderName, HeaderValue)>;
+pub(crate) type Signed = Vec<(HeaderName, HeaderValue)>;
 
 /// A way to sign.
-trait Scheme: Send + Sync {
+pub(crate) trait Scheme: Send + Sync {
     /// The header that has the signature.
     fn header(&self) -> &HeaderName;
 
@@ -91,7 +97,7 @@ trait Scheme: Send + Sync {
 }
 
 /// A request to sign.
-struct Message<'a> {
+pub(crate) struct Message<'a> {
     method: &'a Method,
     url: &'a Url,
     headers: &'a HeaderMap,
@@ -122,11 +128,61 @@ impl SigningRule {
             field: format!("signing.{name}.{field}"),
             reason,
         })?;
+        Self::with_identity(name, hosts, scheme, None)
+    }
+
+    /// A rule that gets its credentials from `identity`, if there is one.
+    pub(crate) fn with_identity(
+        name: &str,
+        hosts: &[String],
+        scheme: Arc<dyn Scheme>,
+        identity: Option<TokenCache>,
+    ) -> Result<Self, PolicyError> {
         Ok(Self {
             hosts: UrlPrefixes::parse(&format!("signing.{name}.hosts"), hosts)?,
             scheme,
+            identity,
             name: name.to_owned(),
         })
+    }
+
+    pub(crate) fn identity(&self) -> Option<&TokenCache> {
+        self.identity.as_ref()
+    }
+
+    /// This rule with the current credentials of its identity; `None` if it has no identity.
+    ///
+    /// # Errors
+    /// [`HttpError::NotSent`] if there are no credentials.
+    pub(super) async fn with_token(&self) -> Result<Option<Self>, HttpError> {
+        let Some(identity) = &self.identity else {
+            return Ok(None);
+        };
+        let scheme = identity.get().await;
+        let scheme = scheme.map_err(|reason| self.no_credentials(&reason))?;
+        Ok(Some(Self {
+            scheme,
+            ..self.clone()
+        }))
+    }
+
+    /// Returns whether its identity has other credentials than those of `refused`.
+    ///
+    /// # Errors
+    /// [`HttpError::NotSent`] if new ones cannot be obtained.
+    pub(super) async fn replace_token(&self, refused: &Self) -> Result<bool, HttpError> {
+        let Some(identity) = &self.identity else {
+            return Ok(false);
+        };
+        let replaced = identity.replace(refused.scheme.sent_secret()).await;
+        replaced.map_err(|reason| self.no_credentials(&reason))
+    }
+
+    pub(super) fn no_credentials(&self, reason: &str) -> HttpError {
+        let name = &self.name;
+        HttpError::NotSent(format!(
+            "the signing rule {name:?} cannot obtain credentials: {reason}"
+        ))
     }
 
     /// Checks the headers of a request that is to be signed. They must have what the rule needs, and
@@ -195,7 +251,7 @@ impl SigningRule {
     }
 }
 
-fn shared(scheme: impl Scheme + 'static) -> Arc<dyn Scheme> {
+pub(crate) fn shared(scheme: impl Scheme + 'static) -> Arc<dyn Scheme> {
     Arc::new(scheme)
 }
 
