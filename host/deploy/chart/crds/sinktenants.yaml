@@ -784,10 +784,52 @@ spec:
                       items:
                         type: string
                       type: array
+                    identity:
+                      description: >-
+                        A cloud identity from which the host obtains short-lived credentials. Which
+                        settings apply depends on its type.
+                      properties:
+                        audience:
+                          description: >-
+                            The provider of a Google workload identity pool, as
+                            `//iam.googleapis.com/projects/...`.
+                          type: string
+                        role_arn:
+                          description: The AWS role to assume.
+                          type: string
+                        secret:
+                          description: The secret that holds the JSON key of a Google service account.
+                          type: string
+                        token_file:
+                          description: >-
+                            The path of a projected token, in one of
+                            /var/run/secrets/eks.amazonaws.com/serviceaccount, /var/run/secrets/pods.eks.amazonaws.com/serviceaccount,
+                            /var/run/secrets/tokens.
+                          type: string
+                        type:
+                          enum:
+                          - web-identity
+                          - container
+                          - service-account
+                          - workload-identity
+                          - workload-identity-federation
+                          type: string
+                        url:
+                          description: The credential endpoint.
+                          type: string
+                      required:
+                      - type
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     message:
                       type: string
                     region:
                       type: string
+                    scopes:
+                      description: "The OAuth scopes of a rule of type `google`. Default: cloud-platform."
+                      items:
+                        type: string
+                      type: array
                     secret:
                       type: string
                     service:
@@ -803,10 +845,10 @@ spec:
                       - standard-webhooks
                       - hmac-sha256
                       - aws-v4
+                      - google
                       type: string
                   required:
                   - type
-                  - secret
                   - hosts
                   type: object
                   x-kubernetes-preserve-unknown-fields: true

@@ -128,7 +128,7 @@ async fn the_opensearch_sink_signs_with_a_web_identity_across_a_refresh() {
         search.component().as_os_str(),
         "--config".as_ref(),
         file.as_ref(),
-        "--skip-target".as_ref(),
+        "--no-target".as_ref(),
     ];
     let check = Host::start_with(&words, file.parent().unwrap()).unwrap();
     let check = check.end(PATIENCE).await.unwrap();
