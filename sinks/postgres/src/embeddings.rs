@@ -54,7 +54,7 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             return self.write(batch, expected, next);
         };
         self.check_vector_columns()?;
-        let staging = Staging {
+        let staging = EmbeddingStage {
             host: self.host.clone(),
             connection: self.config.connection.clone(),
             sink_id: self.checkpoint.sink_id.clone(),
@@ -131,14 +131,14 @@ fn embedders(tables: &[Table]) -> impl Iterator<Item = &[Embedder]> {
 }
 
 /// One sink's part of the staging table.
-struct Staging<H> {
+struct EmbeddingStage<H> {
     host: H,
     connection: String,
     sink_id: String,
     sql: String,
 }
 
-impl<H: Postgres + Log + Http + Clock> Staging<H> {
+impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
     /// Stages the vectors of a chunk, and adds to the hashes of `refused` texts.
     fn fill(
         &self,

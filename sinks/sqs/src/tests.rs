@@ -178,17 +178,15 @@ fn a_message_has_the_event_its_attributes_and_stable_ids() {
 
 #[test]
 fn other_events_at_one_timestamp_keep_their_group_but_are_not_deduplicated() {
-    let (mut resync, mut snapshot) = (keys([7]), keys([7]));
-    resync.resync_of = vec![0];
+    let mut snapshot = keys([7]);
     snapshot.info.snapshot_of = vec![0];
     let entries = [
         first_entry(json!({}), keys([7])),
-        first_entry(json!({}), resync),
         first_entry(json!({}), snapshot),
         first_entry(json!({}), Recording(keys([7]), "green", BTreeSet::new())),
     ];
     let distinct = |field: &str| BTreeSet::from_iter(entries.iter().map(|it| it[field].as_str()));
-    assert_eq!(distinct("MessageDeduplicationId").len(), 4);
+    assert_eq!(distinct("MessageDeduplicationId").len(), 3);
     assert_eq!(distinct("MessageGroupId").len(), 1);
 }
 

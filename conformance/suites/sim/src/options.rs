@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::session::{Notice, SessionConfig, ViewConfig};
+use mz_sink_core::types::Envelope;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{DeadLetters, Options, Progress, SpillFiles};
 use tokio::sync::watch;

@@ -97,8 +97,8 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
             let is_known = |name: &&String| context.views.iter().any(|it| it.has_setting(name));
             if let Some(name) = transform.sources.iter().find(|name| !is_known(name)) {
                 return Err(invalid(format!(
-                    "`transforms.sources` names `{name}`, which no view has: use a column's name, \
-                     or `view.column`"
+                    "`transforms.sources` names `{name}`, which no view has: use a column's name \
+                     or `view.column`, or remove the transform"
                 )));
             }
         }

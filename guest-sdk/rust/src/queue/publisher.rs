@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use super::backlog::Backlog;
 use super::{Options, Outcome, Outcomes, Pending, Queue};
-use crate::convergent::digest;
 use crate::delivery::{Backoff, EventReader, RowId, SettledRows};
 use crate::documents::Host;
 use crate::{Batch, Error, Exchange, Failure, HttpError, JsonRow, Level, Result, json_rows};
@@ -104,11 +103,7 @@ impl<'a, H: Host, Q: Queue, B: Batch> Publisher<'a, H, Q, B> {
     }
 
     fn enqueue(&mut self, row: JsonRow, id: RowId) -> Result {
-        let mut change = self.reader.change(row)?;
-        if change.is_resync {
-            // A resync can replace a partly delivered batch, with other events at the same timestamp.
-            change.idempotency_key = digest(&format!("resync {}", change.idempotency_key));
-        }
+        let change = self.reader.change(row)?;
         let body = change.to_json()?;
         if self.options.max_bytes.is_some_and(|max| body.len() > max) {
             return self.reject_oversized(row.position, id, body.len(), "sink.max_bytes");

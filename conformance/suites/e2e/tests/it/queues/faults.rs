@@ -112,6 +112,36 @@ async fn after_a_crash_a_repeat_is_identical_and_a_fifo_queue_drops_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_was_in_flight_keeps_its_deduplication_id_in_the_resync_after_a_swap() {
+    let site = Site::new(FIFO).await;
+    site.sql("INSERT INTO a VALUES ('1', 'new')").await;
+    let source = "source = { object = 'a', key = ['k'], on_schema_change = 'follow' }";
+    site.configure(
+        "one",
+        &format!("{source}\nsink.event_format = 'before-after'"),
+    );
+    let mut host = site.run("one").await;
+    site.server
+        .add_faults([next(&json!({ "hold_answer": true }))]);
+    site.sql("UPDATE a SET v = 'paid'").await;
+    until(&mut host, || site.server.held() == 1).await;
+    host.kill_9().unwrap();
+    site.server.clear_faults();
+    site.sql("DROP TABLE a").await;
+    site.sql("CREATE TABLE a (k text, v text) WITH (RETAIN HISTORY FOR '1h')")
+        .await;
+    site.sql("INSERT INTO a VALUES ('1', 'shipped')").await;
+    stop(site.run("one").await).await;
+
+    let transition = |event: &Value| json!([event["before"]["v"], event["after"]["v"]]);
+    assert_eq!(
+        Value::from_iter(site.events().iter().map(transition)),
+        json!([[null, "new"], ["new", "paid"], ["paid", "shipped"]])
+    );
+    assert_eq!(site.server.deduplicated(site.queue), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_queue_or_permission_stops_the_sink_and_loses_nothing() {
     for (target, code) in [(FIFO, "queue-not-found"), (TOPIC, "topic-not-found")] {
         let site = populated(target).await;
