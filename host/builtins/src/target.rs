@@ -9,7 +9,7 @@ pub(crate) struct Target<'a> {
     pub collection: &'a str,
     pub is_set: &'a dyn Fn(&str) -> bool,
     /// The value of an environment variable. Presets must not read credentials with it.
-    pub variable: &'a dyn Fn(&str) -> Option<String>,
+    pub(crate) variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl Target<'_> {

@@ -91,8 +91,8 @@ pub(crate) enum AnyRule {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "BTreeMap<String, AnyRule>")]
 pub(crate) struct SigningSection {
-    pub keys: BTreeMap<String, SigningRule>,
-    pub identities: BTreeMap<String, IdentityRule>,
+    pub(crate) keys: BTreeMap<String, SigningRule>,
+    pub(crate) identities: BTreeMap<String, IdentityRule>,
 }
 
 impl From<BTreeMap<String, AnyRule>> for SigningSection {

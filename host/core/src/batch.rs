@@ -81,6 +81,13 @@ pub trait BatchRows: Send {
         &[]
     }
 
+    /// The checkpoint that names the origin of a view's rows, if it is not the next one. Internal.
+    #[doc(hidden)]
+    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
+        let _ = view;
+        None
+    }
+
     /// Ready once the call will not block its thread to wait for the source, as it can in a streamed
     /// snapshot.
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {

@@ -169,9 +169,11 @@ pub fn key_proof(found: &ResolvedObject, key: &[String], policy: &SourcePolicy) 
     let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
     match policy.key_check {
         _ if found.proves(key) => ok("proved unique by Materialize"),
-        KeyCheck::Watch => ok("watched for duplicates"),
+        KeyCheck::Watch if !policy.pairs_rows => ok("watched for duplicates"),
         KeyCheck::Trust => ok("trusted to be unique"),
-        KeyCheck::Warn => Finding::bad("key-proof", &name, Level::Warning, unproved_key(key)),
+        KeyCheck::Warn | KeyCheck::Watch => {
+            Finding::bad("key-proof", &name, Level::Warning, unproved_key(key))
+        }
     }
 }
 
@@ -180,7 +182,7 @@ pub fn unproved_key(key: &[String]) -> String {
     format!(
         "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
          from the target; use GROUP BY or DISTINCT ON in the view, or set source.key_check = \
-         \"watch\" to detect duplicates, or \"trust\" if there can be none",
+         \"watch\" to detect duplicates (not with previous rows), or \"trust\" if there can be none",
         key.join(", ")
     )
 }

@@ -156,18 +156,12 @@ impl Checkpoint {
     /// Names the history of a view in the checkpoint `text`: its storage shard, which a replacement
     /// keeps, or else its catalog id.
     pub fn origin(text: &str, view: &str) -> Option<String> {
-        Self::view_in(text, view).map(|view| view.shard.unwrap_or(view.id))
-    }
-
-    /// Whether a view in the checkpoint `text` has the diff envelope. Internal.
-    #[doc(hidden)]
-    pub fn is_diff(text: &str, view: &str) -> bool {
-        Self::view_in(text, view).is_some_and(|view| view.envelope == Envelope::Diff)
-    }
-
-    fn view_in(text: &str, view: &str) -> Option<ViewIdentity> {
         let checkpoint: Self = serde_json::from_str(text).ok()?;
-        checkpoint.views.into_iter().find(|it| it.name == view)
+        let view = checkpoint
+            .views
+            .into_iter()
+            .find(|found| found.name == view)?;
+        Some(view.shard.unwrap_or(view.id))
     }
 
     /// Refuses another environment than the recorded one. Older releases record none. Internal.

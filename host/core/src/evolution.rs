@@ -117,6 +117,11 @@ impl SchemaPolicy {
             });
         };
         let annotations = Annotations::of(stored);
+        let changed = annotations.changed_settings(&self.settings, then);
+        let settings_changed = || CatalogError::SettingsChanged {
+            view: then.name.clone(),
+            settings: changed.join(", "),
+        };
         let reconciled =
             match object.reconcile(then, view.clone(), config.envelope, config.identity) {
                 Ok(reconciled) => reconciled,
@@ -126,6 +131,10 @@ impl SchemaPolicy {
                         changes.push(Change::SnapshotAsked);
                     }
                     if !(then.needs_snapshot && annotations.accepts(&now)) {
+                        // A setting that asks for previous rows selects the envelope.
+                        if then.envelope != now.envelope && !changed.is_empty() {
+                            return Err(settings_changed());
+                        }
                         let takes_snapshot = config.guarantee != Guarantee::AtLeastOnce
                             || config.identity.refollow
                             || stored.frontier.is_none();
@@ -146,14 +155,10 @@ impl SchemaPolicy {
                     reconciled
                 }
             };
-        let changed = annotations.changed_settings(&self.settings, then);
         if changed.is_empty() || reconciled.needs_snapshot() || stored.frontier.is_none() {
             return Ok(reconciled);
         }
-        Err(CatalogError::SettingsChanged {
-            view: then.name.clone(),
-            settings: changed.join(", "),
-        })
+        Err(settings_changed())
     }
 
     /// Describes the difference behind `error` if it may be followed.

@@ -65,6 +65,18 @@ pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
     values.get(*kind).and_then(Option::as_deref) == Some("update")
 }
 
+/// Sets the columns that `extended` has gained since a paired row became a dead letter to NULL, which is
+/// what the resync took their previous values for.
+pub fn fill_added_columns(extended: &View, values: &mut BTreeMap<String, Option<String>>) {
+    let (kind, ..) = &COLUMNS[0];
+    if values.contains_key(*kind) && reserved_column(extended).is_some() {
+        let columns = extended.columns.iter().enumerate();
+        for (_, column) in columns.filter(|(at, _)| !extended.key.contains(at)) {
+            values.entry(column.name.clone()).or_default();
+        }
+    }
+}
+
 /// Extends the rows of a snapshot.
 pub fn of_snapshot(chunk: &Chunk) -> Chunk {
     without_before(chunk, "snapshot")

@@ -72,6 +72,7 @@ impl Prepare {
             parts: parts.into_iter().map(place).collect(),
             position: 0,
             resync_of: Vec::new(),
+            resync_origin: None,
             pulls: Loaded::default(),
             rejects: Loaded::default(),
             views: self.sink_views(&write.views),
@@ -214,6 +215,8 @@ pub struct BatchReader {
     /// The next row to pull.
     position: u64,
     resync_of: Vec<u32>,
+    /// The checkpoint that names the origin of the resynced views, if it is not the next one.
+    pub(crate) resync_origin: Option<String>,
     pulls: Loaded,
     rejects: Loaded,
     views: Arc<[View]>,
@@ -311,6 +314,12 @@ impl BatchRows for BatchReader {
 
     fn resync_of(&self) -> &[u32] {
         &self.resync_of
+    }
+
+    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
+        self.resync_origin
+            .as_deref()
+            .filter(|_| self.resync_of.contains(&view))
     }
 
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {

@@ -206,6 +206,10 @@ impl BatchRows for Pulled {
         self.rows.resync_of()
     }
 
+    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
+        self.rows.origin_checkpoint(view)
+    }
+
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
         self.rows.next(max_bytes)
     }

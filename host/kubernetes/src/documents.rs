@@ -22,7 +22,7 @@ use crate::status::{Reason, Rejection};
 
 /// Where tokens for cloud identities are projected: by IRSA, by EKS Pod Identity, and by the operator.
 /// The pod's other files, such as its token for the API server, must not be sent anywhere.
-pub const TOKEN_DIRECTORIES: [&str; 3] = [
+pub(crate) const TOKEN_DIRECTORIES: [&str; 3] = [
     "/var/run/secrets/eks.amazonaws.com/serviceaccount",
     "/var/run/secrets/pods.eks.amazonaws.com/serviceaccount",
     "/var/run/secrets/tokens",

@@ -180,10 +180,7 @@ impl PluginSink {
     ) -> Result<(), SinkError> {
         self.renew(expected.as_deref()).await?;
         let (mut instance, clocks) = self.begin_call()?;
-        instance
-            .store
-            .data_mut()
-            .set_checkpoints(expected.as_deref(), &next);
+        instance.store.data_mut().set_next_checkpoint(&next);
         let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         let batch = instance.store.data_mut().lend(rows);
         let batch = batch.map_err(|exceeded| stopped(exceeded.into()))?;

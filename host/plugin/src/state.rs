@@ -51,8 +51,7 @@ pub(crate) struct State {
     capabilities: CapabilityStates,
     views: Vec<View>,
     batch: Option<Lent>,
-    /// The checkpoints around the current write, which identify the objects that its rows come from.
-    expected_checkpoint: String,
+    /// The checkpoint of the current write, which identifies the objects that its rows come from.
     next_checkpoint: String,
     /// JSON is this many times as long as the columns: an estimate from the views, then measured.
     json_factor: usize,
@@ -80,7 +79,6 @@ impl State {
             wasi: None,
             views: Vec::new(),
             batch: None,
-            expected_checkpoint: String::new(),
             next_checkpoint: String::new(),
             json_factor: 1,
             growth: Growth::new(limits.memory, account.usage.clone()),
@@ -95,10 +93,7 @@ impl State {
         self.views = views;
     }
 
-    pub(crate) fn set_checkpoints(&mut self, expected: Option<&str>, next: &str) {
-        expected
-            .unwrap_or_default()
-            .clone_into(&mut self.expected_checkpoint);
+    pub(crate) fn set_next_checkpoint(&mut self, next: &str) {
         next.clone_into(&mut self.next_checkpoint);
     }
 

@@ -92,7 +92,8 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     match deployment.inspection.guarantee {
         Guarantee::AtLeastOnce
             if deployment.source_policy().keeps_ledger
-                && deployment.session().envelope == Envelope::Upsert =>
+                && (deployment.session().envelope == Envelope::Upsert
+                    || deployment.pairs_rows()) =>
         {
             "This sink sends events: it resends every current row, and sends a delete for every \
              other key in its ledger. It cannot send those deletes for a view whose name or key \

@@ -98,7 +98,7 @@ pub fn reduce(versions: &mut Vec<Version>, committed: Option<Frontier>) {
 pub struct Presence {
     /// Since when.
     pub time: Timestamp,
-    /// Its multiplicity.
+    /// Its highest multiplicity since the last commit.
     pub count: i64,
     /// Whether a change that is in flight removes it.
     pub is_retracted: bool,
@@ -106,19 +106,19 @@ pub struct Presence {
 
 /// Whether the target may have the row with these [reduced](reduce) entries.
 pub fn last_presence(versions: &[Version]) -> Option<Presence> {
-    let (mut last, mut count) = (None, 0_i64);
+    let (mut last, mut count, mut highest) = (None, 0_i64, 0);
     for version in versions {
         count = match version.state {
             State::Counted { diff, .. } => count.saturating_add(diff),
             State::Deleted => 0,
             State::Present(_) | State::InFlight | State::Rejected => 1,
         };
-        last = (count > 0).then_some((version.time, count)).or(last);
+        highest = highest.max(count);
+        last = (count > 0).then_some(version.time).or(last);
     }
-    let is_retracted = count <= 0;
-    last.map(|(time, count)| Presence {
+    last.map(|time| Presence {
         time,
-        count,
-        is_retracted,
+        count: highest,
+        is_retracted: count <= 0,
     })
 }

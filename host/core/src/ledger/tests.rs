@@ -45,6 +45,20 @@ fn a_repeated_change_counts_once_and_stays_whole_while_it_is_in_flight() {
     assert_eq!(reduced(&versions, Some(6)), []);
 }
 
+#[test]
+fn a_row_may_be_present_until_its_retraction_is_committed() {
+    let presence = |committed| {
+        let changes = [(1, 3), (2, -1), (3, -2)];
+        let version = |(time, diff)| Version::new(time, State::Counted { diff, ordinal: 0 });
+        let mut versions = changes.map(version).to_vec();
+        reduce(&mut versions, committed);
+        last_presence(&versions).map(|it| (it.time, it.count, it.is_retracted))
+    };
+    assert_eq!(presence(Some(2)), Some((2, 3, true)));
+    assert_eq!(presence(Some(3)), Some((2, 2, true)));
+    assert_eq!(presence(Some(4)), None);
+}
+
 fn view(columns: &[(&str, ColumnType)]) -> View {
     let column = |(name, ty): &(&str, ColumnType)| Column {
         name: (*name).into(),

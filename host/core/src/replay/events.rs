@@ -41,6 +41,11 @@ pub fn events(
     mut entries: Vec<Entry>,
 ) -> (Vec<Replayed>, Vec<Entry>) {
     entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
+    if envelope == Envelope::Diff && !view.key.is_empty() {
+        for values in entries.iter_mut().filter_map(|entry| entry.text.as_mut()) {
+            pairing::fill_added_columns(view, values);
+        }
+    }
     let (mut runs, mut others) = (Vec::new(), Vec::new());
     if envelope == Envelope::Diff && pairing::reserved_column(view).is_none() {
         // As a plain event, an update would be its addition without its retraction.

@@ -114,6 +114,12 @@ impl SourcePolicy {
         self.connections(config) + usize::from(self.stream_above.is_some())
     }
 
+    /// Whether a duplicated key of this view could make the target wrong. Internal.
+    #[doc(hidden)]
+    pub fn relies_on_key(&self, config: &SessionConfig, view: &super::ViewConfig) -> bool {
+        config.envelope == Envelope::Upsert || (self.pairs_rows && !view.key.is_empty())
+    }
+
     /// Whether holds retain this object's history, rather than its retention setting. A transaction
     /// cannot span timelines.
     pub fn holds(&self, found: &ResolvedObject, config: &SessionConfig) -> bool {

@@ -1,6 +1,7 @@
 //! Compares a view with a table that holds whole rows, or that was written in another layout. A sink
 //! with previous rows needs this, because its ledger is keyed by row and its receiver by key.
 
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::{Layout, RowCodec, Run, State, Table, Version, last_presence};
 use mz_sink_core::types::{Frontier, Timestamp};
 
@@ -41,22 +42,24 @@ impl ViewRows<'_> {
 
     /// Spools a delete for each key that the receiver may have according to `old`, and that a snapshot
     /// at `time` lacks. Returns entries that replace `old`: those of the snapshot, and doubts about the
-    /// deleted keys in case it is interrupted.
+    /// deleted keys in case it is interrupted. `old` counts the deletes among `dead_letters` as delivered.
     pub(super) async fn replace_with_deletes(
         &mut self,
         old: &Table,
+        dead_letters: &[Entry],
         (committed, time): (Option<Frontier>, Timestamp),
         spool: &mut Spool,
     ) -> Result<Vec<Run>, Error> {
         let mut marks = self.sorter();
         marks.runs = self.record().await?;
-        if old.runs.is_empty() {
+        if old.runs.is_empty() && dead_letters.is_empty() {
             return Ok(marks.runs);
         }
         let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum::<u32>();
         let identity = Layout::identifying(self.view);
         let present = self.keys_of(&marks.runs, &identity).await?;
-        let candidates = self.candidates(old, committed, &identity).await?;
+        let mut candidates = self.candidates(old, committed, &identity).await?;
+        candidates.extend(self.rejected_deletes(dead_letters, &identity).await?);
 
         let mut present = Scan::open(self.log, &present, None).await?;
         let mut has_present = present.advance(self.log).await?;
@@ -106,6 +109,33 @@ impl ViewRows<'_> {
         }
         spool.take(&mut open)?;
         marks.finish(self.log).await
+    }
+
+    /// Stages [candidates](Self::candidates) of the lowest rank for the deletes among dead letters. They
+    /// have only their keys, because their other columns may be why they were rejected.
+    async fn rejected_deletes(
+        &mut self,
+        dead_letters: &[Entry],
+        identity: &Layout,
+    ) -> Result<Vec<Run>, Error> {
+        let (mut sorter, view) = (self.sorter(), self.view);
+        let codec = RowCodec::new(view, identity, self.log.manifest.seed);
+        for entry in dead_letters.iter().filter(|it| it.change.op == "delete") {
+            let key = entry
+                .text
+                .as_ref()
+                .and_then(|it| codec.key_of_texts(view, it));
+            let Some(key) = key else {
+                continue;
+            };
+            let mut ranked = [&key[..], &[u8::MAX; RANK_BYTES]].concat();
+            identity.convert(&key, &self.layout, &mut ranked)?;
+            let diff = i64::try_from(entry.change.count).unwrap_or(i64::MAX).max(1);
+            let ordinal = key.len() as u32;
+            let version = Version::new(0, State::Counted { diff, ordinal });
+            sorter.push(self.log, &ranked, version).await?;
+        }
+        sorter.finish(self.log).await
     }
 
     /// Stages the keys of the view's entries in `runs`.

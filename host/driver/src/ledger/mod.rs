@@ -50,7 +50,7 @@ pub struct LedgerOptions {
     pub store: Box<dyn LedgerStore>,
     /// The quota. A merge needs as much again while it runs.
     pub max_bytes: u64,
-    /// A rebuild puts these keys in doubt.
+    /// A rebuild puts these keys in doubt, and a snapshot with previous rows repeats their deletes.
     pub dead_letters: ReadDeadLetters,
 }
 
@@ -87,7 +87,7 @@ enum Error {
     CannotResync(String),
     #[error("the difference could not be spilled to disk: {0}")]
     Spill(String),
-    #[error("the ledger cannot be rebuilt, because the dead letters cannot be read: {0}")]
+    #[error("the ledger cannot be updated, because the dead letters cannot be read: {0}")]
     DeadLetters(String),
 }
 
@@ -253,7 +253,11 @@ impl Ledger {
             ..prepare.clone()
         };
         let pending = self.pending.insert(pending);
-        let (reader, prepared) = pending.batch(&prepare, write, plan)?;
+        let (mut reader, prepared) = pending.batch(&prepare, write, plan)?;
+        if self.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
+            // The resync repeats the changes that were in flight, whose idempotency keys must not change.
+            reader.resync_origin.clone_from(&write.expected);
+        }
         let teed = pending.teed.clone();
         report(prepared);
 

@@ -298,9 +298,14 @@ impl Ledger {
             } else {
                 // In a ledger that does not match the checkpoint, no change is known to be committed.
                 let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
+                let mut letters = Vec::new();
+                if convertible.is_some() {
+                    letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
+                    letters.retain(|it| it.view == view.name);
+                }
                 let old = convertible.unwrap_or_default();
                 marks = rows
-                    .replace_with_deletes(&old, (committed, time), spool)
+                    .replace_with_deletes(&old, &letters, (committed, time), spool)
                     .await?;
             }
             (table, marks)

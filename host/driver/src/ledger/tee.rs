@@ -145,6 +145,10 @@ impl BatchRows for Teed {
         self.reader.resync_of()
     }
 
+    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
+        self.reader.origin_checkpoint(view)
+    }
+
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
         let mut state = self.tee.state();
         if state.backlog.len() >= MAX_BACKLOG {

@@ -276,18 +276,13 @@ impl changes::HostBatch for State {
         batch: Resource<BatchHandle>,
         view: u32,
     ) -> wasmtime::Result<Option<String>> {
-        let is_resync = self.is_resync(batch, view)?;
-        let Some(view) = self.views.get(view as usize) else {
-            return Ok(None);
-        };
-        // Such a resync repeats the changes that were in flight, whose idempotency keys must not change.
-        let repeats = is_resync && Checkpoint::is_diff(&self.expected_checkpoint, &view.name);
-        let checkpoint = if repeats {
-            &self.expected_checkpoint
-        } else {
-            &self.next_checkpoint
-        };
-        Ok(Checkpoint::origin(checkpoint, &view.name))
+        let lent = self
+            .open(&batch)
+            .map_err(|error| Stop::Contract(error.to_string()))?;
+        let other = lent.rows.origin_checkpoint(view).map(str::to_owned);
+        let checkpoint = other.as_ref().unwrap_or(&self.next_checkpoint);
+        let view = self.views.get(view as usize);
+        Ok(view.and_then(|view| Checkpoint::origin(checkpoint, &view.name)))
     }
 
     fn is_resync(&mut self, batch: Resource<BatchHandle>, view: u32) -> wasmtime::Result<bool> {

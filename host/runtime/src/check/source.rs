@@ -83,7 +83,8 @@ pub(super) async fn check(
         for finding in check::resumability(&found, support, session, policy) {
             report.add(finding)?;
         }
-        if session.envelope == Envelope::Upsert {
+        let relies_on_key = policy.relies_on_key(session, &configured);
+        if relies_on_key {
             // A configured key works without its proof.
             let proved = look_up::prove_keys(source, &mut found).await;
             if configured.key.is_empty() {
@@ -97,7 +98,7 @@ pub(super) async fn check(
         match check::view(&object, &configured, session) {
             Err(finding) => report.add(finding)?,
             Ok((view, finding)) => {
-                if session.envelope == Envelope::Upsert {
+                if relies_on_key {
                     let key = if no_data {
                         Finding::skipped("key", &object.name(), "disabled by a command-line option")
                     } else {

@@ -34,8 +34,8 @@ const FORCED_REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Credentials as an endpoint issued them.
 pub(super) struct Issued {
-    pub scheme: Arc<dyn Scheme>,
-    pub lifetime: Duration,
+    pub(super) scheme: Arc<dyn Scheme>,
+    pub(super) lifetime: Duration,
 }
 
 /// Fetches credentials. The error says what to fix, and contains no token.

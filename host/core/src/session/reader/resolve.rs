@@ -15,7 +15,7 @@ use crate::classify::{self, ErrorClass, classify};
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{SourceError, Step};
 use crate::session::{KeyCheck, Now, SessionConfig};
-use crate::types::{Envelope, Frontier};
+use crate::types::Frontier;
 
 /// Time between two checks of how far the history reaches back and which objects have the names.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -169,7 +169,7 @@ impl Reader {
         for (view, found) in self.objects.iter().enumerate() {
             let is_trusted =
                 self.policy.key_check == KeyCheck::Trust && !config.views[view].key.is_empty();
-            if config.envelope == Envelope::Upsert && !is_trusted {
+            if self.policy.relies_on_key(config, &config.views[view]) && !is_trusted {
                 // It names the object, so it fails in the same way as a DECLARE.
                 let connection = &mut self.streams[view].connection;
                 connection.query(found.keys_query(), classify::Phase::Declare, out);
@@ -231,7 +231,7 @@ impl Reader {
                     object: object.clone(),
                     policy: self.policy.on_history_loss(found, config),
                 });
-            let key = if config.envelope != Envelope::Upsert {
+            let key = if !self.policy.relies_on_key(config, view) {
                 None
             } else if view.key.is_empty() {
                 found
@@ -239,8 +239,12 @@ impl Reader {
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
                 let is_valid = found.view(None, &view.key, config.envelope).is_ok();
-                let warns =
-                    is_valid && self.policy.key_check == KeyCheck::Warn && !found.proves(&view.key);
+                let is_unchecked = match self.policy.key_check {
+                    KeyCheck::Warn => true,
+                    KeyCheck::Watch => self.policy.pairs_rows,
+                    KeyCheck::Trust => false,
+                };
+                let warns = is_valid && is_unchecked && !found.proves(&view.key);
                 warns.then(|| Notice::KeyNotProved {
                     object,
                     key: view.key.clone(),

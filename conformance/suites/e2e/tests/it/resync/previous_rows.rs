@@ -195,6 +195,39 @@ async fn a_repeated_snapshot_deletes_every_key_that_may_have_been_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_outlive_an_added_column_and_a_snapshot_repeats_their_deletes() {
+    let site = Site::with_format("before-after").await;
+    site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
+    let mut host = site.start("run");
+    site.await_events(&mut host, 5).await;
+    site.refuse_bad(422);
+    site.sql(&[
+        "UPDATE data.blue SET v = 'bad' WHERE k = 4",
+        "DELETE FROM data.blue WHERE k = 4",
+    ])
+    .await;
+    site.committed(&mut host).await;
+    site.recreate("AS SELECT k, v, 1 AS added FROM data.blue")
+        .await;
+    site.await_events(&mut host, 4).await;
+    site.committed(&mut host).await;
+    // The watch that `init` has turned on does not apply.
+    assert!(host.output().contains("is not proved unique"));
+    terminate(host).await;
+
+    let output = site.command("resnapshot --yes", 0).await;
+    assert!(output.contains("sends a delete for every"), "{output}");
+    let mut host = site.start("run");
+    let events = site.await_events(&mut host, 5).await;
+    assert_eq!(summary(&events)[3], "4 delete - -");
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.replayed().await;
+    let expected = ["4 delete bad -", "4 update d bad"];
+    assert_eq!(summary(&site.take_events()), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
     let site = Site::with_format("before-after").await;
     site.edit("attempts = 100", "attempts = 1\non_failure = 'skip'");
@@ -282,6 +315,7 @@ async fn a_running_sink_changes_its_format_with_a_snapshot() {
 
     site.edit("event_format = 'plain'", "event_format = 'before-after'");
     let refusal = site.command("run", 1).await;
+    assert!(refusal.contains("sink.event_format changed"), "{refusal}");
     assert!(refusal.contains("resnapshot"), "{refusal}");
     site.sql(&["DELETE FROM data.blue WHERE k = 2"]).await;
     site.command("resnapshot --yes", 0).await;
