@@ -41,7 +41,7 @@ fn start_with(format: LogFormat, recent: Option<RecentLog>) {
     let filter = std::env::var(EnvFilter::DEFAULT_ENV)
         .ok()
         .and_then(|directives| EnvFilter::try_new(expand_directives(&directives)).ok())
-        .unwrap_or_else(|| EnvFilter::new("info,tokio_postgres=warn"));
+        .unwrap_or_else(|| EnvFilter::new("info,tokio_postgres=warn,reqsign=off"));
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || Log {
             json: format == LogFormat::Json,

@@ -167,7 +167,8 @@ impl IdentitySection {
             },
             _ => {
                 return Err(
-                    "identity.type is not one of AWS; use web-identity or container".into(),
+                    "identity.type does not apply to an aws-v4 rule; use web-identity or container"
+                        .into(),
                 );
             }
         };
@@ -212,9 +213,11 @@ impl IdentitySection {
                 url: endpoint(self.url.take().as_deref().unwrap_or(GOOGLE_STS_URL))?,
             },
             _ => {
-                return Err("identity.type is not one of Google; use service-account, \
+                return Err(
+                    "identity.type does not apply to a google rule; use service-account, \
                             workload-identity or workload-identity-federation"
-                    .into());
+                        .into(),
+                );
             }
         };
         self.refuse_unused()?;

@@ -77,11 +77,7 @@ impl Shared {
         })?);
         self.authorize(ready, ends).await?;
         let response = self.attempt(ready, (limiters, ends), budget).await?;
-        // Some services answer with 403 to credentials that have expired.
-        let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN]
-            .iter()
-            .any(|status| *status == response.status);
-        if !is_refused {
+        if !refuses_credentials(&response, ready.signing.is_some()) {
             return Ok(response);
         }
         match timeout_at(ends, self.replace_refused(ready)).await {
@@ -258,6 +254,18 @@ impl Shared {
             true => HttpError::NotSent(text),
             false => HttpError::MaybeSent(text),
         }
+    }
+}
+
+/// Some services respond to expired credentials with 403, and some of AWS with 400 and an error code.
+fn refuses_credentials(response: &Response, is_signed: bool) -> bool {
+    match StatusCode::from_u16(response.status) {
+        Ok(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => true,
+        Ok(StatusCode::BAD_REQUEST) if is_signed => {
+            let start = &response.body[..response.body.len().min(1024)];
+            String::from_utf8_lossy(start).contains("ExpiredToken")
+        }
+        _ => false,
     }
 }
 

@@ -62,7 +62,10 @@ fn an_identity_has_what_its_type_needs_and_nothing_else() {
             aws("type = 'container', url = 'http://h', secret = 'k'"),
             "identity.secret does not apply",
         ),
-        (aws("type = 'service-account'"), "is not one of AWS"),
+        (
+            aws("type = 'service-account'"),
+            "does not apply to an aws-v4 rule",
+        ),
         (
             google("type = 'workload-identity'"),
             "identity.url is required",

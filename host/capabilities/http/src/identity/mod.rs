@@ -41,6 +41,11 @@ pub(crate) fn rule(
         let field = format!("signing.{name}.{field}");
         config.refused(PolicyError::Setting { field, reason })
     };
+    if is_granted(config, &settings.cloud) {
+        let reason = "is in grants.http, so the sink could obtain the credentials itself; remove \
+                      that grant, which the identity does not need";
+        return Err(invalid(("identity.url", reason.into())));
+    }
     let placeholder = provider::placeholder(&settings.cloud).map_err(invalid)?;
     let cache = if config.is_emulated() {
         None
@@ -65,11 +70,6 @@ pub(crate) async fn check(config: &Config) -> Vec<Finding> {
             Ok(()) => Finding::ok("identity", name, "credentials were obtained"),
             Err(error) => Finding::bad("identity", name, Level::Error, error),
         });
-        if is_granted(config, &settings.cloud) {
-            let text = "grants.http lets the sink ask the credential endpoint for credentials \
-                        itself; remove that grant, which the identity does not need";
-            findings.push(Finding::bad("identity", name, Level::Warning, text));
-        }
     }
     findings
 }

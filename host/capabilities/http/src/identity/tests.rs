@@ -66,7 +66,7 @@ struct Mocks {
 }
 
 impl Mocks {
-    /// The target refuses the first token at `/revoked`.
+    /// The target refuses the first token at `/revoked` and `/stale`.
     async fn start() -> Self {
         let (fetches, seen) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(String::new())));
         let (count, log) = (fetches.clone(), seen.clone());
@@ -83,6 +83,12 @@ impl Mocks {
             *log += &headers;
             if uri.path() == "/revoked" && headers.contains("issued-token-1") {
                 return (StatusCode::UNAUTHORIZED, String::new());
+            }
+            if uri.path() == "/stale" && headers.contains("issued-token-1") {
+                return (
+                    StatusCode::BAD_REQUEST,
+                    r#"{"__type":"ExpiredTokenException"}"#.into(),
+                );
             }
             (StatusCode::OK, log.clone())
         };
@@ -170,6 +176,24 @@ async fn a_token_is_cached_replaced_when_revoked_and_never_shown_to_the_sink() {
         let seen = mocks.seen.lock().unwrap();
         assert!(seen.contains("issued-token-1") && seen.contains("issued-token-2"));
     }
+}
+
+#[tokio::test]
+async fn a_token_that_aws_calls_expired_with_status_400_is_replaced() {
+    let mocks = Mocks::start().await;
+    let client = mocks.client(&container("/container"));
+    get(&client, &format!("{}/stale", mocks.target))
+        .await
+        .unwrap();
+    assert_eq!(mocks.fetches(), 2);
+}
+
+#[tokio::test]
+async fn a_sink_cannot_be_granted_the_endpoint_of_its_identity() {
+    let mocks = Mocks::start().await;
+    let config = mocks.config(&METADATA.replace("URL", &mocks.target));
+    let error = crate::config::client(&config).err().unwrap().to_string();
+    assert!(error.contains("remove that grant"), "{error}");
 }
 
 #[tokio::test]

@@ -277,7 +277,8 @@ impl SigningRules {
             return denied(format!(
                 "there is no signing rule {shown:?} for this sink; to create one, add to the \
                  configuration: [signing.{shown}] type = \"...\", secret = \"...\", hosts = \
-                 [\"{origin}\"]"
+                 [\"{origin}\"], or with an identity instead of the secret. For a tenant, the \
+                 operator adds it to the tenant's file"
             ));
         };
         if !rule.hosts.cover(url) {
