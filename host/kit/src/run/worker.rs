@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError, SourcePolicy};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
@@ -46,7 +47,7 @@ impl Worker {
     ) -> Self {
         let (shutdown, asked) = watch::channel(false);
         let (told, news) = watch::channel(News::default());
-        let teller = tap.clone();
+        let (teller, clock) = (tap.clone(), world.clone());
         let feeds: Vec<_> = (0..config.connections()).map(|_| world.feed()).collect();
         let options = Options {
             session: config,
@@ -58,6 +59,13 @@ impl Worker {
                 told.send_modify(|news| news.hear(notice));
                 if let Notice::Retrying { error, .. } = notice {
                     teller.note(&format!("retries: {}", error.cause()));
+                    // The clock of a real server advances by itself.
+                    if matches!(
+                        error,
+                        SessionError::Catalog(CatalogError::StandsStill { .. })
+                    ) {
+                        clock.advance(&[Vec::new()]);
+                    }
                 }
             }),
             shutdown: asked,

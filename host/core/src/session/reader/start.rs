@@ -182,7 +182,8 @@ impl Reader {
                     frontier: earliest,
                 };
                 // This is no failure, and ends when the source goes on.
-                let wait = Duration::from_millis(earliest - as_of).clamp(TICK, 60 * TICK);
+                let shortest = config.retry.min_backoff.min(TICK);
+                let wait = Duration::from_millis(earliest - as_of).clamp(shortest, 60 * TICK);
                 self.wait(now, wait, error.into(), out);
                 return Outcome::Nothing;
             }

@@ -30,7 +30,8 @@ async fn assert_delivered(site: &Site, origin: &str, transport: &str) {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
-    let url = lines.next_line().await.unwrap().expect("a URL");
+    let url = tokio::time::timeout(PATIENCE, lines.next_line()).await;
+    let url = url.unwrap().unwrap().expect("a URL");
     assert!(url.starts_with("http://127.0.0.1:"), "{url}");
 
     let rows: Vec<_> = (0..KEYS).map(|key| format!("('{key}', 'new')")).collect();
