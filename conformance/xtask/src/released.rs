@@ -29,7 +29,7 @@ fn folder_of(package: &Package) -> Result<Value> {
     Ok(folder.into())
 }
 
-/// Checks the latest release and one of the older ones, or all in a full run.
+/// Checks the latest release, which has all items of the older ones. A full run checks those too.
 pub fn check(share: &Share) -> Result<()> {
     let (root, target) = (process::root()?, process::target()?);
     for commit in RELEASES {
@@ -38,13 +38,8 @@ pub fn check(share: &Share) -> Result<()> {
     let mut libraries = packages(&root)?;
     libraries.retain(Package::is_published_library);
     let mut broken = Vec::new();
-    let older = 1 + share.rotation as usize % (RELEASES.len() - 1);
-    let chosen = [RELEASES[0], RELEASES[older]];
-    for &commit in if share.is_full {
-        &RELEASES[..]
-    } else {
-        &chosen
-    } {
+    let count = if share.is_full { RELEASES.len() } else { 1 };
+    for commit in &RELEASES[..count] {
         let release = &commit[..7];
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());
