@@ -1,7 +1,7 @@
 //! Dead letters in a PostgreSQL table that any number of sinks and processes share.
 //!
-//! A row holds one line of the dead-letter file, so both stores have the same format. Workers only
-//! insert, and commands only delete rows that they have read, so neither locks out the other.
+//! A row holds one line of the dead-letter file, so both stores have the same format. Workers delete only
+//! superseded rows, and commands only rows that they have read, so neither locks out the other.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,8 +9,8 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
-use mz_sink_core::dead_letter::{Letters, ReadError, Refused};
-use mz_sink_core::keys;
+use mz_sink_core::dead_letter::index::{self, Index};
+use mz_sink_core::dead_letter::{Entry, Letters, ReadError, Refused};
 use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{DeadLetters, LogDeadLetters};
 use tokio::runtime::{Builder, Runtime};
@@ -29,9 +29,6 @@ const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter
 
 const READ: &str =
     "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
-
-const SIZE: &str = "SELECT coalesce(sum(octet_length(letter)), 0)::bigint \
-    FROM mz_wasm_sink_dead_letters WHERE sink_id = $1";
 
 const DELETE: &str = "DELETE FROM mz_wasm_sink_dead_letters \
     WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' '))";
@@ -167,10 +164,25 @@ impl DeadLetterTable {
         Ok(!rows.is_empty())
     }
 
-    fn size(&mut self) -> Result<u64, Error> {
-        let rows = self.query_if_exists(SIZE, &[])?;
-        let size = rows.first().and_then(|row| row.try_get::<_, i64>(0).ok());
-        Ok(size.map_or(0, i64::unsigned_abs))
+    /// Deletes superseded rows, and returns the index of the others.
+    fn compact(&mut self) -> Result<Index, Error> {
+        let rows = self.query_if_exists(READ, &[])?;
+        let parse = |row: &Row| index::parse(row.try_get::<_, &str>(1).ok()?.as_bytes());
+        let (mut all, mut live, mut superseded) = (Index::default(), Index::default(), Vec::new());
+        for entry in rows.iter().filter_map(parse) {
+            all.add(&entry);
+        }
+        for entry in rows.iter().filter_map(parse) {
+            if all.is_superseded(&entry) {
+                superseded.push(entry.id);
+            } else {
+                live.add(&entry);
+            }
+        }
+        if !superseded.is_empty() {
+            self.query(DELETE, &[&superseded.join(" ")])?;
+        }
+        Ok(live)
     }
 
     fn query_if_exists(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
@@ -245,8 +257,8 @@ fn block_on<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -
 
 /// Inserts the rows that a worker rejects.
 pub struct TableDeadLetters {
-    /// With an upper bound of its size in bytes, once that is known.
-    table: Mutex<(DeadLetterTable, Option<u64>)>,
+    /// With its index, once that is needed.
+    table: Mutex<(DeadLetterTable, Option<Index>)>,
     max_bytes: u64,
     log: LogDeadLetters,
 }
@@ -261,20 +273,24 @@ impl TableDeadLetters {
         }
     }
 
-    fn insert(&self, id: &str, letter: &str) -> Result<(), Error> {
-        let (table, size) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let (length, max) = (letter.len() as u64, self.max_bytes);
+    fn insert(&self, entry: &Entry) -> Result<(), Error> {
+        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let max = self.max_bytes;
         // Commands delete rows meanwhile, so measure again before refusing.
-        let before = match size.filter(|size| size + length <= max) {
-            Some(size) => size,
-            None => table.size()?,
+        let index = match known.take().filter(|it| it.live_bytes_with(entry) <= max) {
+            Some(index) => known.insert(index),
+            None => known.insert(table.compact()?),
         };
-        let after = before + length;
-        if after > max {
-            return Err(Error::Full { size: after, max });
+        let size = index.live_bytes_with(entry);
+        if size > max {
+            return Err(Error::Full { size, max });
         }
-        let is_new = table.insert(id, letter)?;
-        *size = Some(if is_new { after } else { before });
+        if table.insert(&entry.id, &entry.line)? {
+            index.add(entry);
+        }
+        if index.needs_compaction() {
+            *index = table.compact()?;
+        }
         Ok(())
     }
 }
@@ -289,15 +305,11 @@ impl DeadLetters for TableDeadLetters {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
-        let Refused {
-            view, chunk, row, ..
-        } = *refused;
-        let sink_id = &self.log.sink_id;
-        let id = keys::idempotency_key(sink_id, view, chunk, row, refused.is_snapshot);
-        let line = refused.line_with_server_message(sink_id, server_message);
-        let (letter, started) = (String::from_utf8_lossy(&line), Instant::now());
+        let line = refused.line_with_server_message(&self.log.sink_id, server_message);
+        let entry = index::parse(&line).ok_or(io::ErrorKind::InvalidData)?;
+        let started = Instant::now();
         loop {
-            match self.insert(&id, letter.trim_end()) {
+            match self.insert(&entry) {
                 // An error stops the worker, which a switchover should not.
                 Err(Error::Unavailable(_)) if started.elapsed() < TIMEOUT => {
                     std::thread::sleep(RETRY_INTERVAL);

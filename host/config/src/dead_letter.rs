@@ -55,3 +55,17 @@ pub(crate) struct TenantDeadLetter {
     #[schemars(with = "Option<String>")]
     pub store: Option<DeadLetterStore>,
 }
+
+/// Internal.
+#[doc(hidden)]
+impl crate::Config {
+    pub fn set_default_dead_letters(&mut self, path: Option<PathBuf>) {
+        self.dead_letter.path.clone_from(&path);
+        self.default_dead_letters = path;
+    }
+
+    /// Whether `dead_letter.path` is only the host's guess, which the checkpoint may correct.
+    pub fn has_default_dead_letters(&self) -> bool {
+        self.default_dead_letters.is_some() && self.default_dead_letters == self.dead_letter.path
+    }
+}

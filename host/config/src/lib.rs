@@ -140,6 +140,8 @@ pub struct Config {
     pub test: Test,
     identity_rules: BTreeMap<String, IdentityRule>,
     has_placeholder_secrets: bool,
+    /// The value that the host has put into `dead_letter.path`.
+    default_dead_letters: Option<PathBuf>,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
     memory_budget: mz_sink_core::budget::MemoryBudget,
@@ -257,6 +259,7 @@ impl Config {
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,
+            default_dead_letters: None,
             dead_letter_store: file.dead_letter.store.clone(),
             dead_letter: file.dead_letter.into(),
             grants: file.grants,

@@ -4,14 +4,16 @@
 //! A file of JSON lines. Format 2 is written; format 1, which had no `text` and no `snapshot`, is
 //! still read. Both are pinned by the golden files beside this one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 use crate::chunk::{Chunk, Value};
-use crate::types::{Timestamp, View};
+use crate::types::{Column, Timestamp, View};
 use crate::{json, keys, text};
 
+#[doc(hidden)]
+pub mod index;
 #[cfg(test)]
 mod tests;
 
@@ -73,6 +75,7 @@ impl Refused<'_> {
             "view": view.name,
             "key": keys::correlation_key(sink_id, view, chunk, row),
             "key_columns": view.key_names(),
+            "columns": view.columns,
             "category": self.category,
             "message": self.message,
             "snapshot": self.is_snapshot,
@@ -116,16 +119,23 @@ pub struct Entry {
     pub line: String,
 }
 
+/// The optional members of a line that describe its view.
+#[derive(Default, Deserialize)]
+pub(crate) struct Shape {
+    pub(crate) columns: Option<Vec<Column>>,
+    pub(crate) key_columns: Option<Vec<String>>,
+}
+
 impl Entry {
+    pub(crate) fn shape(&self) -> Shape {
+        serde_json::from_str(&self.line).unwrap_or_default()
+    }
+
     /// The values of the key columns. `None` if the view has no key, or the entry predates
     /// `key_columns`. Internal.
     #[doc(hidden)]
     pub fn row_key(&self) -> Option<BTreeMap<String, Option<String>>> {
-        #[derive(Deserialize)]
-        struct Keyed {
-            key_columns: Vec<String>,
-        }
-        let Keyed { key_columns } = serde_json::from_str(&self.line).ok()?;
+        let key_columns = self.shape().key_columns?;
         let mut key = self.text.clone()?;
         key.retain(|column, _| key_columns.contains(column));
         (!key.is_empty()).then_some(key)
@@ -208,7 +218,7 @@ impl Letters {
     /// are left out.
     pub fn parse(text: &str) -> Result<Self, ReadError> {
         let mut letters = Self::default();
-        let mut known = BTreeSet::new();
+        let mut index = index::Index::default();
         for (line, number) in text.split_inclusive('\n').zip(1..) {
             let is_ended = line.ends_with('\n');
             let line = line.trim_end_matches(['\n', '\r']);
@@ -222,24 +232,12 @@ impl Letters {
                 }
                 entry => entry?,
             };
-            // A write that is retried rejects the same rows again.
-            if known.insert(entry.id.clone()) {
+            if index.add(&entry) {
                 letters.entries.push(entry);
             }
         }
-        letters.drop_superseded();
+        letters.entries.retain(|entry| !index.is_superseded(entry));
         Ok(letters)
-    }
-
-    /// An interrupted snapshot is taken again at a later time, and rejects the same rows under other ids.
-    fn drop_superseded(&mut self) {
-        let mut latest = BTreeMap::new();
-        for entry in self.entries.iter().filter(|entry| entry.snapshot) {
-            let time = latest.entry(entry.key.clone()).or_default();
-            *time = entry.change.time.max(*time);
-        }
-        self.entries
-            .retain(|entry| !entry.snapshot || latest[&entry.key] == entry.change.time);
     }
 
     /// The text of a file with those for which `keeps` is true, and with the fragment.

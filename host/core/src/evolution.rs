@@ -5,6 +5,7 @@
 //! same state again.
 
 mod annotations;
+mod component;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ mod tests;
 use serde::Deserialize;
 
 pub(crate) use annotations::Annotations;
+pub(crate) use component::Component;
 pub use settings::{StoredSettings, address};
 
 use crate::catalog::{CatalogError, Change, Object, Reconciled, is_query};
@@ -117,11 +119,9 @@ impl SchemaPolicy {
             });
         };
         let annotations = Annotations::of(stored);
-        let changed = annotations.changed_settings(&self.settings, then);
-        let settings_changed = || CatalogError::SettingsChanged {
-            view: then.name.clone(),
-            settings: changed.join(", "),
-        };
+        if !then.needs_snapshot && stored.frontier.is_some() {
+            annotations.check_component(&self.settings)?;
+        }
         let reconciled =
             match object.reconcile(then, view.clone(), config.envelope, config.identity) {
                 Ok(reconciled) => reconciled,
@@ -132,8 +132,8 @@ impl SchemaPolicy {
                     }
                     if !(then.needs_snapshot && annotations.accepts(&now)) {
                         // A setting that asks for previous rows selects the envelope.
-                        if then.envelope != now.envelope && !changed.is_empty() {
-                            return Err(settings_changed());
+                        if then.envelope != now.envelope {
+                            annotations.check_settings(&self.settings, then)?;
                         }
                         let takes_snapshot = config.guarantee != Guarantee::AtLeastOnce
                             || config.identity.refollow
@@ -155,10 +155,10 @@ impl SchemaPolicy {
                     reconciled
                 }
             };
-        if changed.is_empty() || reconciled.needs_snapshot() || stored.frontier.is_none() {
-            return Ok(reconciled);
+        if !reconciled.needs_snapshot() && stored.frontier.is_some() {
+            annotations.check_settings(&self.settings, then)?;
         }
-        Err(settings_changed())
+        Ok(reconciled)
     }
 
     /// Describes the difference behind `error` if it may be followed.

@@ -38,6 +38,11 @@ pub fn tag(checkpoint: &str) -> Option<String> {
     Annotations::of_text(checkpoint).ledger
 }
 
+/// Makes every ledger invalid for a checkpoint.
+pub fn remove_tag(checkpoint: &mut crate::checkpoint::Checkpoint) {
+    Annotations::update(checkpoint, |it| it.ledger = None);
+}
+
 /// What the driver does with the ledger during one write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -11,6 +11,8 @@
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
 
+#[doc(hidden)]
+pub mod admission;
 pub mod batch;
 #[doc(hidden)]
 pub mod budget;
@@ -31,6 +33,8 @@ pub mod keys;
 pub mod ledger;
 pub mod live;
 pub mod netting;
+#[doc(hidden)]
+pub mod owner;
 #[doc(hidden)]
 pub mod pairing;
 pub mod planted;

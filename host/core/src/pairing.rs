@@ -65,16 +65,15 @@ pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
     values.get(*kind).and_then(Option::as_deref) == Some("update")
 }
 
-/// Sets the columns that `extended` has gained since a paired row became a dead letter to NULL, which is
-/// what the resync took their previous values for.
-pub fn fill_added_columns(extended: &View, values: &mut BTreeMap<String, Option<String>>) {
-    let (kind, ..) = &COLUMNS[0];
-    if values.contains_key(*kind) && reserved_column(extended).is_some() {
-        let columns = extended.columns.iter().enumerate();
-        for (_, column) in columns.filter(|(at, _)| !extended.key.contains(at)) {
-            values.entry(column.name.clone()).or_default();
-        }
+/// Removes the columns that [`extended`] has added, and returns whether there were any.
+pub(crate) fn strip(columns: &mut Vec<Column>) -> bool {
+    let own = columns.len().saturating_sub(COLUMNS.len());
+    let names = columns[own..].iter().map(|column| column.name.as_str());
+    let is_extended = names.eq(COLUMNS.map(|(name, ..)| name));
+    if is_extended {
+        columns.truncate(own);
     }
+    is_extended
 }
 
 /// Extends the rows of a snapshot.

@@ -26,14 +26,14 @@ use crate::types::{Envelope, Frontier, Timestamp, View};
 use crate::verify::PageError;
 
 mod counted;
-mod events;
+#[doc(hidden)]
+pub mod events;
 mod kept;
 mod outcome;
 #[cfg(test)]
 mod tests;
 
 pub use counted::CountedReplay;
-pub use events::{EventKind, events};
 pub use kept::wrong_row;
 pub use outcome::{Refusal, Replayed};
 
@@ -425,8 +425,13 @@ impl ViewReplay {
             let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
                 continue;
             };
+            let at = self.rows.rows();
             if let Err(stays) = self.push(entry, self.last, "delete") {
                 self.stays.insert(key, stays);
+            } else if keys::correlation_key(&self.sink_id, &self.view, &self.rows, at) != key {
+                // The view has another key now, so the row that this would delete was never looked for.
+                self.rows.pop();
+                self.stays.insert(key, Stays::OtherColumns);
             }
         }
     }

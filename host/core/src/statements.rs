@@ -12,6 +12,9 @@ use crate::types::{Envelope, Frontier, Timestamp};
 /// The name of the one cursor of a session.
 const CURSOR: &str = "mz_wasm_sink";
 
+/// Selects the id of the environment.
+pub const ENVIRONMENT: &str = "SELECT mz_environment_id()";
+
 /// Quotes an identifier.
 pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))

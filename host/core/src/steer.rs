@@ -1,7 +1,7 @@
 //! Checkpoints that an operator writes: to ask for a new snapshot, to go on from an earlier place, or
 //! to begin again. Each is written with the next epoch, and a running worker goes on from it.
 
-use crate::catalog::check_identity;
+use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
 use crate::evolution::Annotations;
 use crate::types::{Envelope, Frontier};
@@ -45,6 +45,9 @@ pub enum SteerError {
     /// A text cannot be used.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
+    /// The change cannot be accepted without a snapshot.
+    #[error(transparent)]
+    Refused(#[from] CatalogError),
     /// The input of an import is not a checkpoint.
     #[doc(hidden)]
     #[error(
@@ -65,7 +68,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    fn sign(self, checkpoint: Checkpoint) -> Checkpoint {
+    pub(crate) fn sign(self, checkpoint: Checkpoint) -> Checkpoint {
         Checkpoint {
             nonce: Annotations::of(&checkpoint).append_to(Checkpoint::nonce_of_command(
                 false,
@@ -201,6 +204,11 @@ pub fn import(
     let mut annotations = Annotations::of(&given);
     annotations.ledger = None;
     let of_target = stored.map(Annotations::of_text).unwrap_or_default();
+    // The target's rows keep their form, unless a snapshot has yet to give them the recorded one.
+    let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
+    if found.is_some_and(|found| found.views.iter().all(|view| !view.needs_snapshot)) {
+        annotations.inherit_writer(&of_target);
+    }
     annotations.resync.extend(of_target.resync);
     annotations.snapshots.extend(of_target.snapshots);
     annotations.replayed.extend(of_target.replayed);

@@ -13,8 +13,9 @@ pub type Frontier = Timestamp;
 /// The frontier of a collection that can never change again.
 pub const CLOSED: Frontier = u64::MAX;
 
-/// The type of a column, which decides how its values travel.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The type of a column, which decides how its values travel. Dead letters store its serialized form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ColumnType {
     /// `boolean`
@@ -62,18 +63,19 @@ pub enum ColumnType {
 }
 
 /// A column of a view.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
     /// Its name, unique within the view.
     pub name: String,
     /// Its type.
+    #[serde(rename = "type")]
     pub ty: ColumnType,
     /// Whether a put row may hold NULL in it.
     pub nullable: bool,
 }
 
 /// One subscribed object as a sink sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     /// The name that the configuration gives it.
     pub name: String,
@@ -84,6 +86,16 @@ pub struct View {
 }
 
 impl View {
+    /// A view with the named key columns; `None` if one of them is not among `columns`.
+    pub fn with_key(name: &str, columns: Vec<Column>, key: &[String]) -> Option<Self> {
+        let position = |name: &String| columns.iter().position(|column| column.name == *name);
+        Some(Self {
+            name: name.into(),
+            key: key.iter().map(position).collect::<Option<_>>()?,
+            columns,
+        })
+    }
+
     /// The names of the key columns, in key order.
     pub fn key_names(&self) -> Vec<String> {
         self.key

@@ -10,14 +10,15 @@
 //!                          space for C1?
 //! ```
 
+use std::sync::Arc;
+
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::lease::{Lease, LeaseTerms};
-use crate::retire::Retire;
-use crate::sink::Sink;
-use crate::verify::{Page, ReadBack};
+use crate::sink::{Page, ReadBack, Retire, Sink};
+use crate::state::SinkState;
 
 /// Who keeps the checkpoint of a sink.
 #[derive(Debug)]
@@ -40,6 +41,9 @@ pub struct Checkpointed<S, C> {
     pub sink: S,
     keeper: Keeper<C>,
     lease: Option<Lease>,
+    /// See [`Sink::state`]. Internal.
+    #[doc(hidden)]
+    pub state: Option<Arc<dyn SinkState>>,
 }
 
 impl<C> Keeper<C> {
@@ -67,6 +71,7 @@ impl<S, C> Checkpointed<S, C> {
             sink,
             keeper,
             lease: None,
+            state: None,
         }
     }
 
@@ -77,6 +82,7 @@ impl<S, C> Checkpointed<S, C> {
             sink,
             keeper: Keeper::Host(store),
             lease: Some(Lease::new(terms)),
+            state: None,
         }
     }
 }
@@ -139,6 +145,10 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 
     fn checks_checkpoint_first(&self) -> bool {
         matches!(self.keeper, Keeper::Host(_) | Keeper::HostIfNeeded(_))
+    }
+
+    fn state(&self) -> Option<Arc<dyn SinkState>> {
+        self.state.clone()
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {

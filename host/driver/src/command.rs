@@ -3,16 +3,14 @@
 //! A command takes the next epoch, and its last write gives the sink back. Between the two, a running
 //! worker waits.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::replay::Writes;
+use mz_sink_core::session::SessionError;
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::replay::{EventKind, Refusal, Writes};
-use mz_sink_core::session::{SessionConfig, SessionError};
-use mz_sink_core::types::{Envelope, View};
-
+use crate::command_rows::Rows;
 use crate::sink::Sink;
+use crate::writer::{Payload, WriteError, Writer};
 
 /// Why a command could not write.
 #[derive(Debug, thiserror::Error)]
@@ -43,23 +41,19 @@ impl CommandFailure {
 /// How often a command tries to write between two commits of a busy worker.
 pub(crate) const TRIES: u64 = 20;
 
-/// Replaces the checkpoint `expected` by `next`, with some rows.
+/// Replaces the checkpoint `expected` by `next`, and reads it back if the outcome is unknown.
 pub(crate) async fn write(
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     rows: Rows,
     expected: Option<&str>,
     next: &str,
 ) -> Result<(), CommandFailure> {
-    let views = rows.views.clone();
-    let written = sink
-        .write(Box::new(rows), expected.map(str::to_owned), next.into())
-        .await;
-    let (stored, error) = match written {
+    let (stored, error) = match writer.write(Payload::Command(rows), expected, next).await {
         Ok(()) => return Ok(()),
-        Err(SinkError::Conflict(_)) => return Err(CommandFailure::Overtaken),
-        Err(error @ SinkError::Unknown(_)) => (sink.checkpoint().await, error),
-        Err(error @ SinkError::Trapped(_)) => (sink.open(&views).await, error),
-        Err(error) => return Err(SessionError::of_sink("write", error).into()),
+        Err(WriteError::Sink(SinkError::Conflict(_))) => return Err(CommandFailure::Overtaken),
+        Err(WriteError::Sink(error @ SinkError::Unknown(_))) => (writer.checkpoint().await, error),
+        Err(WriteError::Sink(error @ SinkError::Trapped(_))) => (writer.reopen().await, error),
+        Err(error) => return Err(error.during("write").into()),
     };
     let error = SessionError::of_sink("write", error);
     match stored {
@@ -72,116 +66,37 @@ pub(crate) async fn write(
 
 /// Gives the sink back without rows after a failure, if `held` is stored. If this fails, too, a waiting
 /// worker goes on after a minute.
-pub(crate) async fn release(sink: &mut impl Sink, nothing: Rows, held: &str, writes: &Writes) {
+pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writes: &Writes) {
     // The instance may have trapped.
-    let stored = sink.open(&nothing.views).await;
+    let stored = writer.reopen().await;
     if stored.is_ok_and(|stored| stored.as_deref() == Some(held)) {
-        drop(write(sink, nothing, Some(held), &writes.release).await);
+        let nothing = Rows::none(writes.info(&[]));
+        drop(write(writer, nothing, Some(held), &writes.release).await);
     }
 }
 
-/// Rejected rows by their position.
-pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
-
-/// The rows of a command. A row that the sink rejects is recorded here, and not in the dead-letter
-/// log.
-pub(crate) struct Rows {
-    info: BatchInfo,
-    chunks: Vec<Arc<Chunk>>,
-    left: VecDeque<usize>,
-    sink_id: String,
-    envelope: Envelope,
-    views: Vec<View>,
-    /// Rejected rows by their position, because a sink may reject the same row again after a
-    /// rewind.
-    refused: Refused,
-    resync_of: Vec<u32>,
-}
-
-impl Rows {
-    pub(crate) fn new(
-        info: BatchInfo,
-        chunks: Vec<Arc<Chunk>>,
-        config: &SessionConfig,
-        views: &[View],
-    ) -> Self {
-        Self {
-            info,
-            left: (0..chunks.len()).collect(),
-            chunks,
-            sink_id: config.sink_id.clone(),
-            envelope: config.envelope,
-            views: views.to_vec(),
-            refused: Arc::default(),
-            resync_of: Vec::new(),
-        }
-    }
-
-    /// Presents the rows of one view as the events that they were.
-    pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
-        let views = self.chunks.first().map(|chunk| chunk.view);
-        match kind {
-            EventKind::Snapshot => self.info.snapshot_of.extend(views),
-            EventKind::Resync => self.resync_of.extend(views),
-            _ => {}
-        }
-        // A rejection is about one event, and not about its key.
-        self.envelope = Envelope::Diff;
-        self
-    }
-
-    /// What will be rejected.
-    pub(crate) fn refused(&self) -> Refused {
-        self.refused.clone()
-    }
-}
-
-impl BatchRows for Rows {
-    fn info(&self) -> &BatchInfo {
-        &self.info
-    }
-
-    fn resync_of(&self) -> &[u32] {
-        &self.resync_of
-    }
-
-    fn next(&mut self, _: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let Some(index) = self.left.pop_front() else {
-            return Ok(None);
-        };
-        let before = self.chunks[..index].iter().map(|c| c.rows() as u64).sum();
-        Ok(Some((before, self.chunks[index].clone())))
-    }
-
-    fn rewind(&mut self) {
-        self.left = (0..self.chunks.len()).collect();
-    }
-
-    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        let mut first = 0;
-        for chunk in &self.chunks {
-            let rows = chunk.rows() as u64;
-            if row < first + rows {
-                let at = (row - first) as usize;
-                let view = &self.views[chunk.view as usize];
-                let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                tracing::warn!(view = %view.name, category, "a row was rejected again: {message}");
-                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-                refused.insert(row, refusal);
-                // It is in the file already.
-                return Ok(0);
-            }
-            first += rows;
-        }
-        Err(PullError::Limit(format!(
-            "row {row} cannot be rejected: this batch has {first} rows"
-        )))
-    }
+/// Stores a checkpoint that an operator has decided on, and returns its text.
+pub(crate) async fn store(
+    writer: &mut Writer<'_, impl Sink>,
+    expected: Option<&str>,
+    next: &mut Checkpoint,
+) -> Result<String, CommandFailure> {
+    writer.annotate(next);
+    let text = next.encode().map_err(SessionError::from)?;
+    write(
+        writer,
+        Rows::none(BatchInfo::nothing(next)),
+        expected,
+        &text,
+    )
+    .await?;
+    Ok(text)
 }
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::batch::Failure;
+    use mz_sink_core::batch::{BatchRows, Failure};
+    use mz_sink_core::types::View;
 
     use super::*;
 
@@ -214,7 +129,6 @@ mod tests {
     }
 
     fn nothing() -> Rows {
-        let config = SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert);
         let info = BatchInfo {
             lower: 0,
             upper: 0,
@@ -225,13 +139,20 @@ mod tests {
             bytes: 0,
             snapshot_of: Vec::new(),
         };
-        Rows::new(info, Vec::new(), &config, &[])
+        Rows::none(info)
     }
 
     #[tokio::test]
     async fn what_is_stored_tells_what_became_of_a_write() {
-        let written =
-            async |stored| write(&mut Doubtful(stored), nothing(), Some("before"), "after").await;
+        let written = async |stored| {
+            write(
+                &mut Writer::new(&mut Doubtful(stored), None),
+                nothing(),
+                Some("before"),
+                "after",
+            )
+            .await
+        };
         written(Some("after")).await.unwrap();
         let not_written = written(Some("before")).await.unwrap_err();
         assert!(matches!(not_written, CommandFailure::Session(_)));

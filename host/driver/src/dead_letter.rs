@@ -1,14 +1,16 @@
 //! Keeps the rows that a sink rejects. They are durable before the write may commit past them.
 
+mod appender;
 mod file;
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::keys;
 
+use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
 
 use crate::progress::Progress;
@@ -70,9 +72,8 @@ impl DeadLetters for LogDeadLetters {
 /// A file of JSON lines, readable by its owner only.
 #[derive(Debug)]
 pub struct FileDeadLetters {
-    path: PathBuf,
-    file: Mutex<std::fs::File>,
-    /// The largest that the file may get, in bytes.
+    file: Mutex<Appender>,
+    /// The limit for the listed dead letters, in bytes.
     most: u64,
     log: LogDeadLetters,
 }
@@ -85,8 +86,7 @@ impl FileDeadLetters {
     /// When it cannot be opened for appending, or somebody is taking lines out.
     pub fn open(path: &Path, most: u64, log: LogDeadLetters) -> Result<Self, LetterFileError> {
         Ok(Self {
-            path: path.into(),
-            file: Mutex::new(file::open_to_append(path)?),
+            file: Mutex::new(Appender::open(path)?),
             most,
             log,
         })
@@ -104,26 +104,8 @@ impl DeadLetters for FileDeadLetters {
         server_message: Option<&str>,
     ) -> io::Result<u64> {
         let line = refused.line_with_server_message(&self.log.sink_id, server_message);
-        {
-            let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-            // Somebody may have moved or removed it: what is written to it would be lost.
-            if !file::is_at(&file, &self.path) {
-                tracing::warn!(path = %self.path.display(), "the dead-letter file was moved; starting a new one");
-                *file = file::open_to_append(&self.path).map_err(io::Error::other)?;
-            }
-            let length = file.metadata()?.len().saturating_add(line.len() as u64);
-            if length > self.most {
-                return Err(io::Error::other(format!(
-                    "{} would grow to {length} bytes, but `limits.dead_letter_file` allows {}; \
-                     remove entries with `mz-wasm-sink dlq`, or raise the limit",
-                    self.path.display(),
-                    self.most
-                )));
-            }
-            // One call for the whole line: lines of several workers do not mix.
-            file.write_all(&line)?;
-            file.sync_data()?;
-        }
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        file.append(&line, self.most)?;
         self.log.keep(refused)?;
         Ok(line.len() as u64)
     }

@@ -17,6 +17,7 @@ pub mod budget;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
+mod command_rows;
 mod compat;
 mod cursor;
 mod dead_letter;
@@ -35,11 +36,15 @@ mod retire;
 mod run;
 mod shared_catalog;
 mod sink;
+mod sink_task;
 mod source;
 mod spill;
 mod spill_total;
+#[doc(hidden)]
+pub mod state;
 mod steer;
 mod verify;
+mod writer;
 
 pub use batch::BatchReader;
 pub use checkpoint::{Checkpointed, Keeper};
@@ -57,15 +62,13 @@ pub use names::NameWatch;
 pub use progress::SinkEvent;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
-pub use retire::{Belongings, Retire, belongings, retire};
+pub use retire::{Belongings, belongings, retire};
 pub use run::{Options, SourceOptions, run, run_with};
 pub use shared_catalog::SharedCatalog;
-pub use sink::{Sink, open_to_write};
+pub use sink::{Page, ReadBack, Retire, Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
 #[doc(hidden)]
 pub use spill_total::SpillTotal;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
-pub use verify::{
-    Page, ReadBack, Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify,
-};
+pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};

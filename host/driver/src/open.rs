@@ -1,17 +1,21 @@
-//! Opens a sink beside its worker, with the columns that its checkpoint has.
+//! Opens a sink for a command, beside its worker.
 
+use mz_sink_core::admission::{Admission, Lookup, admit_command};
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::catalog::{CatalogError, IdentityPolicy, Reconciled, ResolvedObject};
-use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type};
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::{SessionConfig, SessionError};
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::statements;
+use mz_sink_core::types::{Column, Envelope, View};
 
-use crate::look_up::{connect, look_up_all, prove_keys};
+use crate::look_up::{connect, look_up_all, prove_keys, run};
 use crate::sink::Sink;
 use crate::source::Source;
+use crate::writer::Writer;
 
-/// An open sink that has committed.
+/// An open sink whose rows the command may read and write.
 pub(crate) struct Opened {
+    pub(crate) admission: Admission,
     pub(crate) objects: Vec<ResolvedObject>,
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint.
@@ -22,36 +26,48 @@ pub(crate) struct Opened {
 }
 
 /// The objects of the configuration as they are now, and the text that the target has.
+#[derive(Default)]
 pub(crate) struct Seen {
+    pub(crate) environment: Option<String>,
     pub(crate) objects: Vec<ResolvedObject>,
+    /// Why there are no objects. The views are then those that the sink has written.
+    missing: Option<CatalogError>,
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint. It may be damaged.
     pub(crate) stored: Option<String>,
 }
 
 impl Seen {
-    /// The id of the environment that the objects are in.
-    pub(crate) fn environment(&self) -> Option<&str> {
-        self.objects.first()?.environment.as_deref()
+    pub(crate) fn require_objects(&self) -> Result<(), SessionError> {
+        self.missing
+            .clone()
+            .map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// The checkpoint, unless it is missing or damaged.
+    pub(crate) fn checkpoint(&self, config: &SessionConfig) -> Option<Checkpoint> {
+        Checkpoint::parse(self.stored.as_ref()?, &config.sink_id).ok()
     }
 
     /// Refuses a checkpoint of another environment. A damaged one is left to the caller.
     pub(crate) fn check_environment(&self, config: &SessionConfig) -> Result<(), CatalogError> {
-        let stored = self.stored.as_deref();
-        match stored.map(|text| Checkpoint::parse(text, &config.sink_id)) {
-            Some(Ok(found)) => found.check_environment(self.environment()),
-            _ => Ok(()),
-        }
+        let found = self.checkpoint(config);
+        found.map_or(Ok(()), |it| {
+            it.check_environment(self.environment.as_deref())
+        })
     }
 
     /// Reads the checkpoint again, because opening can take longer than the time between two commits.
     /// A sink whose target is damaged fails here, and must still accept commands.
-    pub(crate) async fn refresh(&mut self, sink: &mut impl Sink) -> Result<(), SessionError> {
-        match sink.checkpoint().await {
+    pub(crate) async fn refresh(
+        &mut self,
+        writer: &mut Writer<'_, impl Sink>,
+    ) -> Result<(), SessionError> {
+        match writer.checkpoint().await {
             Ok(stored) => self.stored = stored,
             // The instance is gone.
             Err(SinkError::Trapped(_) | SinkError::Limit(_)) => {
-                let stored = sink.open(&self.views).await;
+                let stored = writer.reopen().await;
                 self.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
             }
             Err(_) => {}
@@ -63,22 +79,45 @@ impl Seen {
 /// Looks the objects up and opens the sink. Of the checkpoint, only the environment is checked.
 pub(crate) async fn see(
     source: &mut impl Source,
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Seen, SessionError> {
-    let seen = see_any_environment(source, sink, config).await?;
+    let seen = see_any_environment(source, writer, config).await?;
     seen.check_environment(config)?;
     Ok(seen)
 }
 
 pub(crate) async fn see_any_environment(
     source: &mut impl Source,
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Seen, SessionError> {
+    use CatalogError::{NoKey, NoKeyColumn, Unknown, UnknownInput};
+    let mut seen = match look_up(source, config).await {
+        Err(SessionError::Catalog(
+            error @ (Unknown(_) | UnknownInput(_) | NoKey { .. } | NoKeyColumn { .. }),
+        )) => {
+            let views = written_views(writer, config).await.ok_or(error.clone())?;
+            let environment = run(source, statements::ENVIRONMENT).await?.rows.concat();
+            Seen {
+                environment: environment.into_iter().flatten().next(),
+                missing: Some(error),
+                views,
+                ..Seen::default()
+            }
+        }
+        seen => seen?,
+    };
+    let stored = writer.open(&seen.views).await;
+    seen.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
+    let found = writer.find_state(&mut seen.stored).await;
+    found.map_err(|error| error.during("checkpoint"))?;
+    Ok(seen)
+}
+
+async fn look_up(source: &mut impl Source, config: &SessionConfig) -> Result<Seen, SessionError> {
     let cluster = connect(source, config.cluster.as_deref()).await?;
-    let mut objects = Vec::new();
-    let mut views = Vec::new();
+    let mut seen = Seen::default();
     let results = look_up_all(source, &config.object_names()?, &cluster).await?;
     for (view, result) in config.views.iter().zip(results) {
         let mut found = result?;
@@ -89,74 +128,82 @@ pub(crate) async fn see_any_environment(
         if config.envelope == Envelope::Upsert && view.key.is_empty() {
             prove_keys(source, &mut found).await?;
         }
-        views.push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
-        objects.push(found);
+        seen.views
+            .push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
+        seen.environment.clone_from(&found.environment);
+        seen.objects.push(found);
     }
-    let stored = sink.open(&views).await;
-    Ok(Seen {
-        stored: stored.map_err(|error| SessionError::of_sink("open", error))?,
-        objects,
-        views,
-    })
+    Ok(seen)
 }
 
-/// The same for a sink that has committed something for these objects, and can write rows on from
-/// there. `None` if it has no checkpoint yet.
+/// The views that a sink has written, from its state or else from its checkpoint.
+async fn written_views(
+    writer: &mut Writer<'_, impl Sink>,
+    config: &SessionConfig,
+) -> Option<Vec<View>> {
+    let recorded = writer.recorded_views();
+    if !recorded.is_empty() {
+        return Some(recorded);
+    }
+    // Invented columns could end up in the target, so the sink gets none. If it refuses that, the
+    // host may still have its checkpoint.
+    let stored = match writer.open(&[]).await {
+        Ok(stored) => stored,
+        Err(_) => writer.checkpoint().await.ok()?,
+    };
+    let view = |then: &ViewIdentity| {
+        let columns = then.columns.iter().map(|(name, ty)| Column {
+            name: name.clone(),
+            ty: column_type(ty, -1),
+            nullable: !then.key.contains(name),
+        });
+        View::with_key(&then.name, columns.collect(), &then.key)
+    };
+    let found = Checkpoint::parse(&stored?, &config.sink_id).ok()?;
+    found.views.iter().map(view).collect()
+}
+
+/// Opens the sink and admits the command. `None` if there is no checkpoint yet.
 pub(crate) async fn open(
     source: &mut impl Source,
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
-    let Seen {
-        objects,
-        mut views,
-        stored,
-    } = see(source, sink, config).await?;
-    let Some(stored) = stored else {
+    let seen = see_any_environment(source, writer, config).await?;
+    seen.require_objects()?;
+    let policy = writer.policy();
+    let admit = |stored: &str| {
+        let found = Checkpoint::parse(stored, &config.sink_id)?;
+        let objects = seen.objects.iter().map(|found| &found.object);
+        let lookup = Lookup {
+            environment: seen.environment.as_deref(),
+            views: objects.zip(seen.views.clone()).collect(),
+        };
+        Ok::<_, SessionError>((admit_command(&found, lookup, &policy, config)?, found))
+    };
+    let Some(stored) = &seen.stored else {
         return Ok(None);
     };
-    let found = Checkpoint::parse(&stored, &config.sink_id)?;
-    if found.views.len() != views.len() {
-        let names = |all: Vec<&str>| all.join(", ");
-        return Err(CatalogError::OtherViews {
-            then: names(found.views.iter().map(|v| v.name.as_str()).collect()),
-            now: names(views.iter().map(|v| v.name.as_str()).collect()),
-        }
-        .into());
-    }
-    let policy = IdentityPolicy {
-        // Only a run may take a new snapshot.
-        refollow: false,
-        ..config.identity
-    };
-    let mut seen = Vec::new();
-    for ((ResolvedObject { object, .. }, view), then) in
-        objects.iter().zip(views.clone()).zip(&found.views)
-    {
-        let then = found
-            .views
-            .iter()
-            .find(|v| v.name == view.name)
-            .unwrap_or(then);
-        let Reconciled { view, .. } = object.reconcile(then, view, config.envelope, policy)?;
-        seen.push(view);
-    }
-    if seen != views {
-        // The sink was opened with new columns that the policy leaves out, so it is opened again.
-        let again = sink.open(&seen).await;
-        again.map_err(|error| SessionError::of_sink("open", error))?;
-        views = seen;
-    }
+    // The policy may leave out new columns.
+    let views: Vec<_> = admit(stored)?
+        .0
+        .views
+        .into_iter()
+        .map(|it| it.view)
+        .collect();
+    writer.switch_views(&views).await?;
     // This fails if rows cannot be written on from there.
-    let stored = sink.checkpoint().await;
-    let stored = stored.map_err(|error| SessionError::of_sink("checkpoint", error))?;
-    let Some(stored) = stored else {
+    let stored = writer.checkpoint().await;
+    let Some(stored) = stored.map_err(|error| SessionError::of_sink("checkpoint", error))? else {
         return Ok(None);
     };
+    // A write compares this checkpoint, so this is the one to be admitted to.
+    let (admission, found) = admit(&stored)?;
     Ok(Some(Opened {
         at: tokio::time::Instant::now(),
-        found: Checkpoint::parse(&stored, &config.sink_id)?,
-        objects,
+        objects: seen.objects,
+        admission,
+        found,
         views,
         stored,
     }))

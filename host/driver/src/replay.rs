@@ -7,14 +7,16 @@ use std::sync::PoisonError;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::pairing;
-use mz_sink_core::replay::{EventKind, ReplayError, Replayed, Writes};
+use mz_sink_core::replay::events::EventKind;
+use mz_sink_core::replay::{ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 
-use crate::command::{CommandFailure, Rows, TRIES, release, write};
+use crate::command::{CommandFailure, TRIES, release, write};
+use crate::command_rows::Rows;
 use crate::open::{Opened, open};
-use crate::sink::Sink;
+use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
-use crate::verify::{Page, ReadBack};
+use crate::writer::Writer;
 use read::{PageReader, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
@@ -65,7 +67,11 @@ pub async fn replay(
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     struct NoPages;
     impl<S: Sink> PageReader<S> for NoPages {
-        async fn page(_: &mut S, _: u32, _: Option<Vec<u8>>) -> Result<Option<Page>, SinkError> {
+        async fn page(
+            _: &mut Writer<'_, S>,
+            _: u32,
+            _: Option<Vec<u8>>,
+        ) -> Result<Option<Page>, SinkError> {
             Ok(None)
         }
     }
@@ -96,7 +102,7 @@ pub async fn replay_with(
     struct Pages;
     impl<S: ReadBack> PageReader<S> for Pages {
         async fn page(
-            sink: &mut S,
+            sink: &mut Writer<'_, S>,
             view: u32,
             after: Option<Vec<u8>>,
         ) -> Result<Option<Page>, SinkError> {
@@ -117,43 +123,53 @@ async fn attempt<S: Sink, R: PageReader<S>>(
     entries: Vec<Entry>,
     options: ReplayOptions,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
+    let writer = &mut Writer::for_command(sink, config, seed);
     if options.is_rehearsal {
-        let (opened, _) = begin(source, sink, config, seed).await?;
-        return read_all::<S, R>(source, sink, config, &opened, entries, options).await;
+        let opened = open(source, writer, config).await?;
+        let opened = opened.ok_or(ReplayError::NothingCommitted)?;
+        return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
     }
-    let (opened, writes) = hold(source, sink, config, seed).await?;
+    let (opened, writes) = hold(source, writer, config, seed).await?;
     let mut held = writes.claim.clone();
     let outcome = async {
         let mut replayed =
-            read_all::<S, R>(source, sink, config, &opened, entries, options).await?;
+            read_all::<S, R>(source, writer, config, &opened, entries, options).await?;
         // Events come first, because current rows are newer.
         replayed.sort_by_key(|it| it.events.is_none());
         let events = replayed.partition_point(|it| it.events.is_some());
         let (events, current) = replayed.split_at_mut(events);
         for (number, run) in events.chunks_mut(1).enumerate() {
             let next = writes.held(number)?;
-            write_rows(sink, config, &opened, &writes, run, options, (&held, &next)).await?;
+            write_rows(
+                writer,
+                config,
+                &opened,
+                &writes,
+                run,
+                options,
+                (&held, &next),
+            )
+            .await?;
             held = next;
             // An instance must not take the next write for a retry of this one.
-            let reopened = sink.open(&opened.views).await;
+            let reopened = writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
         let next = writes.next_for(current)?;
         let texts = (held.as_str(), next.as_str());
-        write_rows(sink, config, &opened, &writes, current, options, texts).await?;
+        write_rows(writer, config, &opened, &writes, current, options, texts).await?;
         Ok(replayed)
     }
     .await;
     if outcome.is_err() {
-        let nothing = Rows::new(writes.info(&[]), Vec::new(), config, &opened.views);
-        release(sink, nothing, &held, &writes).await;
+        release(writer, &held, &writes).await;
     }
     outcome
 }
 
 /// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
 async fn write_rows(
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
     opened: &Opened,
     writes: &Writes,
@@ -161,15 +177,29 @@ async fn write_rows(
     options: ReplayOptions,
     (expected, next): (&str, &str),
 ) -> Result<(), CommandFailure> {
-    let mut chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
-    for chunk in chunks.iter_mut().filter(|_| options.pairs_rows) {
-        // These rows were rejected before the sink asked for previous rows.
-        if chunk.columns.len() == opened.views[chunk.view as usize].columns.len() {
-            *chunk = pairing::of_unknown_kind(chunk).into();
-        }
+    let chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
+    let form = replayed.first().and_then(|it| it.events.as_ref());
+    let mut views = opened.views.clone();
+    if let Some((form, chunk)) = form.zip(chunks.first()) {
+        views[chunk.view as usize] = form.view.clone();
     }
-    let rows = Rows::new(writes.info(&chunks), chunks, config, &opened.views);
-    let rows = match replayed.first().and_then(|it| it.events) {
+    writer.switch_views(&views).await?;
+    let chunks: Vec<_> = match form {
+        // These rows were rejected before the sink asked for previous rows.
+        None if options.pairs_rows => chunks
+            .iter()
+            .map(|it| pairing::of_unknown_kind(it).into())
+            .collect(),
+        _ => chunks,
+    };
+    let rows = Rows::new(
+        &opened.admission,
+        writes.info(&chunks),
+        chunks,
+        config,
+        &views,
+    );
+    let rows = match form.map(|it| it.kind) {
         // Any other sink may replace its receiver's rows when it gets a snapshot.
         Some(EventKind::Snapshot) if !options.replays_snapshots => {
             rows.into_events(EventKind::Change)
@@ -178,7 +208,7 @@ async fn write_rows(
         None => rows,
     };
     let refused = rows.refused();
-    write(sink, rows, Some(expected), next).await?;
+    write(writer, rows, Some(expected), next).await?;
     let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
     for refusal in refused.values() {
         replayed.iter_mut().for_each(|it| it.refuse(refusal));
@@ -186,39 +216,26 @@ async fn write_rows(
     Ok(())
 }
 
-/// Opens the sink, and prepares the checkpoints of this command.
-async fn begin(
-    source: &mut impl Source,
-    sink: &mut impl Sink,
-    config: &SessionConfig,
-    seed: u64,
-) -> Result<(Opened, Writes), ReplayFailure> {
-    let opened = open(source, sink, config).await?;
-    let opened = opened.ok_or(ReplayError::NothingCommitted)?;
-    let writes = Writes::new(
-        &opened.stored,
-        &opened.found,
-        &config.component_digest,
-        seed,
-    )?;
-    Ok((opened, writes))
-}
-
-/// The same, and takes the sink. From then on, a running worker waits, so that the frontier does not
-/// move.
+/// Opens and takes the sink. From then on, a running worker waits, so that the frontier does not move.
 async fn hold(
     source: &mut impl Source,
-    sink: &mut impl Sink,
+    writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
     seed: u64,
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let mut attempt = 0;
     loop {
-        let seed = seed.wrapping_add(attempt);
-        let (opened, writes) = begin(source, sink, config, seed).await?;
-        let nothing = Rows::new(writes.info(&[]), Vec::new(), config, &opened.views);
+        let opened = open(source, writer, config).await?;
+        let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
+        writer.annotate(&mut opened.found);
+        writer
+            .plan_ledger(&opened.stored, &mut opened.found, config)
+            .await?;
+        let (digest, seed) = (&config.component_digest, seed.wrapping_add(attempt));
+        let writes = Writes::new(&opened.stored, &opened.found, digest, seed)?;
+        let nothing = Rows::none(writes.info(&[]));
         attempt += 1;
-        match write(sink, nothing, Some(&writes.stored), &writes.claim).await {
+        match write(writer, nothing, Some(&writes.stored), &writes.claim).await {
             Ok(()) => return Ok((opened, writes)),
             Err(failure) if failure.is_outdated() && attempt < TRIES => {}
             Err(error) => return Err(error.into()),

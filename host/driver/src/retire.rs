@@ -1,30 +1,17 @@
 //! Ends a sink for good, with what it has put into its target.
 
-use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::admission;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::steer::{self, Operator, SteerError};
+use mz_sink_core::types::View;
 
-use crate::command::{Rows, TRIES, write};
+use crate::command::{TRIES, store};
 use crate::open::{Seen, see};
-use crate::sink::Sink;
+use crate::sink::Retire;
 use crate::source::Source;
 use crate::steer::{SteerFailure, identities};
-
-/// A sink that can remove what it has written.
-pub trait Retire: Sink {
-    /// What there is in the target, one text for each thing. `None` if the sink cannot tell.
-    fn belongings(&mut self)
-    -> impl Future<Output = Result<Option<Vec<String>>, SinkError>> + Send;
-
-    /// Removes this, unless `keep_data` is true, and the checkpoint `expected`. Returns `false` if the
-    /// sink cannot do it.
-    fn retire(
-        &mut self,
-        expected: &str,
-        keep_data: bool,
-    ) -> impl Future<Output = Result<bool, SinkError>> + Send;
-}
+use crate::writer::Writer;
 
 /// What is in a target.
 #[derive(Clone, Debug)]
@@ -44,7 +31,8 @@ pub async fn belongings(
     sink: &mut impl Retire,
     config: &SessionConfig,
 ) -> Result<Option<Belongings>, SessionError> {
-    let found = match see(source, sink, config).await {
+    let seen = see(source, &mut Writer::new(sink, None), config).await;
+    let found = match seen {
         Ok(seen) => match sink.belongings().await {
             Ok(things) => Ok(things.map(|things| Belongings {
                 things,
@@ -84,101 +72,69 @@ async fn attempt(
     operator: Operator,
     keep_data: bool,
 ) -> Result<bool, SteerFailure> {
+    let writer = &mut Writer::new(sink, None);
     let mut attempt = 1;
     let held = loop {
-        let seen = see(source, sink, config).await?;
-        let mut seen = with_written_columns(sink, config, seen).await?;
-        seen.refresh(sink).await?;
-        let held = hold(sink, config, &seen, operator, attempt).await;
-        match held {
-            Err(SteerFailure::Write(failure))
-                if failure.is_outdated() && u64::from(attempt) < TRIES =>
+        let mut seen = see(source, writer, config).await?;
+        if let Some(found) = seen.checkpoint(config) {
+            omit_new_columns(writer, &found, &seen.views).await?;
+            if let Err(error) = admission::admit_removal(&found, &writer.policy())
+                && !keep_data
+                && writer.has_belongings().await
             {
-                attempt += 1;
+                return Err(SessionError::from(error).into());
             }
+        }
+        seen.refresh(writer).await?;
+        let mut next = admission::hold(last(&seen, config, operator)?, operator.command, attempt);
+        // An interrupted retirement must not leave the target open to another environment.
+        if let Some(environment) = &seen.environment {
+            next.record_environment(environment, false);
+        }
+        match store(writer, seen.stored.as_deref(), &mut next).await {
+            Err(failure) if failure.is_outdated() && u64::from(attempt) < TRIES => attempt += 1,
             held => break held?,
         }
     };
-    let retired = sink.retire(&held, keep_data).await;
+    let retired = writer.retire(&held, keep_data).await;
     Ok(retired.map_err(|error| SessionError::of_sink("retire", error))?)
 }
 
 /// Opens the sink again without the columns that were added since it has written, because its target does
 /// not have them.
-async fn with_written_columns(
-    sink: &mut impl Retire,
-    config: &SessionConfig,
-    seen: Seen,
-) -> Result<Seen, SessionError> {
-    let stored = seen.stored.as_deref();
-    let Some(Ok(found)) = stored.map(|text| Checkpoint::parse(text, &config.sink_id)) else {
-        return Ok(seen);
+async fn omit_new_columns(
+    writer: &mut Writer<'_, impl Retire>,
+    found: &Checkpoint,
+    views: &[View],
+) -> Result<(), SessionError> {
+    let as_written = |view: &View| {
+        let then = found.views.iter().find(|then| then.name == view.name)?;
+        let mut columns = view.columns.clone();
+        columns.retain(|column| then.columns.iter().any(|(name, _)| *name == column.name));
+        View::with_key(&view.name, columns, &view.key_names())
     };
-    let mut views = seen.views.clone();
-    for view in &mut views {
-        if let Some(then) = found.views.iter().find(|then| then.name == view.name) {
-            let is_written = |name: &String| then.columns.iter().any(|(known, _)| known == name);
-            let key: Vec<_> = view
-                .key
-                .iter()
-                .map(|at| view.columns[*at].name.clone())
-                .collect();
-            if key.iter().all(is_written) {
-                view.columns.retain(|column| is_written(&column.name));
-                let place = |name: &String| view.columns.iter().position(|c| c.name == *name);
-                view.key = key.iter().filter_map(place).collect();
-            }
-        }
-    }
-    if views == seen.views {
-        return Ok(seen);
-    }
-    let stored = sink.open(&views).await;
-    Ok(Seen {
-        stored: stored.map_err(|error| SessionError::of_sink("open", error))?,
-        views,
-        ..seen
-    })
+    let written = views
+        .iter()
+        .map(|it| as_written(it).unwrap_or_else(|| it.clone()));
+    writer.switch_views(&written.collect::<Vec<_>>()).await
 }
 
-/// Stores a checkpoint that keeps every worker away, and returns its text.
-async fn hold(
-    sink: &mut impl Retire,
-    config: &SessionConfig,
+/// The stored checkpoint, or a substitute for one that was deleted.
+fn last(
     seen: &Seen,
+    config: &SessionConfig,
     operator: Operator,
-    attempt: u32,
-) -> Result<String, SteerFailure> {
-    let stored = seen.stored.as_deref();
-    let next = match stored {
-        Some(stored) => {
-            let found = Checkpoint::parse(stored, &config.sink_id).map_err(SteerError::from)?;
-            Checkpoint {
-                epoch: found.epoch + 1,
-                ..found
-            }
-        }
-        None => {
-            let component = &config.component_digest;
-            steer::reset(
-                None,
-                &config.sink_id,
-                component,
-                identities(seen, config),
-                operator,
-            )
-        }
-    };
-    let mut next = Checkpoint {
-        nonce: Checkpoint::nonce_of_command(true, operator.command, attempt),
-        ..next
-    };
-    // An interrupted retirement must not leave the target open to another environment.
-    if let Some(environment) = seen.environment() {
-        next.record_environment(environment, false);
+) -> Result<Checkpoint, SteerFailure> {
+    if let Some(stored) = &seen.stored {
+        return Ok(Checkpoint::parse(stored, &config.sink_id).map_err(SteerError::from)?);
     }
-    let text = next.encode().map_err(SteerError::from)?;
-    let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);
-    write(sink, nothing, stored, &text).await?;
-    Ok(text)
+    seen.require_objects()?;
+    let (component, views) = (&config.component_digest, identities(seen, config));
+    Ok(steer::reset(
+        None,
+        &config.sink_id,
+        component,
+        views,
+        operator,
+    ))
 }

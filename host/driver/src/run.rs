@@ -22,7 +22,8 @@ use crate::ledger::{Ledger, LedgerOptions};
 use crate::names::NameWatch;
 use crate::progress::Progress;
 use crate::shared_catalog::SharedCatalog;
-use crate::sink::{self, Poll, Sink};
+use crate::sink::Sink;
+use crate::sink_task::{self, Poll};
 use crate::source::{self, RowBlock, Source, What};
 use crate::spill::{Spill, SpillStore};
 
@@ -158,7 +159,7 @@ pub async fn run_with<S: Source>(
             progress: options.progress.clone(),
         }),
     };
-    let mut sink = sink::spawn(
+    let mut sink = sink_task::spawn(
         sink,
         prepare.clone(),
         ledger,

@@ -1,21 +1,12 @@
-//! What the driver needs of a sink, and the task that runs it.
+//! What the driver needs of a sink.
 
 use std::future::Future;
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, SinkError};
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::ledger::Report;
-use mz_sink_core::session::{Command, Event, Session, Write};
+use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::{Frontier, View};
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tracing::Instrument as _;
 
-use crate::batch::Prepare;
-use crate::ledger::Ledger;
-use crate::progress::Progress;
+use crate::state::SinkState;
 
 /// A sink: a component in the sandbox, or native code in a test.
 pub trait Sink: Send + 'static {
@@ -42,6 +33,12 @@ pub trait Sink: Send + 'static {
     #[doc(hidden)]
     fn checks_checkpoint_first(&self) -> bool {
         false
+    }
+
+    /// What the host keeps for this sink beside its checkpoint. Internal.
+    #[doc(hidden)]
+    fn state(&self) -> Option<Arc<dyn SinkState>> {
+        None
     }
 
     /// Runs the sink's maintenance, if it has any.
@@ -71,182 +68,37 @@ pub async fn open_to_write(
     }
 }
 
-/// A waiting worker asks its open sink for the checkpoint before it opens the sink again. If a command
-/// has retired the sink, `open` would create its tables again, or refuse those that were kept.
-#[derive(Clone, Copy)]
-pub(crate) struct Poll {
-    /// Whether nothing is written if a command holds the sink. It may be just about to retire it.
-    waits_for_command: bool,
+/// A sink whose target can be read back.
+pub trait ReadBack: Sink {
+    /// A page of the rows of a view, and the start of the next one. `None` if the sink cannot do it.
+    fn rows(
+        &mut self,
+        view: u32,
+        after: Option<Vec<u8>>,
+        max: u32,
+    ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
 }
 
-impl Poll {
-    /// `None` unless the session opens the sink to see whether it can continue.
-    pub(crate) fn of(session: &Session) -> Option<Self> {
-        session.polls_checkpoint().then(|| Self {
-            waits_for_command: session.waits_for_command(),
-        })
-    }
-
-    /// Whether the session can act on this checkpoint without a new instance of the sink.
-    fn is_settled_by(self, stored: Option<&str>, sink_id: &str) -> bool {
-        stored.is_none_or(|text| {
-            self.waits_for_command && Checkpoint::parse(text, sink_id).is_ok_and(|it| it.is_held())
-        })
-    }
+/// Some rows of a target.
+#[derive(Clone, Debug)]
+pub struct Page {
+    /// A JSON array of rows.
+    pub rows: String,
+    /// Where the next page begins; `None` after the last one.
+    pub next: Option<Vec<u8>>,
 }
 
-/// The two ends of a running sink task.
-pub(crate) struct SinkTask {
-    commands: mpsc::UnboundedSender<(Command, Option<Poll>)>,
-    events: mpsc::UnboundedReceiver<Event>,
-    /// Whether a call has no answer yet.
-    is_busy: bool,
-    task: tokio::task::JoinHandle<()>,
-}
+/// A sink that can remove what it has written.
+pub trait Retire: Sink {
+    /// What there is in the target, one text for each thing. `None` if the sink cannot tell.
+    fn belongings(&mut self)
+    -> impl Future<Output = Result<Option<Vec<String>>, SinkError>> + Send;
 
-impl SinkTask {
-    /// Sends one call to the sink. There is only one call at a time.
-    pub(crate) fn send(&mut self, command: Command, poll: Option<Poll>) {
-        // If the task has ended, `answer` notices it.
-        self.is_busy = self.commands.send((command, poll)).is_ok();
-    }
-
-    /// The result of the call; `None` when the task has ended.
-    pub(crate) async fn answer(&mut self) -> Option<Event> {
-        let event = self.events.recv().await;
-        self.is_busy = matches!(
-            event,
-            Some(Event::Ledger(Report::Opened(_) | Report::Prepared { .. }))
-        );
-        event
-    }
-
-    /// Closes the sink and waits for it, at most until `until`. A call that has no answer yet is
-    /// aborted. Both are safe, because the target holds everything that was committed.
-    pub(crate) async fn close(mut self, until: Instant) {
-        if self.is_busy {
-            self.task.abort();
-            return;
-        }
-        let (commands, _) = mpsc::unbounded_channel();
-        self.commands = commands;
-        // A panic in the sink has been reported by the runtime; there is nothing left to close.
-        if tokio::time::timeout_at(until, &mut self.task)
-            .await
-            .is_err()
-        {
-            tracing::warn!(
-                "the sink did not close within `limits.stop_within`; stopping without waiting for \
-                 it"
-            );
-        }
-    }
-}
-
-impl Drop for SinkTask {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-fn commit_span(sink_id: &str, batch: &Write) -> tracing::Span {
-    let BatchInfo {
-        lower,
-        upper,
-        epoch,
-        rows,
-        ..
-    } = batch.info;
-    tracing::info_span!("commit", sink_id, epoch, lower, upper, rows)
-}
-
-async fn write(sink: &mut impl Sink, prepare: &Prepare, batch: Write) -> Result<(), SinkError> {
-    let rows = prepare.batch(&batch)?;
-    let writing = sink.write(Box::new(rows), batch.expected, batch.next);
-    writing.instrument(tracing::info_span!("write")).await
-}
-
-async fn open(
-    sink: &mut impl Sink,
-    ledger: Option<&mut Ledger>,
-    views: &[View],
-    progress: &Progress,
-    report: impl FnOnce(Report),
-) -> Result<Option<String>, SinkError> {
-    let mut stored = sink.open(views).await?;
-    progress.restart.set_has_checkpoint(stored.is_some());
-    if stored.is_some() {
-        stored = sink.checkpoint().await?;
-    }
-    if let Some(ledger) = ledger {
-        report(Report::Opened(ledger.inspect(sink, &mut stored).await?));
-    }
-    Ok(stored)
-}
-
-pub(crate) fn spawn<S: Sink>(
-    mut sink: S,
-    prepare: Prepare,
-    mut ledger: Option<Ledger>,
-    threads: Option<Handle>,
-    progress: Arc<Progress>,
-    sink_id: String,
-) -> SinkTask {
-    let (commands, mut inbox) = mpsc::unbounded_channel::<(Command, Option<Poll>)>();
-    let (outbox, events) = mpsc::unbounded_channel();
-    let threads = threads.unwrap_or_else(Handle::current);
-    let task = threads.spawn(async move {
-        // After an error, the instance may be gone until the sink is opened again.
-        let mut has_instance = false;
-        while let Some((command, poll)) = inbox.recv().await {
-            // If the run loop has ended, the result of the call notices it.
-            let report = |report| drop(outbox.send(Event::Ledger(report)));
-            let event = match (command, &mut ledger) {
-                (Command::OpenSink { views }, ledger) => {
-                    let polled = match poll.filter(|_| has_instance) {
-                        Some(poll) => (sink.checkpoint().await.ok())
-                            .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
-                        None => None,
-                    };
-                    Event::SinkOpened(match polled {
-                        Some(stored) => Ok(stored),
-                        None => open(&mut sink, ledger.as_mut(), &views, &progress, report).await,
-                    })
-                }
-                (Command::ReadCheckpoint, _) => Event::CheckpointRead(sink.checkpoint().await),
-                (Command::Write(batch), ledger) => {
-                    if let Some(ledger) = ledger {
-                        ledger.observe(batch.expected.as_deref()).await;
-                    }
-                    let span = commit_span(&sink_id, &batch);
-                    Event::Written(write(&mut sink, &prepare, *batch).instrument(span).await)
-                }
-                (Command::WriteWithLedger(batch, plan), Some(ledger)) => {
-                    let span = commit_span(&sink_id, &batch);
-                    let written = ledger.write(&mut sink, &prepare, *batch, &plan, report);
-                    written.instrument(span).await
-                }
-                (Command::Maintain { committed }, _) => {
-                    Event::Maintained(sink.maintain(committed).await)
-                }
-                _ => continue,
-            };
-            has_instance = matches!(
-                event,
-                Event::SinkOpened(Ok(_))
-                    | Event::CheckpointRead(Ok(_))
-                    | Event::Written(Ok(()) | Err(SinkError::Conflict(_)))
-            );
-            if outbox.send(event).is_err() {
-                break;
-            }
-        }
-        sink.close().await;
-    });
-    SinkTask {
-        commands,
-        events,
-        is_busy: false,
-        task,
-    }
+    /// Removes this, unless `keep_data` is true, and the checkpoint `expected`. Returns `false` if the
+    /// sink cannot do it.
+    fn retire(
+        &mut self,
+        expected: &str,
+        keep_data: bool,
+    ) -> impl Future<Output = Result<bool, SinkError>> + Send;
 }

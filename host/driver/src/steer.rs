@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::catalog::{self, Frontiers};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
 use mz_sink_core::steer::SteerError;
 
-use crate::command::{CommandFailure, Rows, TRIES, write};
+use crate::command::{CommandFailure, TRIES, store};
 use crate::look_up::run;
 use crate::open::{Seen, see, see_any_environment};
 use crate::sink::Sink;
 use crate::source::Source;
+use crate::writer::Writer;
 
 /// Where a sink is, as its target and Materialize say.
 #[derive(Clone, Debug)]
 pub struct Standing {
     /// The text of the checkpoint, which may be damaged. `None` before the first start.
     pub stored: Option<String>,
-    /// The objects of the configuration as they are now, in its order.
+    /// The objects of the configuration as they are now, in its order. Empty if one of them is missing.
     pub objects: Vec<ViewIdentity>,
     /// From when to when each of them can be read, in the same order.
     pub frontiers: Vec<Frontiers>,
@@ -44,13 +44,13 @@ pub enum SteerFailure {
 /// Reads where a sink is. A running worker does not notice it.
 ///
 /// # Errors
-/// When Materialize or the sink cannot be reached, or an object is missing.
+/// When Materialize or the sink cannot be reached, or an object of a sink that has never run is missing.
 pub async fn standing(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
-    let seen = see(source, sink, config).await;
+    let seen = see(source, &mut Writer::new(sink, None), config).await;
     let standing = match seen {
         Ok(seen) => of_seen(source, &seen, config).await,
         Err(error) => Err(error),
@@ -66,8 +66,10 @@ async fn of_seen(
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
     let ids = seen.objects.iter().flat_map(|found| found.frontier_ids());
-    let table = run(source, &statements::frontiers(ids)).await?;
-    let found: BTreeMap<String, Frontiers> = catalog::frontiers(&table)?;
+    let mut found = BTreeMap::new();
+    if !seen.objects.is_empty() {
+        found = catalog::frontiers(&run(source, &statements::frontiers(ids)).await?)?;
+    }
     let frontiers = seen.objects.iter().map(|resolved| {
         let shape = catalog::CatalogError::Shape("mz_frontiers");
         resolved.frontiers_in(&found).ok_or(shape)
@@ -132,20 +134,20 @@ async fn attempt(
     accepts_environment: bool,
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let mut seen = see_any_environment(source, sink, config).await?;
-    seen.refresh(sink).await?;
+    let writer = &mut Writer::new(sink, None);
+    let mut seen = see_any_environment(source, writer, config).await?;
+    seen.require_objects()?;
+    seen.refresh(writer).await?;
     if !accepts_environment {
         seen.check_environment(config).map_err(SessionError::from)?;
     }
     let mut next = decide(seen.stored.as_deref(), identities(&seen, config))?;
-    if let Some(environment) = seen.environment() {
+    if let Some(environment) = seen.environment.as_deref() {
         next.record_environment(environment, accepts_environment);
     }
     // An imported checkpoint can be from another environment, too.
-    next.check_environment(seen.environment())
+    next.check_environment(seen.environment.as_deref())
         .map_err(SessionError::from)?;
-    let text = next.encode().map_err(SteerError::from)?;
-    let nothing = Rows::new(BatchInfo::nothing(&next), Vec::new(), config, &seen.views);
-    write(sink, nothing, seen.stored.as_deref(), &text).await?;
+    store(writer, seen.stored.as_deref(), &mut next).await?;
     Ok(next)
 }

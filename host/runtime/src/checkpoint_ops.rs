@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use mz_sink_core::admission;
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::{self, Operator, SteerError, accept_changes};
@@ -9,7 +10,7 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{CommandFailure, SteerFailure, steer_with};
 use mz_sink_driver::{Source as _, look_up};
 
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, schema_policy};
 use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::random::random_seed;
@@ -24,8 +25,7 @@ pub async fn request_snapshot(
     views: &[String],
 ) -> Result<String, Failure> {
     let asked = update(deployment, |stored, configured| {
-        let found = stored.ok_or(SteerError::NothingCommitted)?;
-        let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
+        let found = parse(deployment, stored)?;
         accept_changes(&found, &configured, views, operator())
     });
     Ok(snapshot_summary(deployment, &asked.await?))
@@ -39,11 +39,35 @@ pub async fn request_snapshot(
 #[doc(hidden)]
 pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failure> {
     let asked = update_with(deployment, true, |stored, configured| {
-        let found = stored.ok_or(SteerError::NothingCommitted)?;
-        let found = Checkpoint::parse(found, &deployment.config.sink_id)?;
+        let found = parse(deployment, stored)?;
         steer::accept_environment(&found, &configured, operator())
     });
     Ok(snapshot_summary(deployment, &asked.await?))
+}
+
+/// Lets a component that was only renamed continue from the checkpoint, without a snapshot.
+///
+/// # Errors
+/// Returns an error if its guarantee has changed too, or the checkpoint cannot be written.
+pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Failure> {
+    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    update(deployment, |stored, _| {
+        admission::accept_rename(&parse(deployment, stored)?, &policy, operator())
+    })
+    .await
+}
+
+/// Claims the sink, and with it its state, and releases it unchanged.
+pub(crate) async fn reclaim(deployment: &Deployment) -> Result<Checkpoint, Failure> {
+    update(deployment, |stored, _| {
+        Ok(admission::reclaim(parse(deployment, stored)?, operator()))
+    })
+    .await
+}
+
+fn parse(deployment: &Deployment, stored: Option<&str>) -> Result<Checkpoint, SteerError> {
+    let stored = stored.ok_or(SteerError::NothingCommitted)?;
+    Ok(Checkpoint::parse(stored, &deployment.config.sink_id)?)
 }
 
 fn snapshot_summary(deployment: &Deployment, asked: &Checkpoint) -> String {
@@ -82,6 +106,7 @@ async fn update_with(
     );
     steered.await.map_err(|error| match &error {
         SteerFailure::Session(cause) => session_failure(cause),
+        SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
         SteerFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("checkpoint", error),
     })

@@ -1,10 +1,11 @@
 //! Lists, replays and discards dead letters.
 
-mod default_file;
 mod store;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::classify::ErrorClass;
@@ -13,17 +14,69 @@ use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure, ReplayOptions};
 
-use crate::checkpoint_ops::write_failure;
+use crate::checkpoint_ops::{self, write_failure};
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::random::random_seed;
+use crate::state;
 
-pub use default_file::keep_by_default;
-pub(crate) use store::table;
+pub use crate::state::keep_by_default;
+use store::table;
 pub use store::{LetterStore, lock, read};
+pub(crate) use writer::WorkerDeadLetters;
+
+/// How long a command waits for the checkpoint that says where the dead letters are.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Replaces a default `dead_letter.path` by the file of the sink's checkpoint, if there are several
+/// candidates. With `for_update`, a borrowed file is copied first. Internal.
+#[doc(hidden)]
+pub async fn locate(
+    component: Result<ComponentPlace, Failure>,
+    config: Config,
+    for_update: bool,
+) -> Result<Config, Failure> {
+    if !state::is_ambiguous(&config) {
+        return Ok(config);
+    }
+    let located = async {
+        let deployment = Deployment::load(&component?, config.clone(), None).await?;
+        let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+        let session = deployment.session();
+        let standing = mz_sink_driver::standing(&mut source, &mut sink, &session);
+        let standing = tokio::time::timeout(LOCATE_TIMEOUT, standing).await;
+        let standing = standing.map_err(|_| {
+            Failure::failed("connection", "the checkpoint could not be read in time")
+        })?;
+        let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
+        if for_update && standing.stored.is_some() && deployment.state()?.is_borrowed() {
+            checkpoint_ops::reclaim(&deployment).await?;
+        }
+        Ok::<_, Failure>(deployment.state()?.config())
+    };
+    let error = match located.await {
+        Ok(config) => return Ok(config),
+        Err(error) => error,
+    };
+    if state::is_guess_borrowed(&config) {
+        let file = configured_path(&config)?;
+        let doubt = format!(
+            "{} is from another address, and only the checkpoint can tell whether it is this sink's",
+            file.display()
+        );
+        if for_update {
+            return Err(Failure::failed(error.code(), format!("{doubt}: {error}")));
+        }
+        tracing::warn!("{doubt}");
+    }
+    Ok(config)
+}
 
 /// The file that a configuration names.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
+    if config.has_default_dead_letters() {
+        return Ok(state::guess_dead_letters(config));
+    }
     config.dead_letter.path.clone().ok_or_else(|| {
         let missing =
             "is not set, so rejected rows were only reported in the log; set it to store them";
@@ -40,7 +93,7 @@ pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
         let letters = table.read().map_err(store::table_failure)?;
         return Ok(Some(letters.entries));
     }
-    let Some(path) = &config.dead_letter.path else {
+    let Ok(path) = &configured_path(config) else {
         return Ok(None);
     };
     if !path.exists() {
@@ -133,7 +186,18 @@ pub async fn replay_from(
     chosen: Vec<Entry>,
     is_dry_run: bool,
 ) -> Result<(String, bool), Failure> {
-    let replayed = replay(component, config, chosen, is_dry_run).await?;
+    let deployment = Deployment::load(component, config, None).await?;
+    replay_into(store, &deployment, chosen, is_dry_run).await
+}
+
+/// [`replay_from`] for a sink that is loaded.
+pub async fn replay_into(
+    store: &mut dyn LetterStore,
+    deployment: &Deployment,
+    chosen: Vec<Entry>,
+    is_dry_run: bool,
+) -> Result<(String, bool), Failure> {
+    let replayed = replay(deployment, chosen, is_dry_run).await?;
     let done: BTreeSet<_> = replayed_entries(&replayed)
         .filter(|(replayed, entry)| replayed.stays(entry).is_none())
         .map(|(_, entry)| entry.id.clone())
@@ -145,12 +209,10 @@ pub async fn replay_from(
 }
 
 async fn replay(
-    component: &ComponentPlace,
-    config: Config,
+    deployment: &Deployment,
     chosen: Vec<Entry>,
     is_dry_run: bool,
 ) -> Result<Vec<Replayed>, Failure> {
-    let deployment = Deployment::load(component, config, None).await?;
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let mut options = ReplayOptions::default();
     options.stores_state = deployment.declares("mz:stores-state");

@@ -1,8 +1,11 @@
 //! A sink with its configuration and its component: what commands that open both ends need.
 
+use std::sync::{Arc, OnceLock};
+
 use mz_sink_checkpoints::Checkpoints;
 use mz_sink_config::{ComponentPlace, Config, HistoryLoss, KeyViolation, NewColumns, WriteFailure};
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::admission;
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::retry::RetryPolicy;
@@ -11,17 +14,23 @@ use mz_sink_core::session::{
 };
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
-use mz_sink_sandbox::{Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_http::{HttpClient, RateLimiter};
+use mz_sink_sandbox::{Counts, Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
+use mz_sink_scheduler::Share;
 use serde_json::Value;
 
 use crate::capabilities::{self, CAPABILITIES};
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
+use crate::state::State;
 use crate::{checkpoints, fetch, load, previous_rows};
 
 /// The component in the sandbox, with its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
+
+/// What a sink has used of its quotas, and its tenant's shares of the processor and of the HTTP rate.
+pub type Accounting = (Counts, Share, RateLimiter);
 
 /// A loaded component and its metadata.
 pub type LoadedComponent = (SinkComponent, Inspection);
@@ -32,6 +41,9 @@ pub struct Deployment {
     pub config: Config,
     /// The component's metadata.
     pub inspection: Inspection,
+    /// The quotas that its sinks are charged to.
+    pub accounting: Option<Accounting>,
+    state: OnceLock<State>,
     component: SinkComponent,
     connect: ConnectOptions,
 }
@@ -60,6 +72,8 @@ impl Deployment {
         Ok(Self {
             config,
             inspection,
+            accounting: None,
+            state: OnceLock::new(),
             component,
             connect,
         })
@@ -81,7 +95,25 @@ impl Deployment {
             },
         );
         sink.set_pairs_rows(self.pairs_rows());
-        checkpoints::attach(Sandboxed(sink), config, &self.inspection)
+        if let Some((counts, processor, limiter)) = self.accounting.clone() {
+            sink.join_others(counts, processor);
+            let capabilities = sink.capabilities_mut();
+            capabilities.update(|http: &mut HttpClient| http.set_tenant_limiter(limiter));
+        }
+        let mut sink = checkpoints::attach(Sandboxed(sink), config, &self.inspection)?;
+        sink.state = Some(Arc::new(self.state()?.clone()));
+        Ok(sink)
+    }
+
+    /// The ledger and the dead letters, which all sinks of this deployment share. Internal.
+    #[doc(hidden)]
+    pub fn state(&self) -> Result<&State, Failure> {
+        if let Some(state) = self.state.get() {
+            return Ok(state);
+        }
+        let (policy, name) = (self.source_policy(), &self.inspection.name);
+        let state = State::new(&self.config, name, policy.schema, policy.keeps_ledger)?;
+        Ok(self.state.get_or_init(|| state))
     }
 
     /// The component, to be used again.
@@ -169,7 +201,14 @@ pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) 
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     let on_change = config.source_policy(inspection.guarantee).schema.on_change;
     let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
-    if checkpoints::is_leased(inspection) {
+    let is_leased = checkpoints::is_leased(inspection);
+    admission::bind_component(
+        &mut policy,
+        &inspection.name,
+        inspection.guarantee,
+        is_leased,
+    );
+    if is_leased {
         policy.settings.bind_to_target(config.target_addresses());
     }
     // An update has the idempotency key of its addition, so a repeat must not change its form.

@@ -13,10 +13,11 @@ const TRANSIENT: [&str; 5] = [
 ];
 
 /// Codes that persist until the configuration or the target changes.
-const PERSISTENT: [&str; 6] = [
+const PERSISTENT: [&str; 7] = [
     "bad-query",
     "checkpoint-lost",
     "checkpoint-unusable",
+    "component-changed",
     "configuration-changed",
     "no-key",
     "not-durable",

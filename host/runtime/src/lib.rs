@@ -39,6 +39,8 @@ pub mod previous_rows;
 mod random;
 mod sandbox;
 pub mod scaffold;
+#[doc(hidden)]
+pub mod state;
 mod traces;
 mod upstream;
 pub mod verify;

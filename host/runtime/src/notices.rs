@@ -10,7 +10,7 @@ use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError, SourcePolicy};
 
 use crate::escape::one_line;
-use crate::ledger::Locator;
+use crate::state::State;
 
 /// The most lines about retries in [`PERIOD`]. A tenant can set waits of a millisecond.
 const RETRIES: usize = 10;
@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 pub fn logger(
     sink_id: String,
     policy: &SourcePolicy,
-    locator: Option<Locator>,
+    state: State,
 ) -> impl FnMut(&Notice) + Send + use<> {
     let resyncs = policy.resyncs && policy.keeps_ledger;
     let mut retries = VecDeque::new();
@@ -161,7 +161,7 @@ pub fn logger(
         Notice::StartingAfresh => tracing::warn!(
             %sink_id,
             "there is no checkpoint, so this sink is starting from scratch with all current rows{}",
-            locator.as_ref().map(Locator::earlier_sinks).unwrap_or_default()
+            state.earlier_sinks()
         ),
         Notice::Margin {
             object,

@@ -34,6 +34,7 @@ pub async fn compare(
     let config = &deployment.config;
     // The callback below cannot report an unreadable file.
     dead_letters::list(config)?;
+    let state = deployment.state()?;
     let options = VerifyOptions {
         view: request.view,
         sample: request.sample,
@@ -42,7 +43,7 @@ pub async fn compare(
         differences: request.max_differences,
         is_transactional: deployment.inspection.guarantee == Guarantee::Transactional,
         rejected: &|| {
-            dead_letters::list(config)
+            dead_letters::list(&state.config())
                 .ok()
                 .flatten()
                 .unwrap_or_default()

@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
-use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters, Options, Progress, SpillFiles};
+use mz_sink_driver::state::SinkState as _;
+use mz_sink_driver::{Options, Progress, SpillFiles};
 use mz_sink_http::{HttpClient, RateLimiter};
 use mz_sink_sandbox::{Counts, Engine, Inspection, Usage};
 use mz_sink_scheduler::Share;
@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::checkpoints;
+use crate::dead_letters::WorkerDeadLetters;
 use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
 use crate::failure::Failure;
-use crate::ledger::SinkLedger;
 use crate::machine;
 use crate::notices;
 use crate::random::random_seed;
@@ -50,9 +50,8 @@ pub struct Worker {
     deployment: Deployment,
     context: WorkerContext,
     sink: DeployedSink,
-    ledger: Option<SinkLedger>,
     spill: SpillFiles,
-    dead_letters: Arc<dyn DeadLetters>,
+    dead_letters: Arc<WorkerDeadLetters>,
     progress: Arc<Progress>,
     observer: Option<JoinHandle<()>>,
 }
@@ -68,28 +67,20 @@ impl Worker {
         config: Config,
         mut context: WorkerContext,
     ) -> Result<Self, Failure> {
-        let deployment = match context.loaded.take() {
+        let mut deployment = match context.loaded.take() {
             Some(loaded) => Deployment::with(loaded, config)?,
             None => Deployment::load(component, config, context.engine.as_ref()).await?,
         };
-        let mut sink = deployment.sink()?;
-        if let Some((counts, processor, limiter)) = context.accounting.take() {
-            sink.sink.0.join_others(counts, processor);
-            let capabilities = sink.sink.0.capabilities_mut();
-            capabilities.update(|http: &mut HttpClient| http.set_tenant_limiter(limiter));
-        }
+        deployment.accounting = context.accounting.take();
+        let sink = deployment.sink()?;
         let config = &deployment.config;
         let folder = config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir);
         let spill = SpillFiles::open(folder.clone()).map_err(|error| {
             let text = format!("{} cannot be written: {error}", folder.display());
             Failure::usage("config", config.wrong("buffer.dir", text))
         })?;
-        let keeps_ledger = deployment.source_policy().keeps_ledger;
         Ok(Self {
-            ledger: keeps_ledger
-                .then(|| SinkLedger::locate(&deployment))
-                .transpose()?,
-            dead_letters: dead_letters(config)?,
+            dead_letters: Arc::new(WorkerDeadLetters::new(config, deployment.state()?.clone())?),
             progress: context.progress.take().unwrap_or_default(),
             observer: None,
             spill,
@@ -166,6 +157,8 @@ impl Worker {
         let Deployment {
             config, inspection, ..
         } = &self.deployment;
+        let state = self.deployment.state()?;
+        let ledger = state.ledger();
         let warnings = config.limits.warnings(machine::memory());
         let of_config = config.warnings().chain(config.unset_variables());
         for warning in warnings.iter().cloned().chain(of_config) {
@@ -178,22 +171,21 @@ impl Worker {
             digest = %inspection.digest,
             guarantee = guarantee(inspection),
             checkpoint = %checkpoints::location(config, inspection),
-            ledger = self.ledger.as_ref().map(|it| tracing::field::display(it.location())),
+            ledger = ledger.as_ref().map(|_| tracing::field::display(state.ledger_location())),
             "starting: {}",
             promise(inspection)
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
         let mut upstream = self.context.upstream.attach(&self.deployment);
-        let (ledger, locator) = self.ledger.map(SinkLedger::into_options).unzip();
         upstream.ledger = ledger;
-        upstream.policy.has_read_objects =
-            first.epoch.is_some() || locator.as_ref().is_some_and(|it| it.has_read_objects());
-        let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, locator.clone());
-        let claimed = locator.clone();
+        upstream.policy.has_read_objects = first.epoch.is_some() || state.has_read_objects();
+        let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, state.clone());
+        let dead_letters = self.dead_letters.clone();
         let tell = move |notice: &Notice| {
-            if let (Notice::Claimed { .. }, Some(locator)) = (notice, &claimed) {
-                locator.register();
+            if let Notice::Claimed { .. } = notice {
+                // The first dead letter tries again, and reports the error.
+                drop(dead_letters.open());
             }
             log(notice);
         };
@@ -239,7 +231,7 @@ impl Worker {
         match outcome {
             Outcome::Finished | Outcome::ShutDown => Ok(()),
             Outcome::Failed(error @ SessionError::CheckpointMissing) => {
-                let earlier = locator.map(|it| it.earlier_sinks()).unwrap_or_default();
+                let earlier = state.earlier_sinks();
                 Err(Failure::needs_operator(
                     error.code(),
                     format!("{error}{earlier}"),
@@ -251,24 +243,6 @@ impl Worker {
             Outcome::Failed(error) => Err(Failure::failed(error.code(), error)),
         }
     }
-}
-
-fn dead_letters(config: &Config) -> Result<Arc<dyn DeadLetters>, Failure> {
-    let log = LogDeadLetters {
-        sink_id: config.sink_id.clone(),
-        log_key: config.dead_letter.log_key,
-    };
-    if let Some(table) = crate::dead_letters::table(config)? {
-        let max_bytes = config.limits.dead_letter_file;
-        return Ok(Arc::new(TableDeadLetters::new(table, max_bytes, log)));
-    }
-    Ok(match &config.dead_letter.path {
-        Some(path) => Arc::new(
-            FileDeadLetters::open(path, config.limits.dead_letter_file, log)
-                .map_err(|e| Failure::usage("config", config.wrong("dead_letter.path", e)))?,
-        ),
-        None => Arc::new(log),
-    })
 }
 
 /// `category=count` of each, if there is any.

@@ -57,6 +57,8 @@ pub(crate) fn deployed(sink: &TenantSink) -> SinkSpec {
     SinkSpec {
         component: sink.component.clone(),
         config: sink.config.clone(),
+        loaded: None,
+        accounting: None,
         pause_file: pause_file(sink),
         is_pause_declared: sink.paused.is_some(),
     }
@@ -70,14 +72,14 @@ impl AdminServer {
     pub async fn start(
         settings: &config::Admin,
         fleet: &Fleet,
-        resources: &SharedResources,
+        resources: &Arc<SharedResources>,
         deployer: Option<Deployer>,
         catalog: Option<Arc<dyn SinkCatalog>>,
         log: RecentLog,
     ) -> Result<Self, Failure> {
         let (access, tokens) = (Access::default(), admin::tokens(settings)?);
         access.set(tokens.clone());
-        let mut deployments = SinkOperations::new(fleet.clone(), Some(resources.engine.clone()));
+        let mut deployments = SinkOperations::new(fleet.clone(), Some(resources.clone()));
         deployments.deployer = deployer;
         deployments.catalog = catalog;
         let deployments = Arc::new(deployments);

@@ -35,6 +35,7 @@ mod single;
 mod source;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod watcher;
 
 pub use deploy::WritableDirectory;

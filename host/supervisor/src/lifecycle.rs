@@ -132,6 +132,7 @@ impl SinkSupervisor {
                 // A change during a pause is deliberate, so its failure must not be hidden.
                 let has_change = |next: &Version| next.sink.content != version.sink.content;
                 if self.request.is_paused && next.as_deref().is_some_and(has_change) {
+                    self.launcher.resources.versions.forget(&self.launcher.name);
                     before = None;
                 }
                 continue;
@@ -222,6 +223,7 @@ impl SinkSupervisor {
                 }
             };
         }
+        self.launcher.resources.versions.forget(&self.launcher.name);
     }
 
     /// Prepares a worker, unless the desired state changes first.
@@ -279,6 +281,11 @@ impl SinkSupervisor {
             .record
             .works(admin::sink_info(&worker, settings), worker.usage());
         self.launcher.record.rollout_started(sink.content);
+        let (versions, version) = (
+            &self.launcher.resources.versions,
+            (sink.clone(), Some(loaded.clone())),
+        );
+        versions.start(&self.launcher.name, version, self.launcher.record.clone());
         let (stop, stopped) = watch::channel(false);
         let mut work = tokio::spawn(worker.run(stopped));
         let probation = tokio::time::sleep(PROBATION);

@@ -188,6 +188,7 @@ impl Reconciler {
             handle.desired().is_some() || handle.is_running()
         });
         self.resources.keep_counts(listing.sinks.keys());
+        self.resources.versions.update(&listing);
         let tokens = self.admin.update(&listing);
         stability
             .errors

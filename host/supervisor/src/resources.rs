@@ -11,6 +11,8 @@ use mz_sink_sandbox::{Compiler, Counts, Engine, EngineOptions, LoadError};
 use mz_sink_scheduler::{FairSemaphore, Quota, Share};
 use tokio::runtime::Handle;
 
+use crate::versions::Versions;
+
 /// How long a removed sink's usage is kept, so that re-adding it does not reset its quotas.
 const USAGE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -22,6 +24,8 @@ const INSTANCES: u32 = 2;
 
 /// The resources that all sinks share.
 pub struct SharedResources {
+    /// The versions of the sinks, for their commands.
+    pub versions: Versions,
     /// The settings that the process has started with.
     pub serve: Serve,
     /// Runs components and caches their compiled code.
@@ -94,6 +98,7 @@ impl SharedResources {
         });
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
+            versions: Versions::default(),
             serve: serve.clone(),
             engine: engine.map_err(|error| match &error {
                 LoadError::Engine(reason) => Failure::usage(
@@ -180,6 +185,14 @@ impl SharedResources {
             counted.counts = Counts::default();
         }
         counted.counts.clone()
+    }
+
+    /// The quotas that a command of the sink is charged to. Unlike a worker, it never resets the counts.
+    pub fn accounting(&self, name: &SinkName, sink: &TenantSink) -> (Counts, Share, RateLimiter) {
+        let known = lock(&self.counts).get(name).map(|it| it.counts.clone());
+        let counts = known.unwrap_or_else(|| self.counts(name, sink));
+        let shares = self.shares(name, sink);
+        (counts, shares.processor, shares.rate_limiter)
     }
 
     /// Forgets the counts of sinks that have been gone for a day.

@@ -31,7 +31,7 @@ pub async fn run_single(
         sink: config.sink_id.clone(),
     };
     let record = Record::new(name, config.sink_id.clone(), false);
-    let _listening = listen(component, &config, record.clone(), log).await?;
+    let (operations, _listening) = listen(component, &config, record.clone(), log).await?;
     let settings = admin::settings(config.settings());
     let mut requests = record.wishes();
     let mut loaded = None;
@@ -64,6 +64,7 @@ pub async fn run_single(
             }
         };
         loaded = Some(worker.loaded());
+        operations.set_loaded(&record.name, worker.loaded());
         record.works(admin::sink_info(&worker, settings.clone()), worker.usage());
         on_start(&mut worker);
         let (stop, stopped) = watch::channel(false);
@@ -105,18 +106,21 @@ async fn listen(
     config: &Config,
     record: Arc<Record>,
     log: RecentLog,
-) -> Result<Vec<Listening>, Failure> {
+) -> Result<(Arc<SinkOperations>, Vec<Listening>), Failure> {
     let (fleet, access) = (Fleet::default(), Access::default());
     access.set(admin::tokens(&config.admin)?);
     let deployments = SinkOperations::new(fleet.clone(), None);
     let deployed = SinkSpec {
         component: component.clone(),
         config: config.clone(),
+        loaded: None,
+        accounting: None,
         pause_file: None,
         is_pause_declared: false,
     };
     deployments.set([(record.name.clone(), Some(deployed))].into_iter());
     fleet.add(record);
     let deployments = Arc::new(deployments);
-    admin::listen(&config.admin, None, fleet, access, log, deployments).await
+    let listening = admin::listen(&config.admin, None, fleet, access, log, deployments.clone());
+    Ok((deployments, listening.await?))
 }

@@ -149,6 +149,20 @@ impl Database {
         Ok(true)
     }
 
+    /// Replaces `target` atomically, even while a worker writes to this ledger.
+    fn copy_to(&mut self, target: &mut Self) -> Result<(), Error> {
+        let Some(connection) = self.connection()? else {
+            return Ok(());
+        };
+        let copy = tempfile::NamedTempFile::new_in(target.folder()?)?;
+        connection.execute("VACUUM INTO ?1", [copy.path().to_string_lossy()])?;
+        Connection::open(copy.path())?.execute_batch("PRAGMA journal_mode = WAL")?;
+        copy.as_file().sync_all()?;
+        target.remove()?;
+        copy.persist(&target.path).map_err(io::Error::from)?;
+        Ok(fs::File::open(target.folder()?)?.sync_all()?)
+    }
+
     /// A file that cannot be recognised as a ledger is only renamed.
     fn remove(&mut self) -> Result<(), Error> {
         let is_recognised = match self.connection() {
@@ -212,6 +226,30 @@ impl FileLedger {
     pub fn path(&self) -> PathBuf {
         let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         database.path.clone()
+    }
+
+    /// Continues with another file. Blocks during an operation.
+    pub fn set_path(&self, path: &Path) {
+        let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        if database.path != path {
+            *database = Database::new(path.into());
+        }
+    }
+
+    /// Copies the ledger to `path`, unless it is missing or corrupt. Blocks.
+    ///
+    /// # Errors
+    /// Returns an error if the copy cannot be written.
+    pub fn copy_to(&self, path: &Path) -> Result<(), StoreError> {
+        let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut target = Database::new(path.into());
+        match database
+            .copy_to(&mut target)
+            .map_err(|it| target.explain(&it))
+        {
+            Err(StoreError::Corrupt) => Ok(()),
+            copied => copied,
+        }
     }
 
     fn run<T: Send + 'static>(

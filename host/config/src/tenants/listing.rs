@@ -46,6 +46,22 @@ impl Listing {
             .collect()
     }
 
+    /// A listing without sinks for [`Self::with_present_grants`]. An invalid tenant keeps the grants that
+    /// it has in `earlier`.
+    #[must_use]
+    pub fn last_valid_grants(&self, earlier: &Self) -> Self {
+        let mut tenants = self.tenants.clone();
+        for (name, tenant) in tenants.iter_mut().filter(|it| it.1.is_none()) {
+            *tenant = earlier.tenants.get(name).cloned().flatten();
+        }
+        Self {
+            serve: self.serve.clone(),
+            excess: self.excess.clone(),
+            tenants,
+            ..Self::default()
+        }
+    }
+
     /// What a valid tenant gives each of its sinks, without environment variables.
     #[doc(hidden)]
     pub fn tenant_config(&self, name: &str) -> Option<crate::Config> {

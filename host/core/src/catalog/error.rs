@@ -185,6 +185,26 @@ pub enum CatalogError {
         /// The names of the settings.
         settings: String,
     },
+    /// The stored rows were written by a component with other declarations.
+    #[error(
+        "the target was written by the component {then}, but this is {now}; change it back, or run \
+         `mz-wasm-sink resnapshot` to write all rows with this one{}",
+        if *.may_be_rename { ". If it was only renamed, run `mz-wasm-sink checkpoint accept-component`" } else { "" }
+    )]
+    OtherComponent {
+        /// In the checkpoint.
+        then: String,
+        /// Configured.
+        now: String,
+        /// Whether only the name differs.
+        may_be_rename: bool,
+    },
+    /// A command needs the rows of a snapshot that was only requested.
+    #[error(
+        "the view {0:?} is waiting for a new snapshot; run the sink until it has committed that, \
+         then try again"
+    )]
+    SnapshotPending(String),
     /// Another object has the name now.
     #[error(
         "{}; set source.refollow = true to read it again into the same target, run `mz-wasm-sink \

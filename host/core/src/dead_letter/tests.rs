@@ -9,7 +9,7 @@ const TYPES: [ColumnType; 2] = [ColumnType::Int64, ColumnType::Text];
 /// What version 0.1 wrote before there was a format 2.
 const FORMAT_1: &str = include_str!("golden/format1.jsonl");
 
-/// What is written now, except for the optional `key_columns`.
+/// What is written now, except for the optional `columns` and `key_columns`.
 const FORMAT_2: &str = include_str!("golden/format2.jsonl");
 
 fn written() -> String {
@@ -44,7 +44,38 @@ fn what_is_written_is_format_2() {
     let column = &view(TYPES).columns[0].name;
     let added = format!(r#""key_columns":["{column}"],"#);
     assert_eq!(written().matches(&added).count(), 3);
-    assert_eq!(written().replace(&added, ""), FORMAT_2);
+    let columns = serde_json::json!(view(TYPES).columns);
+    assert_eq!(
+        [&columns[0]["type"], &columns[1]["type"]],
+        ["int64", "text"]
+    );
+    let columns = format!(r#""columns":{columns},"#);
+    assert_eq!(written().matches(&columns).count(), 3);
+    assert_eq!(
+        written().replace(&added, "").replace(&columns, ""),
+        FORMAT_2
+    );
+}
+
+proptest! {
+    #[test]
+    fn the_index_counts_what_is_listed(
+        letters in prop::collection::vec((0..3, 0..4, 0..2, any::<bool>()), 1..30)
+    ) {
+        let (mut index, mut file) = (index::Index::default(), String::new());
+        for letter @ (key, time, _, is_snapshot) in letters {
+            let mut line: serde_json::Value = FORMAT_2.lines().next().unwrap().parse().unwrap();
+            line["id"] = format!("{letter:?}").into();
+            line["key"] = format!("{key}").into();
+            line["change"]["ts"] = time.into();
+            line["snapshot"] = is_snapshot.into();
+            file += &format!("{line}\n");
+            let entry = index::parse(line.to_string().as_bytes()).unwrap();
+            let listed = Letters::parse(&file).unwrap().text(|_| true);
+            prop_assert_eq!(index.live_bytes_with(&entry), listed.len() as u64);
+            index.add(&entry);
+        }
+    }
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What a checkpoint records about the environment, settings, accepted changes, the ledger and gaps.
+//! What a checkpoint records about its owner, the environment, the component, settings,
+//! accepted changes, the ledger and gaps.
 //!
 //! It is JSON after a space at the end of the nonce. Releases refuse unknown fields but ignore that part of the
 //! nonce, so they can still resume from such a checkpoint.
@@ -8,14 +9,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::component::Component;
 use super::settings::{Digests, StoredSettings, changed, digest};
+use crate::catalog::CatalogError;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::Gap;
+use crate::owner::Owner;
 use crate::types::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotations {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<Owner>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    component: Option<Component>,
+    /// The name under which an operator has allowed the component to continue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) renamed_to: Option<String>,
     /// The id of the Materialize environment that the rows come from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) environment: Option<String>,
@@ -104,7 +115,13 @@ impl Annotations {
         snapshots.retain(|name, _| views.iter().any(|view| view.name == *name));
         let mut replayed = self.replayed.clone();
         replayed.retain(|name, _| views.iter().any(|view| view.name == *name));
+        let component = settings.component.clone().or(self.component.clone());
         Self {
+            renamed_to: self
+                .renamed_to
+                .clone()
+                .filter(|_| component == self.component),
+            component,
             snapshots,
             replayed,
             paths: settings.paths_digest(),
@@ -120,6 +137,46 @@ impl Annotations {
 
     pub(crate) fn accepts(&self, view: &ViewIdentity) -> bool {
         self.accepted.get(&view.name) == Some(&fingerprint(view))
+    }
+
+    /// Refuses another component than the recorded one. Older releases record none.
+    pub(crate) fn check_component(&self, now: &StoredSettings) -> Result<(), CatalogError> {
+        let Some((then, now)) = self.component.as_ref().zip(now.component.as_ref()) else {
+            return Ok(());
+        };
+        let may_be_rename = now.has_guarantee_of(then);
+        if now == then || (may_be_rename && self.renamed_to.as_ref() == Some(&now.name)) {
+            return Ok(());
+        }
+        Err(CatalogError::OtherComponent {
+            then: then.to_string(),
+            now: now.to_string(),
+            may_be_rename,
+        })
+    }
+
+    pub(crate) fn check_settings(
+        &self,
+        now: &StoredSettings,
+        view: &ViewIdentity,
+    ) -> Result<(), CatalogError> {
+        let changed = self.changed_settings(now, view);
+        if changed.is_empty() {
+            return Ok(());
+        }
+        Err(CatalogError::SettingsChanged {
+            view: view.name.clone(),
+            settings: changed.join(", "),
+        })
+    }
+
+    /// Takes over what another checkpoint records about the writer of the target's rows.
+    pub(crate) fn inherit_writer(&mut self, other: &Self) {
+        if other.component.is_some() {
+            self.component.clone_from(&other.component);
+            self.paths.clone_from(&other.paths);
+            self.settings.clone_from(&other.settings);
+        }
     }
 
     /// The names of the settings that differ from those that the view's rows were written with.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+use super::component::Component;
 use crate::checkpoint::ViewIdentity;
 
 /// Paths come from an untrusted component, and are evaluated for every commit.
@@ -24,6 +25,8 @@ pub struct StoredSettings {
     values: Value,
     /// What the host has bound to the checkpoint, by the full names of the settings.
     bound: Digests,
+    /// The component that interprets them.
+    pub(crate) component: Option<Component>,
 }
 
 /// Leaves out the values.
@@ -50,6 +53,7 @@ impl StoredSettings {
             paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
             values: values.into(),
             bound: Digests::new(),
+            component: None,
         }
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::page::Corrupt;
 use super::rows::Layout;
+use crate::owner::Stamp;
 use crate::types::Timestamp;
 
 /// The format of manifests and pages.
@@ -70,6 +71,9 @@ impl Table {
 #[non_exhaustive]
 pub struct Manifest {
     format: u32,
+    /// Whose it is. Releases without stamps ignore and drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
     /// Seeds digests and checksums, so that rows cannot be made to collide.
     pub seed: u64,
     /// The tags of the committed batch and of the one in flight.
@@ -87,6 +91,7 @@ impl Manifest {
     pub fn new(seed: u64) -> Self {
         Self {
             format: FORMAT,
+            stamp: None,
             seed,
             tags: Vec::new(),
             latest: 0,

@@ -1,4 +1,5 @@
-//! Repeats the events of dead letters, with their payloads and idempotency keys.
+//! Repeats the events of dead letters, with their payloads and idempotency keys. Internal
+//! to the host; not a stable API.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,7 @@ use crate::dead_letter::{Entry, IN_RESYNC};
 use crate::pairing;
 use crate::types::{Envelope, View};
 
-/// The kind of batch that an event was in. Its key and its payload depend on that. Internal.
-#[doc(hidden)]
+/// The kind of batch that an event was in. Its key and its payload depend on that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -31,48 +31,96 @@ impl EventKind {
     }
 }
 
-/// Returns the events of one view in their original order, as runs of one kind. Also returns the dead
-/// letters that have no event to repeat, whose keys get their current rows instead. Internal.
-#[doc(hidden)]
-pub fn events(
-    index: u32,
-    view: &View,
-    envelope: Envelope,
-    mut entries: Vec<Entry>,
-) -> (Vec<Replayed>, Vec<Entry>) {
-    entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
-    if envelope == Envelope::Diff && !view.key.is_empty() {
-        for values in entries.iter_mut().filter_map(|entry| entry.text.as_mut()) {
-            pairing::fill_added_columns(view, values);
+/// What consecutive events must share to be sent in one batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventForm {
+    /// The kind of their batch.
+    pub kind: EventKind,
+    /// Their view as it was then.
+    pub view: View,
+    is_paired: bool,
+}
+
+impl EventForm {
+    fn of(entry: &Entry, now: &View) -> Result<Self, Stays> {
+        let (shape, values) = (entry.shape(), entry.text.as_ref().ok_or(Stays::NoValues)?);
+        // An older dead letter has only names. Their types are known while the view has them all.
+        let mut columns = shape.columns.unwrap_or_else(|| {
+            let mut columns = match pairing::reserved_column(now) {
+                None => pairing::extended(now).columns,
+                Some(_) => now.columns.clone(),
+            };
+            columns.retain(|column| values.contains_key(&column.name));
+            columns
+        });
+        if columns.len() != values.len() {
+            return Err(Stays::OtherColumns);
         }
+        let key = shape.key_columns.unwrap_or_else(|| now.key_names());
+        Ok(Self {
+            kind: EventKind::of(entry),
+            is_paired: pairing::reserved_column(now).is_none() && pairing::strip(&mut columns),
+            view: View::with_key(&now.name, columns, &key).ok_or(Stays::OtherColumns)?,
+        })
     }
-    let (mut runs, mut others) = (Vec::new(), Vec::new());
-    if envelope == Envelope::Diff && pairing::reserved_column(view).is_none() {
-        // As a plain event, an update would be its addition without its retraction.
-        let is_update = |entry: &mut Entry| entry.text.as_ref().is_some_and(pairing::is_update);
-        let updates: Vec<_> = entries.extract_if(.., is_update).collect();
-        let stays = updates
-            .iter()
-            .map(|it| (it.id.clone(), Stays::PairedUpdate));
-        let stays: BTreeMap<_, _> = stays.collect();
-        runs.extend((!stays.is_empty()).then(|| Replayed::new(index, updates, Vec::new(), stays)));
+}
+
+/// Rebuilds the event of a dead letter as a chunk of one row.
+fn event(
+    entry: &Entry,
+    (index, now): (u32, &View),
+    envelope: Envelope,
+    pairs_rows: bool,
+) -> Result<(EventForm, Chunk), Stays> {
+    let form = EventForm::of(entry, now)?;
+    let is_update = form.is_paired && entry.text.as_ref().is_some_and(pairing::is_update);
+    // As a plain event, an update would be its addition without its retraction.
+    if is_update && !pairs_rows && envelope == Envelope::Diff {
+        return Err(Stays::PairedUpdate);
     }
-    for run in entries.chunk_by(|a, b| EventKind::of(a) == EventKind::of(b)) {
-        let mut rows = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
-        let mut repeated = Vec::new();
-        for entry in run {
-            let is_event = !matches!(entry.category.as_str(), "key-violation" | kept::WRONG);
-            if is_event && kept::push_change(&mut rows, view, envelope, entry).is_ok() {
-                repeated.push(entry.clone());
-            } else {
-                others.push(entry.clone());
+    if envelope == Envelope::Upsert && form.view.key.is_empty() {
+        return Err(Stays::OtherColumns);
+    }
+    let extended = (pairs_rows && form.is_paired).then(|| pairing::extended(&form.view));
+    let view = extended.as_ref().unwrap_or(&form.view);
+    let mut row = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
+    kept::push_change(&mut row, view, envelope, entry)?;
+    if pairs_rows && !form.is_paired {
+        row = pairing::of_unknown_kind(&row);
+    }
+    Ok((form, row))
+}
+
+/// Takes the dead letters that are events out of `entries`, and returns them in their original order, as
+/// runs of one form. One that cannot be rebuilt stays, because it is the only copy of its event.
+pub fn take(
+    entries: &mut Vec<Entry>,
+    view @ (index, _): (u32, &View),
+    envelope: Envelope,
+    pairs_rows: bool,
+) -> Vec<Replayed> {
+    entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
+    let is_event = |it: &mut Entry| !matches!(it.category.as_str(), "key-violation" | kept::WRONG);
+    let mut runs: Vec<(EventForm, Chunk, Vec<Entry>)> = Vec::new();
+    let (mut left, mut stays) = (Vec::new(), BTreeMap::new());
+    for entry in entries.extract_if(.., is_event) {
+        match (event(&entry, view, envelope, pairs_rows), runs.last_mut()) {
+            (Ok((form, row)), Some((last, rows, entries))) if form == *last => {
+                rows.push_from(&row, 0);
+                entries.push(entry);
+            }
+            (Ok((form, row)), _) => runs.push((form, row, vec![entry])),
+            (Err(why), _) => {
+                stays.insert(entry.id.clone(), why);
+                left.push(entry);
             }
         }
-        if let Some(kind) = repeated.first().map(EventKind::of) {
-            let mut replayed = Replayed::new(index, repeated, vec![rows], BTreeMap::new());
-            replayed.events = Some(kind);
-            runs.push(replayed);
-        }
     }
-    (runs, others)
+    let runs = runs.into_iter().map(|(form, rows, entries)| {
+        let mut replayed = Replayed::new(index, entries, vec![rows], BTreeMap::new());
+        replayed.events = Some(form);
+        replayed
+    });
+    let left = (!left.is_empty()).then(|| Replayed::new(index, left, Vec::new(), stays));
+    runs.chain(left).collect()
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{EventKind, Stays};
+use super::Stays;
+use super::events::EventForm;
 use crate::chunk::{Chunk, Value};
 use crate::dead_letter::Entry;
 use crate::keys;
@@ -20,7 +21,7 @@ pub struct Replayed {
     stays: BTreeMap<String, Stays>,
     /// Set if the rows are the original events, which need a write of their own. Internal.
     #[doc(hidden)]
-    pub events: Option<EventKind>,
+    pub events: Option<EventForm>,
     /// By the id of a written row, the ids of the dead letters that it stands for.
     pub(super) stands_for: BTreeMap<String, Vec<String>>,
     /// The view and the range of dead letters whose rows would be doubled by a second write.

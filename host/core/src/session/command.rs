@@ -60,6 +60,10 @@ pub enum Event {
     /// What the driver has found in the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),
+    /// Precedes a successful [`Self::SinkOpened`]: the owner that the next checkpoints name. An error
+    /// replaces the result of any call to the sink, and ends the session. Internal.
+    #[doc(hidden)]
+    State(Result<crate::owner::Owner, SessionError>),
     /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
     /// names now. Internal.
     #[doc(hidden)]

@@ -209,6 +209,13 @@ pub enum SessionError {
          send every row and the missed deletes, or `mz-wasm-sink retire` to decommission the sink"
     )]
     CheckpointMissing,
+    /// The ledger at this location is stamped by another sink.
+    #[error(
+        "the ledger in {0} belongs to another sink, or to another copy of this sink's target; \
+         nothing was changed. Give this sink its own ledger.store. If the other sink is no longer \
+         needed, run `mz-wasm-sink retire` with its configuration, or delete its ledger"
+    )]
+    ForeignState(String),
     /// The driver broke the rules of this crate.
     #[error("internal error: {event} is unexpected while {state}")]
     Unexpected {
@@ -247,6 +254,8 @@ impl SessionError {
                 | CatalogError::Narrowed { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
                 CatalogError::SettingsChanged { .. } => "settings-changed",
+                CatalogError::OtherComponent { .. } => "component-changed",
+                CatalogError::SnapshotPending(_) => "snapshot-pending",
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
                 CatalogError::ConfigurationChanged { .. }
                 | CatalogError::OtherViews { .. }
@@ -269,6 +278,7 @@ impl SessionError {
             Self::CheckpointLost | Self::CheckpointMissing => "checkpoint-lost",
             Self::NoLedger { .. } => "history-lost",
             Self::Ledger(_) => "ledger",
+            Self::ForeignState(_) => "foreign-state",
             Self::CheckpointWentBack { .. } => "checkpoint-went-back",
             Self::Fenced { .. } => "fenced",
             Self::SinkRetryable(_) => "sink-retryable",
@@ -319,6 +329,7 @@ impl SessionError {
             Self::Fenced { .. }
                 | Self::NoLedger { .. }
                 | Self::Ledger(_)
+                | Self::ForeignState(_)
                 | Self::CheckpointMissing
                 | Self::KeyViolation { .. }
                 | Self::TooManyDuplicates(_)

@@ -268,6 +268,8 @@ impl Session {
                 let outcome = self.writer.handle_ledger(now, report, config, out);
                 self.after_writing(outcome);
             }
+            Event::State(Ok(owner)) => self.writer.owner = Some(owner),
+            Event::State(Err(error)) => self.after_writing(writer::Outcome::Failed(error)),
             Event::Names(names) => self.reader.set_names(names),
             Event::Written(result) => {
                 let outcome = self.writer.handle_written(now, result, config, out);

@@ -22,6 +22,7 @@ use crate::catalog::Reconciled;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::{Annotations, StoredSettings};
 use crate::ledger::{Gap, Plan};
+use crate::owner::Owner;
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, View};
@@ -132,6 +133,7 @@ pub(super) struct Writer {
     annotations: Annotations,
     /// The environment that this worker has claimed the sink for.
     pub(super) environment: Option<String>,
+    pub(super) owner: Option<Owner>,
     ledger: LedgerState,
     epoch: u64,
     generation: u64,
@@ -174,6 +176,7 @@ impl Writer {
             settings,
             annotations: Annotations::default(),
             environment: None,
+            owner: None,
             ledger: LedgerState::default(),
             epoch: 0,
             generation: 0,

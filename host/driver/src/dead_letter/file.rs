@@ -78,7 +78,7 @@ pub(super) fn open_to_append(path: &Path) -> Result<File, LetterFileError> {
 
 /// Takes a shared lock in place of the one that is held, if any. Another worker that starts now
 /// may be alone with the file for a moment; a command of an operator is for longer.
-fn share(file: &File, path: &Path) -> Result<(), LetterFileError> {
+pub(super) fn share(file: &File, path: &Path) -> Result<(), LetterFileError> {
     const TRIES: u32 = 50;
     const WAIT: Duration = Duration::from_millis(10);
     for _ in 0..TRIES {
@@ -201,7 +201,8 @@ impl LetterFile {
             return Err(LetterFileError::InUse(self.path.clone()));
         };
         let kept = self.letters.text(keeps);
-        replace(&self.path, file, kept.as_bytes()).map_err(io_error(&self.path, "written"))
+        replace(&self.path, file, |new| new.write_all(kept.as_bytes()))
+            .map_err(io_error(&self.path, "written"))
     }
 }
 
@@ -225,7 +226,11 @@ fn letters(file: &File, path: &Path) -> Result<Letters, LetterFileError> {
     })
 }
 
-fn replace(path: &Path, old: &File, content: &[u8]) -> io::Result<()> {
+pub(super) fn replace(
+    path: &Path,
+    old: &File,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let folder = match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
@@ -244,7 +249,7 @@ fn replace(path: &Path, old: &File, content: &[u8]) -> io::Result<()> {
         .mode(0o600)
         .open(&new)?;
     file.set_permissions(old.metadata()?.permissions())?;
-    file.write_all(content)?;
+    fill(&mut file)?;
     file.sync_all()?;
     std::fs::rename(&new, path)?;
     File::open(folder)?.sync_all()

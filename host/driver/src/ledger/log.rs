@@ -4,6 +4,7 @@
 //! it. New pages are *staged*: they count only once the manifest lists their run.
 
 use mz_sink_core::ledger::{Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
+use mz_sink_core::owner::Stamp;
 use mz_sink_core::types::Frontier;
 
 use super::Error;
@@ -17,6 +18,10 @@ pub(super) struct Log {
     pub(super) store: Box<dyn LedgerStore>,
     /// Changes become visible with [`Self::commit`].
     pub(super) manifest: Manifest,
+    /// Whose the ledger is from the next update on.
+    pub(super) stamp: Option<Stamp>,
+    /// Whether another sink may be configured with the same store.
+    pub(super) may_be_shared: bool,
     /// The stored version, while this worker is known to hold the fence.
     version: Option<String>,
     seed: u64,
@@ -33,6 +38,8 @@ impl Log {
         Self {
             store,
             manifest: Manifest::new(seed),
+            stamp: None,
+            may_be_shared: false,
             version: None,
             seed,
             updates: 0,
@@ -58,6 +65,13 @@ impl Log {
             .as_ref()
             .and_then(|it| Manifest::parse(&it.json).ok());
         self.manifest = parsed.unwrap_or_else(|| Manifest::new(self.seed));
+        if let Some((own, found)) = self.stamp.as_ref().zip(self.manifest.stamp.as_ref())
+            && self.may_be_shared
+            && !own.is_same_sink(found)
+        {
+            return Err(Error::Outdated("another sink has stamped the ledger"));
+        }
+        self.manifest.stamp.clone_from(&self.stamp);
         self.version = loaded.map(|it| it.version);
         self.discard_staged();
         self.collects = true;

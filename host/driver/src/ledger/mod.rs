@@ -8,6 +8,7 @@
 
 mod compare;
 mod convert;
+mod doubt;
 mod log;
 mod memory;
 mod record;
@@ -25,7 +26,8 @@ use mz_sink_core::ledger::{
     self, Corrupt, Layout, LedgerBug, Manifest, Mode, Plan, Report, RowCodec, Status, Table,
     has_ledger_bug,
 };
-use mz_sink_core::session::{Event, SessionConfig, Write};
+use mz_sink_core::owner::Stamp;
+use mz_sink_core::session::{SessionConfig, Write};
 use mz_sink_core::types::{Envelope, Guarantee};
 use tracing::Instrument as _;
 
@@ -52,6 +54,8 @@ pub struct LedgerOptions {
     pub max_bytes: u64,
     /// A rebuild puts these keys in doubt, and a snapshot with previous rows repeats their deletes.
     pub dead_letters: ReadDeadLetters,
+    /// Whether another sink may be configured with the same store.
+    pub may_be_shared: bool,
 }
 
 impl LedgerOptions {
@@ -66,6 +70,7 @@ impl LedgerOptions {
             store,
             max_bytes: u64::MAX,
             dead_letters: Box::new(|| Ok(Vec::new())),
+            may_be_shared: false,
         }
     }
 }
@@ -105,6 +110,8 @@ impl From<Corrupt> for Error {
 
 pub(crate) struct Ledger {
     log: Log,
+    /// Whether the ledger was valid, but not stamped as this sink's at this address.
+    lacks_stamp: bool,
     dead_letters: ReadDeadLetters,
     sink_id: String,
     envelope: Envelope,
@@ -126,8 +133,11 @@ impl Ledger {
         pairs_rows: bool,
         seed: u64,
     ) -> Self {
+        let mut log = Log::new(options.store, seed, options.max_bytes);
+        log.may_be_shared = options.may_be_shared;
         Self {
-            log: Log::new(options.store, seed, options.max_bytes),
+            log,
+            lacks_stamp: false,
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
@@ -142,6 +152,19 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn set_stamp(&mut self, stamp: Stamp) {
+        self.log.stamp = Some(stamp);
+    }
+
+    /// Stamps an adopted ledger once `stored` is this writer's checkpoint. After a failure, the next
+    /// batch does that.
+    pub(crate) async fn restamp(&mut self, sink: &mut impl Sink, stored: &str) {
+        if std::mem::take(&mut self.lacks_stamp) {
+            let tag = ledger::tag(stored);
+            drop(self.fence(sink, Some(stored), tag.as_deref()).await);
+        }
+    }
+
     /// Compares the ledger with the checkpoint of a sink that was just opened. This changes nothing, so a
     /// standby does not disturb the active worker.
     pub(crate) async fn inspect(
@@ -150,6 +173,10 @@ impl Ledger {
         stored: &mut Option<String>,
     ) -> Result<Status, SinkError> {
         self.observe(stored.as_deref()).await;
+        if self.pending.is_none() {
+            // A command may have written since.
+            self.log.release();
+        }
         if let Some(why) = &self.unavailable {
             return Ok(Status::Unavailable(why.clone()));
         }
@@ -174,6 +201,7 @@ impl Ledger {
             return Ok(Status::Missing);
         };
         if manifest.belongs_to(tag.as_deref()) {
+            self.lacks_stamp = manifest.stamp != self.log.stamp;
             let latest = manifest.latest;
             return Ok(Status::Valid { latest });
         }
@@ -194,24 +222,19 @@ impl Ledger {
         }
     }
 
-    /// Writes a batch. Returns the event that ends the write.
+    /// Records and writes a batch. Returns the sink's result, or why it was not called.
     pub(crate) async fn write(
         &mut self,
         sink: &mut impl Sink,
         prepare: &Prepare,
-        write: Write,
+        write: &Write,
         plan: &Plan,
         report: impl FnOnce(Report),
-    ) -> Event {
-        self.observe(write.expected.as_deref()).await;
-        let next = write.next.clone();
-        match self.try_write(sink, prepare, &write, plan, report).await {
-            Ok(()) => {
-                self.observe(Some(&next)).await;
-                Event::Written(Ok(()))
-            }
-            Err(Error::Sink(error)) => Event::Written(Err(error)),
-            Err(error) => self.recover(sink, &write, plan, error).await,
+    ) -> Result<Result<(), SinkError>, Report> {
+        match self.try_write(sink, prepare, write, plan, report).await {
+            Ok(()) => Ok(Ok(())),
+            Err(Error::Sink(error)) => Ok(Err(error)),
+            Err(error) => self.recover(sink, write, plan, error).await,
         }
     }
 
@@ -339,7 +362,7 @@ impl Ledger {
         write: &Write,
         plan: &Plan,
         error: Error,
-    ) -> Event {
+    ) -> Result<Result<(), SinkError>, Report> {
         self.pending = None;
         let message = error.to_string();
         // Without its ledger, an event sink could not close the next gap.
@@ -347,12 +370,12 @@ impl Ledger {
         let (clears, report) = match error {
             Error::Displaced => {
                 let checked = check_checkpoint(sink, write.expected.as_deref()).await;
-                return Event::Written(checked.and(Err(retryable(message))));
+                return Ok(checked.and(Err(retryable(message))));
             }
-            Error::Sink(error) => return Event::Written(Err(error)),
+            Error::Sink(error) => return Ok(Err(error)),
             Error::Store(StoreError::Transient(_)) => {
                 self.log.release();
-                return Event::Written(Err(retryable(message)));
+                return Ok(Err(retryable(message)));
             }
             Error::Spill(why) => (false, Report::SpillFailed(why)),
             Error::Outdated(_) => (false, Report::Restart(message)),
@@ -374,7 +397,7 @@ impl Ledger {
             self.clear(sink, write.expected.as_deref()).await;
         }
         self.log.release();
-        Event::Ledger(report)
+        Err(report)
     }
 
     /// Empties the ledger, unless a successor has taken it: pages also vanish when that one merges

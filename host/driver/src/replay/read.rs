@@ -4,11 +4,10 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::catalog::{self, ResolvedObject};
+use mz_sink_core::catalog::{self, CatalogError, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::decode::{Decoder, Fields};
-use mz_sink_core::pairing;
 use mz_sink_core::release::{Start, resume_as_of};
 use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
 use mz_sink_core::scan::Scan;
@@ -22,8 +21,10 @@ use super::{ReplayFailure, ReplayOptions};
 use crate::cursor::{Consumer, Cursor};
 use crate::look_up::run;
 use crate::open::Opened;
+use crate::sink::Page;
 use crate::source::Source;
-use crate::verify::{Page, estimate};
+use crate::verify::estimate;
+use crate::writer::Writer;
 
 /// How far [`present`] is ahead of the server's clock.
 const LEAD_MS: u64 = 2000;
@@ -31,7 +32,7 @@ const LEAD_MS: u64 = 2000;
 /// Reads the target back; `None` if the sink cannot.
 pub(super) trait PageReader<S> {
     fn page(
-        sink: &mut S,
+        sink: &mut Writer<'_, S>,
         view: u32,
         after: Option<Vec<u8>>,
     ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
@@ -39,7 +40,7 @@ pub(super) trait PageReader<S> {
 
 pub(super) async fn read_all<S, R: PageReader<S>>(
     source: &mut impl Source,
-    sink: &mut S,
+    sink: &mut Writer<'_, S>,
     config: &SessionConfig,
     opened: &Opened,
     entries: Vec<Entry>,
@@ -55,19 +56,24 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         {
             return Err(ReplayError::TooEarly { frontier, time }.into());
         }
-        if options.pairs_rows {
-            let extended = pairing::extended(view);
-            let (runs, others) = events(index as u32, &extended, config.envelope, entries);
-            replayed.extend(runs);
-            entries = others;
-        }
-        if sends_events {
-            let (runs, others) = events(index as u32, view, config.envelope, entries);
-            replayed.extend(runs);
-            entries = others;
+        if sends_events || options.pairs_rows {
+            let view = (index as u32, view);
+            replayed.extend(events::take(
+                &mut entries,
+                view,
+                config.envelope,
+                options.pairs_rows,
+            ));
         }
         if entries.is_empty() {
             continue;
+        }
+        // The checkpoint may already record settings that only the snapshot makes true of the target.
+        let mut pending = opened.found.views.iter().filter(|it| it.needs_snapshot);
+        if !sends_events && pending.any(|it| it.name == view.name) {
+            return Err(
+                SessionError::from(CatalogError::SnapshotPending(view.name.clone())).into(),
+            );
         }
         let found = &opened.objects[index];
         let latest = if frontier == CLOSED || found.awaits_refresh_at(frontier) {
@@ -143,7 +149,7 @@ fn unread(error: SinkError) -> SessionError {
 }
 
 async fn read_target<S, R: PageReader<S>>(
-    sink: &mut S,
+    sink: &mut Writer<'_, S>,
     view: u32,
     mut page: Option<Page>,
     replay: &mut CountedReplay,

@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use mz_sink_core::batch::SinkError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::{StreamError, resume_as_of};
@@ -26,8 +25,9 @@ use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
 use crate::open::{Opened, open, see};
-use crate::sink::Sink;
+use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
+use crate::writer::Writer;
 use parts::{Expired, Parts, Sample};
 pub(crate) use view::estimate;
 use view::{Reading, ViewRows};
@@ -43,26 +43,6 @@ const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 
 /// Rows of the first page, which shows the columns that the target gives back.
 const FIRST_ROWS: u32 = 100;
-
-/// A sink whose target can be read back.
-pub trait ReadBack: Sink {
-    /// A page of the rows of a view, and the start of the next one. `None` if the sink cannot do it.
-    fn rows(
-        &mut self,
-        view: u32,
-        after: Option<Vec<u8>>,
-        max: u32,
-    ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
-}
-
-/// Some rows of a target.
-#[derive(Clone, Debug)]
-pub struct Page {
-    /// A JSON array of rows.
-    pub rows: String,
-    /// Where the next page begins; `None` after the last one.
-    pub next: Option<Vec<u8>>,
-}
 
 /// What is compared, and with what.
 pub struct VerifyOptions<'a> {
@@ -188,7 +168,7 @@ async fn count_all(
     sink: &mut impl ReadBack,
     config: &SessionConfig,
 ) -> Result<Vec<(String, u64)>, VerifyFailure> {
-    let seen = see(source, sink, config).await?;
+    let seen = see(source, &mut Writer::new(sink, None), config).await?;
     let mut counts = Vec::new();
     for (index, view) in seen.views.into_iter().enumerate() {
         counts.push((view.name, target::count(sink, index as u32).await?));
@@ -204,7 +184,7 @@ async fn attempt<S: Source>(
     options: &VerifyOptions<'_>,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, VerifyFailure> {
-    let opened = open(source, sink, config).await?;
+    let opened = open(source, &mut Writer::new(sink, None), config).await?;
     let opened = opened.ok_or(VerifyFailure::NothingCommitted)?;
     crate::look_up::connect(side, config.cluster.as_deref()).await?;
     if let Some(name) = &options.view

@@ -44,6 +44,10 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
             Level::Warning,
             "rejected rows are only reported in the log; set dead_letter.path to store them",
         ),
+        // Its name depends on the identity that the sink gets at its first claim.
+        Some(path) if config.has_default_dead_letters() && !path.exists() => {
+            folder("dead-letters", path.parent().unwrap_or(path))
+        }
         Some(path) => writable("dead-letters", path),
     })?;
     let warnings = deployment.config.limits.warnings(machine::memory());

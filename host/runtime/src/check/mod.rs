@@ -59,7 +59,7 @@ pub async fn run(
             None
         }
         (Some(seen), false) => {
-            let table = look_up::run(&mut source, "SELECT mz_environment_id()").await;
+            let table = look_up::run(&mut source, mz_sink_core::statements::ENVIRONMENT).await;
             let environment = table
                 .ok()
                 .and_then(|it| it.rows.into_iter().flatten().next()?);

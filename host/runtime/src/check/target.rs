@@ -4,6 +4,7 @@ use mz_sink_core::check::{self, Finding, Level, Seen};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Frontier, Guarantee, View};
+use mz_sink_driver::state::SinkState as _;
 use mz_sink_driver::{Sink, open_to_write};
 
 use super::report::Report;
@@ -60,6 +61,10 @@ pub(super) async fn check(
             let error = SessionError::of_sink("diagnose", error);
             report.add(check::failed("target", "", &error))?;
         }
+    }
+    if let Err(error) = deployment.state()?.find(stored.as_deref()).await {
+        report.add(check::failed("ledger", "", &error))?;
+        return Ok(None);
     }
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {

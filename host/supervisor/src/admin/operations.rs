@@ -8,11 +8,13 @@ use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::dead_letters;
-use mz_sink_sandbox::Engine;
+use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
+use mz_sink_runtime::escape::one_line;
 use tokio::sync::watch;
 
 use crate::admin_server::{deployed, sink_name};
 use crate::deploy::Deployer;
+use crate::resources::SharedResources;
 use crate::source::SinkCatalog;
 
 /// What is needed to open a sink beside its worker.
@@ -22,6 +24,10 @@ pub struct SinkSpec {
     pub component: ComponentPlace,
     /// Its configuration.
     pub config: Config,
+    /// The component of the running worker. Its file may have been replaced since.
+    pub loaded: Option<LoadedComponent>,
+    /// The quotas that commands are charged to.
+    pub accounting: Option<Accounting>,
     /// The marker file that persists a pause; `None` for a single sink.
     pub pause_file: Option<PathBuf>,
     /// Whether the source of the desired state alone decides about pausing.
@@ -31,7 +37,7 @@ pub struct SinkSpec {
 /// The sinks of the process, as they are deployed now.
 pub struct SinkOperations {
     pub(super) fleet: Fleet,
-    pub(super) engine: Option<Engine>,
+    pub(super) resources: Option<Arc<SharedResources>>,
     sinks: Mutex<BTreeMap<Name, Arc<SinkSpec>>>,
     /// Whether each sink had dead letters when its file last had this length.
     letter_files: Mutex<BTreeMap<Name, (u64, bool)>>,
@@ -44,11 +50,11 @@ pub struct SinkOperations {
 }
 
 impl SinkOperations {
-    /// For the sinks of a fleet; those of `serve` share an engine.
-    pub fn new(fleet: Fleet, engine: Option<Engine>) -> Self {
+    /// For the sinks of a fleet; those of `serve` share resources.
+    pub fn new(fleet: Fleet, resources: Option<Arc<SharedResources>>) -> Self {
         Self {
             fleet,
-            engine,
+            resources,
             sinks: Mutex::default(),
             letter_files: Mutex::default(),
             ends: watch::Sender::new(false),
@@ -93,6 +99,36 @@ impl SinkOperations {
             Some(Arc::new(deployed(&sink)))
         };
         local.or_else(elsewhere).ok_or_else(unusable)
+    }
+
+    /// The version that a command uses: the running one, or with `wants_desired` the one that a snapshot is
+    /// for. Either has the tenant's current grants and quotas.
+    pub(super) fn admit(&self, name: &Name, wants_desired: bool) -> Result<Arc<SinkSpec>, Problem> {
+        let Some(resources) = &self.resources else {
+            return self.get(name);
+        };
+        let name = sink_name(name);
+        let elsewhere = || Some(Ok((Arc::new(self.catalog.as_ref()?.get(&name)?), None)));
+        let version = resources
+            .versions
+            .get(&name, wants_desired)
+            .or_else(elsewhere);
+        let (sink, loaded) = version.ok_or_else(unusable)?.map_err(|error| {
+            let text = format!("the operator's current grants do not allow this sink: {error}");
+            Problem::conflict("unusable", one_line(&text))
+        })?;
+        Ok(Arc::new(SinkSpec {
+            loaded,
+            accounting: Some(resources.accounting(&name, &sink)),
+            ..deployed(&sink)
+        }))
+    }
+
+    /// Makes the commands of a single sink use the component that its worker has loaded.
+    pub fn set_loaded(&self, name: &Name, loaded: LoadedComponent) {
+        if let Some(sink) = self.sinks().get_mut(name) {
+            Arc::make_mut(sink).loaded = Some(loaded);
+        }
     }
 
     /// Runs a command whose result is a message.
@@ -168,9 +204,12 @@ impl Operations for SinkOperations {
 
     fn has_dead_letters(&self, sink: &Record) -> bool {
         let spec = self.get(&sink.name).ok();
-        let file = spec
-            .as_ref()
-            .and_then(|spec| Some((&spec.config, spec.config.dead_letter.path.as_ref()?)));
+        let file = spec.as_ref().and_then(|spec| {
+            Some((
+                &spec.config,
+                dead_letters::configured_path(&spec.config).ok()?,
+            ))
+        });
         let Some((config, path)) = file else {
             return !sink.progress.dead_letters().is_empty();
         };

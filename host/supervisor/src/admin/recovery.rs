@@ -29,10 +29,17 @@ const NO_DEAD_LETTERS: &str = "there are no dead letters";
 
 impl SinkOperations {
     pub(super) async fn run(&self, name: Name, command: Command) -> Result<Value, CommandError> {
-        let sink = self.get(&name)?;
         let record = self.fleet.get(&name);
         let is_snapshot = matches!(command, Command::Resnapshot(_) | Command::AcceptEnvironment);
+        let sink = self.admit(&name, is_snapshot)?;
         let mut _held = None;
+        // The previous version must not take the snapshot that is meant for the refused one.
+        if let Some(record) = record
+            .clone()
+            .filter(|it| is_snapshot && it.rollout().failed.is_some())
+        {
+            _held = Some(HoldGuard::stop(record).await?);
+        }
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
             let spec = sink.clone();
             if blocking(self, async move || list(&spec)).await?.is_empty() {
@@ -44,7 +51,7 @@ impl SinkOperations {
                 _held = Some(HoldGuard::stop(record).await?);
             }
         }
-        let engine = self.engine.clone();
+        let engine = self.resources.as_ref().map(|it| it.engine.clone());
         let mut result = blocking(self, async move || {
             execute(&sink, engine.as_ref(), command).await
         })
@@ -72,13 +79,22 @@ async fn execute(
     engine: Option<&Engine>,
     command: Command,
 ) -> Result<Value, Failure> {
-    let config = &sink.config;
+    let mut config = sink.config.clone();
+    if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
+        config = dead_letters::locate(Ok(sink.component.clone()), config, true).await?;
+    }
+    let config = &config;
     let load = async || {
         // A sink that runs elsewhere has no folder here yet.
         if let Some(folder) = &config.buffer.dir {
             std::fs::create_dir_all(folder).map_err(|error| Failure::failed("spill", error))?;
         }
-        Deployment::load(&sink.component, config.clone(), engine).await
+        let mut deployment = match sink.loaded.clone() {
+            Some(loaded) => Deployment::with(loaded, config.clone())?,
+            None => Deployment::load(&sink.component, config.clone(), engine).await?,
+        };
+        deployment.accounting.clone_from(&sink.accounting);
+        Ok::<_, Failure>(deployment)
     };
     let message = |message: String| json!({ "message": message });
     // Other sinks may use the same file.
@@ -115,9 +131,8 @@ async fn execute(
             if chosen.is_empty() {
                 return Ok(message(NO_DEAD_LETTERS.into()));
             }
-            let (component, config) = (&sink.component, config.clone());
-            let replaying =
-                dead_letters::replay_from(&mut *store, component, config, chosen, dry_run);
+            let deployment = load().await?;
+            let replaying = dead_letters::replay_into(&mut *store, &deployment, chosen, dry_run);
             let (text, is_complete) = replaying.await?;
             let lines: Vec<_> = text.lines().map(String::from).collect();
             json!(ReplayReport {

@@ -59,7 +59,7 @@ pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
     let store = if place.file.is_some() {
         place.read(sink)?
     } else {
-        let config = place.config(sink)?;
+        let config = place.config(sink, false)?;
         // A sink makes its file when it starts. One that somebody names should be there.
         let path = config.dead_letter.path.as_ref();
         if path.is_some_and(|path| !path.exists()) {

@@ -19,8 +19,10 @@ use crate::commands::chosen::Scope;
 use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
 use crate::commands::remote::{ProcessArguments, ServedSink};
+use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Config};
 use crate::output;
+use crate::telemetry::{self, LogFormat};
 
 /// As many ids as fit into the admin API's limit of 1 MiB.
 const IDS_PER_REQUEST: usize = 10_000;
@@ -54,6 +56,7 @@ enum Command {
 /// # Errors
 /// With the exit code that fits.
 pub fn run(arguments: Arguments) -> Result<(), Failure> {
+    telemetry::start(LogFormat::Text);
     match arguments.command {
         Command::List(arguments) => list::list(&arguments),
         Command::Show(arguments) => list::show(&arguments),
@@ -86,18 +89,18 @@ impl FileArguments {
     fn read(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
         match &self.file {
             Some(file) => Ok(Box::new(LetterFile::read(file).map_err(file_failure)?)),
-            None => dead_letters::read(&self.config(sink)?),
+            None => dead_letters::read(&self.config(sink, false)?),
         }
     }
 
     fn lock(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
         match &self.file {
             Some(file) => Ok(Box::new(LetterFile::lock(file).map_err(file_failure)?)),
-            None => dead_letters::lock(&self.config(sink)?),
+            None => dead_letters::lock(&self.config(sink, true)?),
         }
     }
 
-    fn config(&self, sink: Option<&ComponentPlace>) -> Result<Config, Failure> {
+    fn config(&self, sink: Option<&ComponentPlace>, for_update: bool) -> Result<Config, Failure> {
         let found = self.scope.find_or_derive(sink, &self.endpoints)?;
         // The component is not loaded here, so a mistyped name or id would go unnoticed.
         if let Some(name) = sink.and_then(locate::as_name)
@@ -107,7 +110,11 @@ impl FileArguments {
             let text = format!("{name} is neither this sink nor the id of a dead letter");
             return Err(Failure::usage("arguments", text));
         }
-        Ok(found.config)
+        block_on(dead_letters::locate(
+            found.component(),
+            found.config,
+            for_update,
+        ))
     }
 }
 

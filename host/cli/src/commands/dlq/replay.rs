@@ -2,7 +2,7 @@
 
 use mz_sink_admin::recovery::ReplayReport;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{counted, lock, replay_from};
+use mz_sink_runtime::dead_letters::{counted, locate, lock, replay_from};
 use serde_json::json;
 
 use super::{Chosen, warn_of_cut};
@@ -12,7 +12,6 @@ use crate::commands::endpoints::Endpoints;
 use crate::commands::remote::{ProcessArguments, ServedSink};
 use crate::commands::runtime::block_on;
 use crate::output;
-use crate::telemetry::{self, LogFormat};
 
 /// Arguments of `dlq replay`.
 #[derive(clap::Args)]
@@ -38,7 +37,6 @@ pub struct Arguments {
 /// # Errors
 /// When they could not be written; they stay in the file then.
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    telemetry::start(LogFormat::Text);
     let named = arguments.chosen.take_sink(arguments.scope.names_sink())?;
     let is_local = arguments.endpoints.is_given();
     if let Some(sink) = arguments
@@ -50,7 +48,8 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let sink = arguments
         .scope
         .find_or_derive(named.as_ref(), &arguments.endpoints)?;
-    let (component, config) = (sink.component()?, sink.config);
+    let component = sink.component()?;
+    let config = block_on(locate(sink.component(), sink.config, !arguments.dry_run))?;
     let mut store = lock(&config)?;
     warn_of_cut(&*store);
     let chosen = arguments.chosen.of(&*store)?;

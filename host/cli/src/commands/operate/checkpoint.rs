@@ -48,6 +48,14 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Let a component that was only renamed resume from the checkpoint, without a snapshot.
+    AcceptComponent {
+        #[command(flatten)]
+        sink: ChosenSink,
+        /// Skip the confirmation prompt.
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Discard the sink's progress, for example if the checkpoint is corrupt. The sink restarts
     /// with a snapshot of every view, which replaces the rows in the target.
     Reset {
@@ -83,6 +91,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let given = read(from)?;
             import(&sink.clone().into(), &given, *yes)
         }
+        Command::AcceptComponent { sink, yes } => block_on(accept_component(sink, *yes)),
         Command::Reset { sink, yes } => reset(sink, *yes),
     }
 }
@@ -171,6 +180,19 @@ fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> 
     output::print(&format!(
         "the sink resumes from {}\n",
         written.frontier.map_or("the beginning".into(), time)
+    ))
+}
+
+async fn accept_component(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
+    let deployment = super::load(sink).await?;
+    let name = &deployment.inspection.name;
+    let question = format!("does {name:?} store its rows exactly as the previous component did?");
+    if !confirm(&question, is_sure)? {
+        return output::print("nothing was changed\n");
+    }
+    checkpoint_ops::accept_component(&deployment).await?;
+    output::print(&format!(
+        "{name:?} resumes from the checkpoint when the sink is started or restarted\n"
     ))
 }
 

@@ -1,6 +1,7 @@
 //! The commands with which an operator looks at a deployed sink and steers it.
 
 mod checkpoint;
+mod locations;
 mod resnapshot;
 mod retire;
 mod status;

@@ -1,8 +1,9 @@
 //! `mz-wasm-sink retire`.
 
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::{Belongings, SteerFailure};
 use mz_sink_runtime::ledger::SinkLedger;
-use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
+use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
@@ -50,16 +51,23 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if has_checkpoint {
             found.push("the checkpoint".into());
         }
-        let letters = deployment.config.dead_letter.path.as_ref();
-        let letters = letters.filter(|path| path.exists());
-        found.extend(letters.map(|path| format!("the dead letters in {}", path.display())));
-        let config = &deployment.config;
+        let state = deployment.state()?;
+        let config = &state.config();
+        // The files of another address stay, because this target may be a clone of the one there.
+        let copy = if is_in_target && state.is_borrowed() {
+            "its copy of "
+        } else {
+            ""
+        };
+        let letters = config.dead_letter.path.as_ref();
+        let letters = letters.filter(|path| path.exists() && !state.shares_dead_letters());
+        found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
         let in_table = config.dead_letter_store.is_some()
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
         found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
         let mut ledger = SinkLedger::locate(&deployment)?;
         let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
-        found.extend(has_ledger.then(|| format!("the ledger in {}", ledger.location())));
+        found.extend(has_ledger.then(|| format!("{copy}the ledger in {}", ledger.location())));
         if found.is_empty() {
             let id = &deployment.config.sink_id;
             return output::print(&format!("found nothing to remove for the sink `{id}`\n"));
@@ -84,15 +92,30 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if in_table {
             dead_letters::discard_ids(config, &[])?;
         }
-        if let Some(path) = letters {
-            std::fs::remove_file(path).map_err(|error| {
-                let text = format!("{}: {error}; remove it manually", path.display());
-                Failure::failed("dead-letter", text)
-            })?;
+        if letters.is_some() {
+            remove_dead_letters(&state.config())?;
+        }
+        state.forget();
+        for file in state.other_files() {
+            let file = one_line(&file.to_string_lossy());
+            output::print(&format!("kept {file}, which belongs to another address\n"))?;
         }
         output::print(
             "removed. Also remove the configuration, or the sink will start again from scratch\n",
         )
+    })
+}
+
+/// Deletes the file, or only this sink's lines if others use it too.
+fn remove_dead_letters(config: &Config) -> Result<(), Failure> {
+    let is_foreign = |it: &Entry| it.sink_id != config.sink_id;
+    if dead_letters::read(config).is_ok_and(|it| it.letters().entries.iter().any(is_foreign)) {
+        return dead_letters::discard_ids(config, &[]).map(drop);
+    }
+    let path = dead_letters::configured_path(config)?;
+    std::fs::remove_file(&path).map_err(|error| {
+        let text = format!("{}: {error}; remove it manually", path.display());
+        Failure::failed("dead-letter", text)
     })
 }
 

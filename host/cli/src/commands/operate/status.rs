@@ -14,6 +14,7 @@ use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
 
+use super::locations::Locations;
 use super::{table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::remote;
@@ -55,7 +56,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let session = deployment.session();
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
             let worker = remote::running(&session.sink_id).await;
-            // The sink cannot be opened without its views, but its worker can say what it waits for.
+            // Nothing has recorded the views to open the sink with, but its worker can say what it waits for.
             let lacks_view = worker.is_some()
                 && matches!(
                     standing,
@@ -70,7 +71,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
             };
             let mut status = Status::new(&deployment, &standing)?;
-            status.lacks_view = lacks_view;
             status.set_worker(worker);
             if let Some(stored) = standing.stored.as_deref().filter(|_| status.resyncs) {
                 status.resyncs = SinkLedger::locate(&deployment)?.matches(stored).await;
@@ -103,8 +103,9 @@ struct Status {
     sink_id: String,
     /// `None` before the first start.
     found: Option<Checkpoint>,
-    /// Whether `found` could not be read, because a view is missing.
+    /// Whether a view is missing in Materialize.
     lacks_view: bool,
+    state: Locations,
     is_same_component: bool,
     /// How far the objects are ahead of the target. `None` before the first commit.
     lag: Option<Duration>,
@@ -141,10 +142,12 @@ impl Status {
             .unwrap_or_default()
             .as_millis() as u64;
         let written = written.map(|written| written.min(now));
-        let lag = committed.map(|committed| {
-            let behind = written.map_or(0, |written| written.saturating_sub(committed));
-            Duration::from_millis(behind)
-        });
+        let lag = committed
+            .filter(|_| !standing.objects.is_empty())
+            .map(|committed| {
+                let behind = written.map_or(0, |written| written.saturating_sub(committed));
+                Duration::from_millis(behind)
+            });
         let readable = standing.frontiers.iter().map(|found| found.read).max();
         let margin = committed.zip(readable).map(|(committed, readable)| {
             i128::from(resume_as_of(committed)) - i128::from(readable)
@@ -157,12 +160,13 @@ impl Status {
                 .is_none_or(|found| found.component == deployment.inspection.digest),
             margin_ms: margin.filter(|_| committed != Some(CLOSED)),
             found,
-            lacks_view: false,
+            lacks_view: standing.objects.is_empty(),
+            state: Locations::of(deployment, standing)?,
             lag,
             is_lag_exact: false,
             history_left_ms: None,
             resyncs: policy.resyncs && policy.keeps_ledger,
-            letters: dead_letters::list(&deployment.config)?,
+            letters: dead_letters::list(&deployment.state()?.config())?,
             rows: Vec::new(),
             worker: None,
         })
@@ -189,6 +193,7 @@ impl Status {
             } else {
                 rows.push(("frontier", "the sink was never started".into()));
             }
+            rows.extend(self.state.rows());
             return table(&rows);
         };
         let frontier = found.frontier.map_or("nothing is committed".into(), time);
@@ -246,6 +251,7 @@ impl Status {
             Some([]) => "none".into(),
         };
         rows.push(("dead letters", one_line(&letters)));
+        rows.extend(self.state.rows());
         table(&rows)
     }
 
@@ -278,6 +284,7 @@ impl Status {
             return "LOST: the sink cannot resume; run `resnapshot`".into();
         }
         match self.history_left_ms {
+            None if self.lacks_view => "unknown while a view is missing".into(),
             None if self.margin_ms.is_some() => "held only while a worker runs".into(),
             None => "not needed".into(),
             Some(..0) if self.resyncs => "lost: the next start resyncs".into(),
@@ -316,6 +323,8 @@ impl Status {
             })).collect::<Vec<_>>()),
             "rows": (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect::<std::collections::BTreeMap<_, _>>()),
             "dead_letters": self.letters.as_ref().map(Vec::len),
+            "is_view_missing": self.lacks_view,
+            "state": self.state,
             "worker": self.worker,
         })
     }

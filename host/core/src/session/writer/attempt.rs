@@ -51,6 +51,7 @@ impl Writer {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
         self.generation = found.as_ref().map_or(0, |found| found.generation);
         self.annotations = found.as_ref().map(Annotations::of).unwrap_or_default();
+        self.annotations.owner = self.owner.or(self.annotations.owner);
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {
             if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {

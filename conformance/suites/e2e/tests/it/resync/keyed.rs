@@ -32,7 +32,7 @@ async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
     let generation = site.verified(site.start("run")).await;
 
     site.gap().await;
-    // The ledger is found by the checkpoint, although its default name depends on the settings.
+    // The ledger is found by the checkpoint, whatever the settings are.
     site.edit("[sink]", "[sink]\nmax_request_rows = 2");
     let mut host = site.start("run");
     logged(&mut host, "resynced", 1).await;
@@ -61,7 +61,7 @@ async fn postgres_keeps_a_ledger_only_on_request() {
     );
     fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
     site.verified(site.start("run")).await;
-    let state = fs::read_dir(site.world.file("user-state/mz-wasm-sink")).unwrap();
+    let state = fs::read_dir(site.world.file("user-state/mz-wasm-sink/s.sink")).unwrap();
     let mut names = state.map(|file| file.unwrap().file_name().into_string().unwrap());
     assert!(names.all(|name| !name.contains(".ledger")));
 

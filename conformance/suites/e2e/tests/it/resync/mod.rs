@@ -5,11 +5,13 @@ mod dead_letters;
 mod diff_events;
 mod events;
 mod future;
+mod guards;
 mod identity;
 mod keyed;
 mod ledger;
 mod previous_rows;
 mod queries;
+mod state;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -31,6 +31,45 @@ async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
     assert!(!log.contains(RECOVERY) && !log.contains("xxxx"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_use_the_running_version_and_the_current_grants() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    let edit = |file: &str, from: &str, to: &str| {
+        let text = std::fs::read_to_string(fixture.directory.path(file)).unwrap();
+        fixture
+            .directory
+            .write(file, &e2e::edited(&text, from, to))
+            .unwrap();
+    };
+    edit("sinks/acme/s0.toml", "key = ['k']", "key = ['k', 'v']");
+    super::says(&mut fixture.host, "runs with its previous version").await;
+    fixture.run(RECOVERY, "verify s0").await.prints("matches");
+
+    edit(
+        "tenants/acme.toml",
+        "materialize.public.*",
+        "materialize.other.*",
+    );
+    super::says(
+        &mut fixture.host,
+        "stopped because of the operator's current grants",
+    )
+    .await;
+    for words in [
+        "verify s0 --values",
+        "verify s0 --repair -y",
+        "resnapshot s0 -y",
+        "dlq show s0 0",
+    ] {
+        fixture
+            .run(RECOVERY, words)
+            .await
+            .assert(1, &["is not among the tenant's objects"]);
+    }
+}
+
 /// Runs a statement on the sink's table, and waits for its commit.
 async fn commit(fixture: &mut Fixture, statement: &str) {
     let (_, table, store) = &fixture.directory.sinks[0];

@@ -1,0 +1,57 @@
+//! The part of `status` that says where a sink keeps its state.
+
+use mz_sink_core::owner::Owner;
+use mz_sink_driver::Standing;
+use mz_sink_driver::state::SinkState as _;
+use mz_sink_runtime::ledger::SinkLedger;
+use mz_sink_runtime::{Deployment, Failure, checkpoints};
+
+use crate::output::one_line;
+
+#[derive(serde::Serialize)]
+pub(super) struct Locations {
+    identity: Option<String>,
+    checkpoint: String,
+    ledger: Option<String>,
+    dead_letters: Option<String>,
+    /// Files with this sink id that belong to other addresses.
+    other_files: Vec<String>,
+}
+
+impl Locations {
+    pub(super) fn of(deployment: &Deployment, standing: &Standing) -> Result<Self, Failure> {
+        let (state, config) = (deployment.state()?, &deployment.config);
+        let (ledger, stored) = (SinkLedger::locate(deployment)?, standing.stored.as_deref());
+        // The names of default files depend on the identity, which the first claim draws.
+        let has_ledger =
+            state.ledger().is_some() && (stored.is_some() || !ledger.is_missing_file());
+        let file = state
+            .dead_letter_file()
+            .filter(|it| stored.is_some() || it.exists());
+        let table = config.dead_letter_store.as_ref();
+        Ok(Self {
+            identity: stored.and_then(Owner::of).map(|it| it.identity.to_string()),
+            checkpoint: checkpoints::location(config, &deployment.inspection),
+            ledger: has_ledger.then(|| ledger.location()),
+            dead_letters: (file.map(|it| format!("file:{}", it.display())))
+                .or(table.map(|it| format!("postgres:{}", it.connection))),
+            other_files: state
+                .other_files()
+                .iter()
+                .map(|it| it.display().to_string())
+                .collect(),
+        })
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let rows = [
+            ("letters in", self.dead_letters.as_ref()),
+            ("identity", self.identity.as_ref()),
+            ("checkpoint", Some(&self.checkpoint)),
+            ("ledger", self.ledger.as_ref()),
+        ];
+        let others = self.other_files.iter().map(|it| ("other state", Some(it)));
+        let rows = rows.into_iter().chain(others);
+        rows.filter_map(|(name, value)| Some((name, one_line(value?))))
+    }
+}

@@ -1,0 +1,130 @@
+//! Decides whether a worker or a command may write on from a checkpoint. Internal to the host; not a
+//! stable API.
+//!
+//! Every writer passes [`admit`]. It checks the environment, the component, the objects and the
+//! settings. The tenant's grants were applied when the objects were looked up.
+
+use crate::catalog::{CatalogError, Object, Reconciled};
+use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::evolution::{Annotations, Component, SchemaPolicy};
+use crate::session::SessionConfig;
+use crate::steer::{Operator, SteerError};
+use crate::types::{Guarantee, View};
+
+/// What a writer has found in Materialize.
+#[derive(Clone, Debug)]
+pub struct Lookup<'a> {
+    /// The id of the environment.
+    pub environment: Option<&'a str>,
+    /// The configured views, each with its object.
+    pub views: Vec<(&'a Object, View)>,
+}
+
+/// Proof that a writer may continue. Only [`admit`] creates it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Admission {
+    /// The views as the sink gets them.
+    pub views: Vec<Reconciled>,
+    /// The views of the checkpoint that are no longer configured.
+    pub removed: Vec<ViewIdentity>,
+}
+
+/// Admits a writer that carries out the changes in the result.
+///
+/// # Errors
+/// Returns the first difference that `policy` does not follow.
+pub fn admit(
+    stored: &Checkpoint,
+    lookup: Lookup<'_>,
+    policy: &SchemaPolicy,
+    config: &SessionConfig,
+) -> Result<Admission, CatalogError> {
+    stored.check_environment(lookup.environment)?;
+    let names: Vec<_> = lookup.views.iter().map(|it| it.1.name.as_str()).collect();
+    let removed = policy.removed(stored, &names)?;
+    let views = lookup.views.into_iter();
+    let views = views.map(|(object, view)| policy.reconcile(stored, object, view, config));
+    Ok(Admission {
+        views: views.collect::<Result<_, _>>()?,
+        removed: removed.into_iter().cloned().collect(),
+    })
+}
+
+/// Admits a command. It takes no snapshots, so it follows nothing, not even what an operator has accepted.
+///
+/// # Errors
+/// As [`admit`].
+pub fn admit_command(
+    stored: &Checkpoint,
+    lookup: Lookup<'_>,
+    policy: &SchemaPolicy,
+    config: &SessionConfig,
+) -> Result<Admission, CatalogError> {
+    let (mut written, mut strict) = (stored.clone(), config.clone());
+    for view in &mut written.views {
+        view.needs_snapshot = false;
+    }
+    strict.identity.refollow = false;
+    let unchanged = SchemaPolicy {
+        settings: policy.settings.clone(),
+        ..SchemaPolicy::default()
+    };
+    admit(&written, lookup.clone(), &unchanged, &strict).or_else(|error| {
+        admit(stored, lookup, policy, config)?;
+        let pending = stored.views.iter().find(|view| view.needs_snapshot);
+        Err(pending.map_or(error, |view| {
+            CatalogError::SnapshotPending(view.name.clone())
+        }))
+    })
+}
+
+/// Refuses to delete from a target that another component has written, or that other settings locate.
+///
+/// # Errors
+/// As [`admit`].
+pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogError> {
+    let annotations = Annotations::of(stored);
+    let is_written = |view: &&ViewIdentity| stored.frontier.is_some() && !view.needs_snapshot;
+    stored.views.iter().filter(is_written).try_for_each(|view| {
+        annotations.check_component(&policy.settings)?;
+        annotations.check_settings(&policy.settings, view)
+    })
+}
+
+/// Makes checkpoints record what a component declares, so that another one cannot inherit them.
+pub fn bind_component(policy: &mut SchemaPolicy, name: &str, guarantee: Guarantee, leased: bool) {
+    policy.settings.component = Some(Component::new(name, guarantee, leased));
+}
+
+/// Lets the component of `policy` continue under its new name. The former one can run until it does.
+///
+/// # Errors
+/// Returns an error if more than the name differs.
+pub fn accept_rename(
+    stored: &Checkpoint,
+    policy: &SchemaPolicy,
+    operator: Operator,
+) -> Result<Checkpoint, SteerError> {
+    let mut next = stored.clone();
+    let name = policy.settings.component.as_ref().map(|it| it.name.clone());
+    Annotations::update(&mut next, |it| it.renamed_to = name);
+    Annotations::of(&next).check_component(&policy.settings)?;
+    Ok(reclaim(next, operator))
+}
+
+/// The same checkpoint in the next epoch, from which a running worker continues.
+pub fn reclaim(mut stored: Checkpoint, operator: Operator) -> Checkpoint {
+    stored.epoch += 1;
+    operator.sign(stored)
+}
+
+/// The same checkpoint in the next epoch, for which a running worker waits.
+pub fn hold(stored: Checkpoint, command: u64, attempt: u32) -> Checkpoint {
+    let nonce = Checkpoint::nonce_of_command(true, command, attempt);
+    Checkpoint {
+        epoch: stored.epoch + 1,
+        nonce: Annotations::of(&stored).append_to(nonce),
+        ..stored
+    }
+}

@@ -1,0 +1,80 @@
+//! Which stored dead letters count. Internal to the host; not a stable API.
+//!
+//! A retried write rejects the same rows under the same ids, and a repeated snapshot under other ids.
+//! Each row is listed, and counts towards the limit, only once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::Entry;
+use crate::types::Timestamp;
+
+/// A summary of a store, without its rows.
+#[derive(Debug, Default)]
+pub struct Index {
+    ids: BTreeSet<u128>,
+    /// By key, the time and the bytes of its dead letters in the latest snapshot that has any.
+    snapshots: BTreeMap<u128, (Timestamp, u64)>,
+    live_bytes: u64,
+    stored_bytes: u64,
+}
+
+/// Parses one line. Returns `None` if this version cannot, and must therefore preserve it.
+pub fn parse(line: &[u8]) -> Option<Entry> {
+    super::entry(str::from_utf8(line).ok()?.trim_end(), 0).ok()
+}
+
+fn hash(text: &str) -> u128 {
+    xxh3_128(text.as_bytes())
+}
+
+fn size(entry: &Entry) -> u64 {
+    entry.line.len() as u64 + 1
+}
+
+impl Index {
+    /// Counts a stored entry. Returns whether its id is new.
+    pub fn add(&mut self, entry: &Entry) -> bool {
+        self.live_bytes = self.live_bytes_with(entry);
+        self.stored_bytes += size(entry);
+        let is_new = self.ids.insert(hash(&entry.id));
+        if is_new && entry.snapshot && !self.is_superseded(entry) {
+            let time = entry.change.time;
+            let latest = self.snapshots.entry(hash(&entry.key)).or_default();
+            let earlier = if latest.0 == time { latest.1 } else { 0 };
+            *latest = (time, earlier + size(entry));
+        }
+        is_new
+    }
+
+    /// Whether an entry with this id is stored.
+    pub fn contains(&self, entry: &Entry) -> bool {
+        self.ids.contains(&hash(&entry.id))
+    }
+
+    /// Whether a later snapshot has rejected the same key.
+    pub fn is_superseded(&self, entry: &Entry) -> bool {
+        self.latest(entry)
+            .is_some_and(|(time, _)| time > entry.change.time)
+    }
+
+    /// The size of the listed dead letters once `entry` is stored.
+    pub fn live_bytes_with(&self, entry: &Entry) -> u64 {
+        if self.contains(entry) || self.is_superseded(entry) {
+            return self.live_bytes;
+        }
+        let replaced = self.latest(entry).filter(|it| it.0 < entry.change.time);
+        self.live_bytes + size(entry) - replaced.map_or(0, |it| it.1)
+    }
+
+    /// Whether about half of the store no longer counts, so that compaction costs amortised constant time.
+    pub fn needs_compaction(&self) -> bool {
+        self.stored_bytes * 10 > self.live_bytes * 19
+    }
+
+    fn latest(&self, entry: &Entry) -> Option<(Timestamp, u64)> {
+        let latest = self.snapshots.get(&hash(&entry.key));
+        latest.copied().filter(|_| entry.snapshot)
+    }
+}

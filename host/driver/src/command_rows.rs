@@ -1,0 +1,129 @@
+//! The rows that a command gives to a sink.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mz_sink_core::admission::Admission;
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::replay::Refusal;
+use mz_sink_core::replay::events::EventKind;
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::types::{Envelope, View};
+
+/// Rejected rows by their position.
+pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
+
+/// The rows of a command. A row that the sink rejects is recorded here, and not in the dead-letter
+/// log.
+pub(crate) struct Rows {
+    info: BatchInfo,
+    chunks: Vec<Arc<Chunk>>,
+    left: VecDeque<usize>,
+    sink_id: String,
+    envelope: Envelope,
+    views: Vec<View>,
+    /// Rejected rows by their position, because a sink may reject the same row again after a
+    /// rewind.
+    refused: Refused,
+    resync_of: Vec<u32>,
+}
+
+impl Rows {
+    /// A batch that changes only the checkpoint.
+    pub(crate) fn none(info: BatchInfo) -> Self {
+        Self {
+            info,
+            chunks: Vec::new(),
+            left: VecDeque::new(),
+            sink_id: String::new(),
+            envelope: Envelope::Upsert,
+            views: Vec::new(),
+            refused: Arc::default(),
+            resync_of: Vec::new(),
+        }
+    }
+
+    /// A batch with rows, which only an admitted command can make.
+    pub(crate) fn new(
+        _: &Admission,
+        info: BatchInfo,
+        chunks: Vec<Arc<Chunk>>,
+        config: &SessionConfig,
+        views: &[View],
+    ) -> Self {
+        Self {
+            left: (0..chunks.len()).collect(),
+            chunks,
+            sink_id: config.sink_id.clone(),
+            envelope: config.envelope,
+            views: views.to_vec(),
+            ..Self::none(info)
+        }
+    }
+
+    pub(crate) fn chunks(&self) -> &[Arc<Chunk>] {
+        &self.chunks
+    }
+
+    /// Presents the rows of one view as the events that they were.
+    pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
+        let views = self.chunks.first().map(|chunk| chunk.view);
+        match kind {
+            EventKind::Snapshot => self.info.snapshot_of.extend(views),
+            EventKind::Resync => self.resync_of.extend(views),
+            _ => {}
+        }
+        // A rejection is about one event, and not about its key.
+        self.envelope = Envelope::Diff;
+        self
+    }
+
+    /// What will be rejected.
+    pub(crate) fn refused(&self) -> Refused {
+        self.refused.clone()
+    }
+}
+
+impl BatchRows for Rows {
+    fn info(&self) -> &BatchInfo {
+        &self.info
+    }
+
+    fn resync_of(&self) -> &[u32] {
+        &self.resync_of
+    }
+
+    fn next(&mut self, _: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
+        let Some(index) = self.left.pop_front() else {
+            return Ok(None);
+        };
+        let before = self.chunks[..index].iter().map(|c| c.rows() as u64).sum();
+        Ok(Some((before, self.chunks[index].clone())))
+    }
+
+    fn rewind(&mut self) {
+        self.left = (0..self.chunks.len()).collect();
+    }
+
+    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
+        let mut first = 0;
+        for chunk in &self.chunks {
+            let rows = chunk.rows() as u64;
+            if row < first + rows {
+                let at = (row - first) as usize;
+                let view = &self.views[chunk.view as usize];
+                let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
+                tracing::warn!(view = %view.name, category, "a row was rejected again: {message}");
+                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                refused.insert(row, refusal);
+                // It is in the file already.
+                return Ok(0);
+            }
+            first += rows;
+        }
+        Err(PullError::Limit(format!(
+            "row {row} cannot be rejected: this batch has {first} rows"
+        )))
+    }
+}

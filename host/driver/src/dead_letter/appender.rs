@@ -1,0 +1,112 @@
+//! Appends to a file of dead letters, and removes the lines that no longer count.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write as _};
+use std::path::{Path, PathBuf};
+
+use mz_sink_core::dead_letter::index::{self, Index};
+
+use super::file::{self, LetterFileError};
+
+/// How many times its limit a file may hold while other workers keep it from being compacted.
+const MAX_GROWTH: u64 = 4;
+
+#[derive(Debug)]
+pub(super) struct Appender {
+    path: PathBuf,
+    file: File,
+    index: Index,
+    /// The length of the part that `index` covers.
+    indexed: u64,
+}
+
+/// Visits the whole lines from `offset` on, and returns the offset after them.
+fn read_lines(
+    file: &File,
+    mut offset: u64,
+    mut visit: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<u64> {
+    let (mut reader, mut line) = (BufReader::new(file), Vec::new());
+    reader.seek(SeekFrom::Start(offset))?;
+    while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+        visit(&line)?;
+        offset += line.len() as u64;
+        line.clear();
+    }
+    Ok(offset)
+}
+
+impl Appender {
+    pub(super) fn open(path: &Path) -> Result<Self, LetterFileError> {
+        Ok(Self {
+            path: path.into(),
+            file: file::open_to_append(path)?,
+            index: Index::default(),
+            indexed: 0,
+        })
+    }
+
+    /// Makes a line durable, unless the listed dead letters would exceed `limit`.
+    pub(super) fn append(&mut self, line: &[u8], limit: u64) -> io::Result<()> {
+        // Somebody may have moved or removed it: what is written to it would be lost.
+        if !file::is_at(&self.file, &self.path) {
+            tracing::warn!(path = %self.path.display(), "the dead-letter file was moved; starting a new one");
+            *self = Self::open(&self.path).map_err(io::Error::other)?;
+        }
+        self.catch_up()?;
+        let entry = index::parse(line).ok_or(io::ErrorKind::InvalidData)?;
+        let length = if self.indexed / MAX_GROWTH > limit {
+            self.indexed
+        } else {
+            self.index.live_bytes_with(&entry)
+        };
+        if length > limit {
+            return Err(io::Error::other(format!(
+                "{} would grow to {length} bytes, but `limits.dead_letter_file` allows {limit}; \
+                 remove entries with `mz-wasm-sink dlq`, or raise the limit",
+                self.path.display(),
+            )));
+        }
+        // One call for the whole line: lines of several workers do not mix.
+        self.file.write_all(line)?;
+        self.file.sync_data()?;
+        self.catch_up()
+    }
+
+    /// Indexes the lines that any worker has appended, and compacts the file if that is due.
+    fn catch_up(&mut self) -> io::Result<()> {
+        if self.file.metadata()?.len() < self.indexed {
+            (self.index, self.indexed) = Default::default();
+        }
+        self.indexed = read_lines(&self.file, self.indexed, |line| {
+            if let Some(entry) = index::parse(line) {
+                self.index.add(&entry);
+            }
+            Ok(())
+        })?;
+        if !self.index.needs_compaction() {
+            return Ok(());
+        }
+        let is_compacted = self.file.try_lock().is_ok()
+            && file::is_at(&self.file, &self.path)
+            && self.compact().is_ok();
+        // Converting a lock is not atomic, so a command may have replaced the file too.
+        file::share(&self.file, &self.path).map_err(io::Error::other)?;
+        if is_compacted || !file::is_at(&self.file, &self.path) {
+            *self = Self::open(&self.path).map_err(io::Error::other)?;
+            return self.catch_up();
+        }
+        Ok(())
+    }
+
+    fn compact(&self) -> io::Result<()> {
+        file::replace(&self.path.canonicalize()?, &self.file, |new| {
+            let (mut new, mut kept) = (BufWriter::new(new), Index::default());
+            read_lines(&self.file, 0, |line| match index::parse(line) {
+                Some(entry) if self.index.is_superseded(&entry) || !kept.add(&entry) => Ok(()),
+                _ => new.write_all(line),
+            })?;
+            new.flush()
+        })
+    }
+}

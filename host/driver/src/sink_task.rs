@@ -1,0 +1,210 @@
+//! The task that carries out a worker's calls to its sink.
+
+use std::sync::Arc;
+
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::ledger::Report;
+use mz_sink_core::session::{Command, Event, Session, Write};
+use mz_sink_core::types::View;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tracing::Instrument as _;
+
+use crate::batch::Prepare;
+use crate::ledger::Ledger;
+use crate::progress::Progress;
+use crate::sink::Sink;
+use crate::writer::{Payload, WriteError, Writer};
+
+/// A waiting worker asks its open sink for the checkpoint before it opens the sink again. If a command
+/// has retired the sink, `open` would create its tables again, or refuse those that were kept.
+#[derive(Clone, Copy)]
+pub(crate) struct Poll {
+    /// Whether nothing is written if a command holds the sink. It may be just about to retire it.
+    waits_for_command: bool,
+}
+
+impl Poll {
+    /// `None` unless the session opens the sink to see whether it can continue.
+    pub(crate) fn of(session: &Session) -> Option<Self> {
+        session.polls_checkpoint().then(|| Self {
+            waits_for_command: session.waits_for_command(),
+        })
+    }
+
+    /// Whether the session can act on this checkpoint without a new instance of the sink.
+    fn is_settled_by(self, stored: Option<&str>, sink_id: &str) -> bool {
+        stored.is_none_or(|text| {
+            self.waits_for_command && Checkpoint::parse(text, sink_id).is_ok_and(|it| it.is_held())
+        })
+    }
+}
+
+/// The two ends of a running sink task.
+pub(crate) struct SinkTask {
+    commands: mpsc::UnboundedSender<(Command, Option<Poll>)>,
+    events: mpsc::UnboundedReceiver<Event>,
+    /// Whether a call has no answer yet.
+    is_busy: bool,
+    task: tokio::task::JoinHandle<()>,
+}
+
+impl SinkTask {
+    /// Sends one call to the sink. There is only one call at a time.
+    pub(crate) fn send(&mut self, command: Command, poll: Option<Poll>) {
+        // If the task has ended, `answer` notices it.
+        self.is_busy = self.commands.send((command, poll)).is_ok();
+    }
+
+    /// The result of the call; `None` when the task has ended.
+    pub(crate) async fn answer(&mut self) -> Option<Event> {
+        let event = self.events.recv().await;
+        self.is_busy = matches!(
+            event,
+            Some(Event::Ledger(Report::Opened(_) | Report::Prepared { .. }) | Event::State(Ok(_)))
+        );
+        event
+    }
+
+    /// Closes the sink and waits for it, at most until `until`. A call that has no answer yet is
+    /// aborted. Both are safe, because the target holds everything that was committed.
+    pub(crate) async fn close(mut self, until: Instant) {
+        if self.is_busy {
+            self.task.abort();
+            return;
+        }
+        let (commands, _) = mpsc::unbounded_channel();
+        self.commands = commands;
+        // A panic in the sink has been reported by the runtime; there is nothing left to close.
+        if tokio::time::timeout_at(until, &mut self.task)
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "the sink did not close within `limits.stop_within`; stopping without waiting for \
+                 it"
+            );
+        }
+    }
+}
+
+impl Drop for SinkTask {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn commit_span(sink_id: &str, batch: &Write) -> tracing::Span {
+    let BatchInfo {
+        lower,
+        upper,
+        epoch,
+        rows,
+        ..
+    } = batch.info;
+    tracing::info_span!("commit", sink_id, epoch, lower, upper, rows)
+}
+
+async fn open(
+    writer: &mut Writer<'_, impl Sink>,
+    views: &[View],
+    progress: &Progress,
+    report: impl Fn(Event),
+) -> Result<Option<String>, WriteError> {
+    let mut stored = writer.open(views).await?;
+    progress.restart.set_has_checkpoint(stored.is_some());
+    if stored.is_some() {
+        stored = writer.checkpoint().await?;
+    }
+    if let Some(owner) = writer.find_state(&mut stored).await? {
+        report(Event::State(Ok(owner)));
+    }
+    if let Some(status) = writer.inspect_ledger(&mut stored).await? {
+        report(Event::Ledger(Report::Opened(status)));
+    }
+    Ok(stored)
+}
+
+/// The event that ends a call.
+fn event<T>(result: Result<T, WriteError>, of_sink: fn(Result<T, SinkError>) -> Event) -> Event {
+    match result {
+        Ok(value) => of_sink(Ok(value)),
+        Err(WriteError::Sink(error)) => of_sink(Err(error)),
+        Err(WriteError::Ledger(report)) => Event::Ledger(report),
+        Err(WriteError::State(error)) => Event::State(Err(error)),
+    }
+}
+
+pub(crate) fn spawn<S: Sink>(
+    mut sink: S,
+    prepare: Prepare,
+    ledger: Option<Ledger>,
+    threads: Option<Handle>,
+    progress: Arc<Progress>,
+    sink_id: String,
+) -> SinkTask {
+    let (commands, mut inbox) = mpsc::unbounded_channel::<(Command, Option<Poll>)>();
+    let (outbox, events) = mpsc::unbounded_channel();
+    let threads = threads.unwrap_or_else(Handle::current);
+    let task = threads.spawn(async move {
+        let mut writer = Writer::new(&mut sink, ledger);
+        // After an error, the instance may be gone until the sink is opened again.
+        let mut has_instance = false;
+        while let Some((command, poll)) = inbox.recv().await {
+            // If the run loop has ended, the result of the call notices it.
+            let report = |event| drop(outbox.send(event));
+            let (command, plan) = match command {
+                Command::WriteWithLedger(batch, plan) => (Command::Write(batch), Some(plan)),
+                command => (command, None),
+            };
+            let event = match command {
+                Command::OpenSink { views } => {
+                    let polled = match poll.filter(|_| has_instance) {
+                        Some(poll) => (writer.checkpoint().await.ok())
+                            .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
+                        None => None,
+                    };
+                    let opened = match polled {
+                        Some(stored) => Ok(stored),
+                        None => open(&mut writer, &views, &progress, report).await,
+                    };
+                    event(opened, Event::SinkOpened)
+                }
+                Command::ReadCheckpoint => Event::CheckpointRead(writer.checkpoint().await),
+                Command::Write(batch) => {
+                    let payload = Payload::Batch {
+                        batch: &batch,
+                        plan: plan.as_ref(),
+                        prepare: &prepare,
+                        report: &|prepared| report(Event::Ledger(prepared)),
+                    };
+                    let written = writer.write(payload, batch.expected.as_deref(), &batch.next);
+                    let written = written.instrument(commit_span(&sink_id, &batch));
+                    event(written.await, Event::Written)
+                }
+                Command::Maintain { committed } => {
+                    Event::Maintained(writer.maintain(committed).await)
+                }
+                _ => continue,
+            };
+            has_instance = matches!(
+                event,
+                Event::SinkOpened(Ok(_))
+                    | Event::CheckpointRead(Ok(_))
+                    | Event::Written(Ok(()) | Err(SinkError::Conflict(_)))
+            );
+            if outbox.send(event).is_err() {
+                break;
+            }
+        }
+        sink.close().await;
+    });
+    SinkTask {
+        commands,
+        events,
+        is_busy: false,
+        task,
+    }
+}

@@ -1,0 +1,307 @@
+//! The one way to write to a sink.
+//!
+//! ```text
+//!   worker ───Session admits───> Payload::Batch ───┐
+//!                                                  ├─> state ─> ledger ─> Checkpointed (store, lease) ─> sink
+//!   command ──Admission────────> Payload::Command ─┘
+//! ```
+//!
+//! Workers and commands hold their sink only through a [`Writer`], which does not hand it out.
+
+use std::sync::Arc;
+
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::{self, Plan, Report, Status};
+use mz_sink_core::owner::Owner;
+use mz_sink_core::session::{SessionConfig, SessionError, Write};
+use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
+use tracing::Instrument as _;
+
+use crate::batch::Prepare;
+use crate::command_rows::Rows;
+use crate::disk::blocking;
+use crate::ledger::Ledger;
+use crate::sink::{Page, ReadBack, Retire, Sink};
+use crate::state::SinkState;
+
+/// How often the state is compared with a checkpoint that a running worker keeps replacing.
+const FIND_ATTEMPTS: usize = 20;
+
+/// The rows of a write.
+pub(crate) enum Payload<'a> {
+    /// A batch of the session. Rejected rows become dead letters.
+    Batch {
+        batch: &'a Write,
+        plan: Option<&'a Plan>,
+        prepare: &'a Prepare,
+        report: &'a (dyn Fn(Report) + Sync),
+    },
+    /// Rows below the committed frontier. Rejected ones stay dead letters.
+    Command(Rows),
+}
+
+pub(crate) enum WriteError {
+    Sink(SinkError),
+    /// The ledger has kept the session's batch from the sink.
+    Ledger(Report),
+    State(SessionError),
+}
+
+impl From<SinkError> for WriteError {
+    fn from(error: SinkError) -> Self {
+        Self::Sink(error)
+    }
+}
+
+impl From<SessionError> for WriteError {
+    fn from(error: SessionError) -> Self {
+        Self::State(error)
+    }
+}
+
+impl WriteError {
+    /// The error of a command that made this call.
+    pub(crate) fn during(self, call: &'static str) -> SessionError {
+        match self {
+            Self::Sink(error) => SessionError::of_sink(call, error),
+            Self::Ledger(report) => SessionError::Ledger(format!("{report:?}")),
+            Self::State(error) => error,
+        }
+    }
+}
+
+pub(crate) struct Writer<'a, S> {
+    sink: &'a mut S,
+    state: Option<Arc<dyn SinkState>>,
+    ledger: Option<Ledger>,
+    /// As of the last successful [`Self::open`].
+    views: Vec<View>,
+    owner: Option<Owner>,
+    has_adopted_state: bool,
+}
+
+impl<'a, S: Sink> Writer<'a, S> {
+    pub(crate) fn new(sink: &'a mut S, ledger: Option<Ledger>) -> Self {
+        Self {
+            state: sink.state(),
+            sink,
+            ledger,
+            views: Vec::new(),
+            owner: None,
+            has_adopted_state: false,
+        }
+    }
+
+    /// A writer for a command with rows. Under the diff envelope a dead letter already counts as
+    /// delivered, so its replay needs no ledger.
+    pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
+        let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
+        let ledger = state.and_then(|state| state.ledger());
+        Self::new(sink, ledger.map(|it| Ledger::new(it, config, false, seed)))
+    }
+
+    pub(crate) fn policy(&self) -> SchemaPolicy {
+        self.state
+            .as_ref()
+            .map(|it| it.policy())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn recorded_views(&self) -> Vec<View> {
+        self.state.as_ref().map(|it| it.views()).unwrap_or_default()
+    }
+
+    pub(crate) async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
+        let stored = self.sink.open(views).await?;
+        self.views = views.to_vec();
+        Ok(stored)
+    }
+
+    pub(crate) async fn reopen(&mut self) -> Result<Option<String>, SinkError> {
+        self.sink.open(&self.views).await
+    }
+
+    /// Opens the sink with these views, unless it has them.
+    pub(crate) async fn switch_views(&mut self, views: &[View]) -> Result<(), SessionError> {
+        if self.views != views {
+            let opened = self.open(views).await;
+            opened.map_err(|error| SessionError::of_sink("open", error))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        self.sink.checkpoint().await
+    }
+
+    pub(crate) async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
+        self.sink.maintain(committed).await
+    }
+
+    /// Selects the state of a checkpoint, which it may read again. Returns the owner of the next one.
+    pub(crate) async fn find_state(
+        &mut self,
+        stored: &mut Option<String>,
+    ) -> Result<Option<Owner>, WriteError> {
+        let Some(state) = &self.state else {
+            return Ok(None);
+        };
+        let mut found = state.find(stored.as_deref()).await;
+        for _ in 1..FIND_ATTEMPTS {
+            if found.is_ok() {
+                break;
+            }
+            // A ledger that is ahead looks like that of a clone's original.
+            let latest = self.sink.checkpoint().await?;
+            if std::mem::replace(stored, latest) == *stored {
+                break;
+            }
+            found = state.find(stored.as_deref()).await;
+        }
+        let stamp = found?;
+        (self.owner, self.has_adopted_state) = (Some(stamp.owner), false);
+        if let Some(ledger) = &mut self.ledger {
+            ledger.set_stamp(stamp);
+        }
+        Ok(self.owner)
+    }
+
+    /// Compares the ledger with a checkpoint, which it may read again.
+    pub(crate) async fn inspect_ledger(
+        &mut self,
+        stored: &mut Option<String>,
+    ) -> Result<Option<Status>, WriteError> {
+        let Some(ledger) = &mut self.ledger else {
+            return Ok(None);
+        };
+        Ok(Some(ledger.inspect(self.sink, stored).await?))
+    }
+
+    /// Names the owner in a command's checkpoint.
+    pub(crate) fn annotate(&self, next: &mut Checkpoint) {
+        if let Some(owner) = self.owner {
+            owner.annotate(next);
+        }
+    }
+
+    /// Ensures that no ledger stays valid without recording a command's rows: if this process cannot
+    /// update it, the command's claim removes the tag.
+    pub(crate) async fn plan_ledger(
+        &mut self,
+        stored: &str,
+        claim: &mut Checkpoint,
+        config: &SessionConfig,
+    ) -> Result<(), SessionError> {
+        if config.envelope == Envelope::Diff || ledger::tag(stored).is_none() {
+            return Ok(());
+        }
+        let status = self.inspect_ledger(&mut Some(stored.into())).await;
+        match status.map_err(|error| error.during("checkpoint"))? {
+            Some(Status::Valid { .. }) => {}
+            // Without its ledger, an event sink could not close the next gap. If the checkpoint has
+            // changed, the claim fails and is planned again.
+            Some(_) if config.guarantee == Guarantee::AtLeastOnce => {
+                if self
+                    .checkpoint()
+                    .await
+                    .is_ok_and(|it| it.as_deref() == Some(stored))
+                {
+                    return Err(SessionError::Ledger(
+                        "the sink's ledger is not available here, so nothing was written; run this \
+                         command where the sink runs, or run the sink until it has rebuilt its ledger"
+                            .into(),
+                    ));
+                }
+            }
+            _ => ledger::remove_tag(claim),
+        }
+        Ok(())
+    }
+
+    /// Writes the rows, and replaces the checkpoint `expected` by `next`.
+    pub(crate) async fn write(
+        &mut self,
+        payload: Payload<'_>,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<(), WriteError> {
+        self.observe(expected).await?;
+        let texts = (expected.map(str::to_owned), next.to_owned());
+        match (payload, &mut self.ledger) {
+            (
+                Payload::Batch {
+                    batch,
+                    plan: Some(plan),
+                    prepare,
+                    report,
+                },
+                Some(ledger),
+            ) => {
+                let written = ledger.write(self.sink, prepare, batch, plan, report);
+                written.await.map_err(WriteError::Ledger)??;
+            }
+            (Payload::Batch { batch, prepare, .. }, _) => {
+                let written = self
+                    .sink
+                    .write(Box::new(prepare.batch(batch)?), texts.0, texts.1);
+                written.instrument(tracing::info_span!("write")).await?;
+            }
+            (Payload::Command(rows), ledger) => {
+                if let Some(ledger) = ledger {
+                    ledger
+                        .doubt(self.sink, expected, &self.views, rows.chunks())
+                        .await?;
+                }
+                self.sink.write(Box::new(rows), texts.0, texts.1).await?;
+            }
+        }
+        self.observe(Some(next)).await?;
+        if let Some(ledger) = &mut self.ledger {
+            ledger.restamp(self.sink, next).await;
+        }
+        Ok(())
+    }
+
+    /// Updates the state for a checkpoint that is known to be stored. After an unknown outcome, that
+    /// happens before the next write.
+    async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
+        if let Some(state) = self.state.as_ref().filter(|_| !self.has_adopted_state) {
+            if stored.and_then(Owner::of) == self.owner {
+                blocking(|| state.adopt(&self.views))?;
+                self.has_adopted_state = true;
+            } else {
+                blocking(|| state.reserve())?;
+            }
+        }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.observe(stored).await;
+        }
+        Ok(())
+    }
+}
+
+impl<S: ReadBack> Writer<'_, S> {
+    pub(crate) async fn rows(
+        &mut self,
+        view: u32,
+        after: Option<Vec<u8>>,
+        max: u32,
+    ) -> Result<Option<Page>, SinkError> {
+        self.sink.rows(view, after, max).await
+    }
+}
+
+impl<S: Retire> Writer<'_, S> {
+    /// Whether retiring may delete anything but a checkpoint that the host stores.
+    pub(crate) async fn has_belongings(&mut self) -> bool {
+        let is_empty =
+            matches!(self.sink.belongings().await, Ok(Some(things)) if things.is_empty());
+        !(is_empty && self.sink.checks_checkpoint_first())
+    }
+
+    pub(crate) async fn retire(&mut self, held: &str, keep_data: bool) -> Result<bool, SinkError> {
+        self.sink.retire(held, keep_data).await
+    }
+}

@@ -1,0 +1,81 @@
+//! Where a worker puts the rows that its sink rejects.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mz_sink_checkpoints::TableDeadLetters;
+use mz_sink_config::Config;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
+
+use super::store::table;
+use crate::failure::Failure;
+use crate::state::State;
+
+/// The dead letters of a worker. A file is locked from the claim on, so a standby does not hold it.
+pub(crate) struct WorkerDeadLetters {
+    state: State,
+    limit: u64,
+    log: LogDeadLetters,
+    /// With its path, if it is a file.
+    store: Mutex<(Option<PathBuf>, Arc<dyn DeadLetters>)>,
+}
+
+impl WorkerDeadLetters {
+    pub(crate) fn new(config: &Config, state: State) -> Result<Self, Failure> {
+        let limit = config.limits.dead_letter_file;
+        let log = LogDeadLetters {
+            sink_id: config.sink_id.clone(),
+            log_key: config.dead_letter.log_key,
+        };
+        // A worker that cannot use its file must not fence another one.
+        let file = state.config().dead_letter.path;
+        let is_known = |it: &PathBuf| !config.has_default_dead_letters() || it.exists();
+        if let Some(path) = file.filter(|it| is_known(it) && !state.is_borrowed()) {
+            FileDeadLetters::open(&path, limit, log.clone())
+                .map_err(|error| config.wrong("dead_letter.path", error))?;
+        }
+        let store: Arc<dyn DeadLetters> = match table(config)? {
+            Some(table) => Arc::new(TableDeadLetters::new(table, limit, log.clone())),
+            None => Arc::new(log.clone()),
+        };
+        Ok(Self {
+            store: Mutex::new((None, store)),
+            state,
+            limit,
+            log,
+        })
+    }
+
+    /// Opens the store of a sink that this worker has claimed.
+    pub(crate) fn open(&self) -> io::Result<Arc<dyn DeadLetters>> {
+        self.state.take_files().map_err(io::Error::other)?;
+        let (open, store) = &mut *self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(path) = self
+            .state
+            .dead_letter_file()
+            .filter(|it| open.as_ref() != Some(it))
+        {
+            let file = FileDeadLetters::open(&path, self.limit, self.log.clone());
+            *store = Arc::new(file.map_err(io::Error::other)?);
+            *open = Some(path);
+        }
+        Ok(store.clone())
+    }
+}
+
+impl DeadLetters for WorkerDeadLetters {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.keep_with_server_message(refused, None)
+    }
+
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
+        server_message: Option<&str>,
+    ) -> io::Result<u64> {
+        self.open()?
+            .keep_with_server_message(refused, server_message)
+    }
+}

@@ -1,0 +1,65 @@
+//! Looks at the ledger of a sink's [state](crate::state). Internal to the host; not a stable API.
+
+use mz_sink_core::ledger::{self, Manifest};
+use mz_sink_driver::ledger::{LedgerStore, StoreError};
+
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+use crate::state::State;
+
+/// The ledger of a deployment. Nothing is opened yet.
+pub struct SinkLedger {
+    store: Box<dyn LedgerStore>,
+    state: State,
+}
+
+impl SinkLedger {
+    /// Locates the ledger.
+    ///
+    /// # Errors
+    /// Returns an error if its PostgreSQL connection is misconfigured.
+    pub fn locate(deployment: &Deployment) -> Result<Self, Failure> {
+        let state = deployment.state()?.clone();
+        let store = state.ledger_store();
+        Ok(Self { store, state })
+    }
+
+    /// Describes the store for messages.
+    pub fn location(&self) -> String {
+        self.state.ledger_location()
+    }
+
+    /// Whether this sink has a ledger, even a damaged one.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be used.
+    pub async fn exists(&mut self) -> Result<bool, Failure> {
+        match self.store.load(None).await {
+            Ok(manifest) => Ok(manifest.is_some() && !self.state.has_foreign_ledger()),
+            Err(StoreError::Corrupt) => Ok(true),
+            Err(error) => Err(Failure::failed("ledger", error)),
+        }
+    }
+
+    /// Whether a resync from this checkpoint could use the ledger.
+    pub async fn matches(&mut self, checkpoint: &str) -> bool {
+        let tag = ledger::tag(checkpoint);
+        let stored = self.store.load(tag.as_deref()).await.ok().flatten();
+        let manifest = stored.and_then(|stored| Manifest::parse(&stored.json).ok());
+        manifest.is_some_and(|it| !it.tables.is_empty() && it.belongs_to(tag.as_deref()))
+    }
+
+    /// Whether it is a file that does not exist.
+    pub fn is_missing_file(&self) -> bool {
+        self.state.ledger_file().is_some_and(|path| !path.exists())
+    }
+
+    /// Deletes the ledger.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be written.
+    pub async fn remove(mut self) -> Result<(), Failure> {
+        let removed = self.store.remove().await;
+        removed.map_err(|error| Failure::failed("ledger", error))
+    }
+}

@@ -1,0 +1,342 @@
+//! The folder of one tenant and sink id, and the rules that select a record in it.
+//!
+//! ```text
+//!  run:    STATE/SINK_ID.sink/IDENTITY-ADDRESS.{json,ledger,dead-letters.jsonl}
+//!          STATE/SINK_ID-DIGEST.{json,ledger,dead-letters.jsonl}     of releases; adopted in place
+//!  serve:  state_dir/TENANT/NAME/state.json                          one sink, whatever its address
+//! ```
+
+use std::env;
+use std::path::PathBuf;
+
+use mz_sink_config::{CheckpointStore, Config, LedgerStore};
+use mz_sink_core::owner::{Hex, Owner};
+
+use super::address::{self, absolute};
+use super::record::{self, Record};
+use crate::escape::one_line;
+
+const DEAD_LETTERS: &str = "dead-letters.jsonl";
+
+/// The most similar sinks that a message names.
+const MAX_NAMED: usize = 3;
+
+fn state_directory() -> Option<PathBuf> {
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+    // systemd sets the first for a unit with `StateDirectory=`.
+    let of_unit = variable("STATE_DIRECTORY").and_then(|paths| env::split_paths(&paths).next());
+    let of_user = variable("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .or_else(|| Some(env::home_dir()?.join(".local/state")));
+    of_unit.or(of_user.map(|base| base.join("mz-wasm-sink")))
+}
+
+/// A file of a sink's state.
+#[derive(Clone, Debug)]
+pub(super) struct Location {
+    pub(super) own: PathBuf,
+    /// What stands in for it until the claim, after which it is copied.
+    pub(super) borrowed: Option<PathBuf>,
+}
+
+impl Location {
+    fn at(own: PathBuf) -> Self {
+        Self {
+            own,
+            borrowed: None,
+        }
+    }
+
+    pub(super) fn readable(&self) -> &PathBuf {
+        self.borrowed.as_ref().unwrap_or(&self.own)
+    }
+}
+
+pub(super) struct Home<'a> {
+    config: &'a Config,
+    root: PathBuf,
+    pub(super) folder: PathBuf,
+    pub(super) is_served: bool,
+    pub(super) address: Hex<8>,
+    pub(super) target: Hex<8>,
+    pub(super) records: Vec<Record>,
+}
+
+impl<'a> Home<'a> {
+    pub(super) fn read(config: &'a Config) -> Self {
+        let root = state_directory().unwrap_or_else(|| config.path().with_file_name("."));
+        let root = std::path::absolute(&root).unwrap_or(root);
+        let served = config
+            .buffer
+            .dir
+            .clone()
+            .filter(|_| config.checkpoint.is_offered);
+        let is_served = served.is_some();
+        // The suffix keeps the ids `.` and `..` inside the directory.
+        let folder = served.unwrap_or_else(|| root.join(format!("{}.sink", config.sink_id)));
+        let mut records = Record::all_in(&folder);
+        records.retain(|it| it.owner.is_some() && it.sink_id == config.sink_id);
+        Self {
+            address: address::of_checkpoint(config),
+            target: address::of_target(config),
+            config,
+            root,
+            folder,
+            is_served,
+            records,
+        }
+    }
+
+    pub(super) fn file(&self, Owner { identity, address }: Owner, extension: &str) -> PathBuf {
+        if self.is_served {
+            return self.folder.join("state").with_extension(extension);
+        }
+        self.folder
+            .join(format!("{identity}-{address}.{extension}"))
+    }
+
+    pub(super) fn is_here(&self, record: &Record) -> bool {
+        self.is_served || record.owner.is_some_and(|it| it.address == self.address)
+    }
+
+    /// The record of a checkpoint's owner.
+    pub(super) fn of_owner(&self, owner: Owner) -> Option<&Record> {
+        let records = self.records.iter();
+        records
+            .filter(|it| it.owner.is_some_and(|it| it.identity == owner.identity))
+            .min_by_key(|it| (it.owner != Some(owner), !self.is_here(it)))
+    }
+
+    /// The record of the sink that last ran with this target or checkpoint store.
+    pub(super) fn of_address(&self, has_checkpoint: bool) -> Option<&Record> {
+        // Without a checkpoint, this may be a new sink on the same server.
+        let is_exact = has_checkpoint || self.config.checkpoint.store.is_some();
+        let has_target = |it: &Record| it.target == Some(self.target);
+        let records = self.records.iter();
+        records
+            .filter(|it| has_target(it) || (is_exact && self.is_here(it)))
+            .min_by_key(|it| (!self.is_here(it), !has_target(it)))
+    }
+
+    /// The most likely record while the checkpoint is unknown.
+    pub(super) fn guess(&self) -> Record {
+        let found = self.of_address(true).cloned();
+        let released = || Some(self.released(true)).filter(|it| it.files().next().is_some());
+        let only = || {
+            let identity = |it: &Record| it.owner.map(|it| it.identity);
+            let (last, others) = self.records.split_first()?;
+            others
+                .iter()
+                .all(|it| identity(it) == identity(last))
+                .then(|| last.clone())
+        };
+        found
+            .or_else(released)
+            .or_else(only)
+            .unwrap_or_else(|| self.released(true))
+    }
+
+    /// Whether the guess is the only state with this id, and of this address.
+    pub(super) fn is_unambiguous(&self) -> bool {
+        match &self.records[..] {
+            [] => !self.released(true).is_borrowed,
+            [only] => self.is_here(only) && only.target == Some(self.target) && !only.is_borrowed,
+            _ => false,
+        }
+    }
+
+    /// The files of releases with this id and extension that no record has adopted.
+    pub(super) fn released_files(&self, extension: &str) -> Vec<PathBuf> {
+        let digest = |path: &PathBuf| {
+            let name = path
+                .file_name()?
+                .to_str()?
+                .strip_prefix(&self.config.sink_id)?;
+            let (digest, rest) = name.strip_prefix('-')?.split_once('.')?;
+            Hex::<8>::try_from(digest.to_owned())
+                .ok()
+                .filter(|_| rest == extension)
+        };
+        if self.is_served {
+            return Vec::new();
+        }
+        let files = record::files(&self.root);
+        files
+            .filter(|it| digest(it).is_some() && self.is_unclaimed(it))
+            .collect()
+    }
+
+    fn is_unclaimed(&self, path: &PathBuf) -> bool {
+        path.exists()
+            && self
+                .records
+                .iter()
+                .flat_map(Record::files)
+                .all(|it| it != path)
+    }
+
+    fn released_file(&self, digest: Hex<8>, extension: &str) -> PathBuf {
+        self.root
+            .join(format!("{}-{digest}.{extension}", self.config.sink_id))
+    }
+
+    /// What a release without identities has left for this configuration.
+    pub(super) fn released(&self, has_checkpoint: bool) -> Record {
+        if self.is_served {
+            return Record::default();
+        }
+        let endpoints = address::digest(&self.config.endpoints());
+        let mut record = Record::read(self.released_file(endpoints, "json")).unwrap_or_default();
+        let ledgers = [
+            Some(self.released_file(endpoints, "ledger")),
+            record.ledger.take(),
+            Some(self.root.join(format!("{}.ledger", self.config.sink_id))),
+        ];
+        record.ledger = ledgers
+            .into_iter()
+            .flatten()
+            .find(|it| self.is_unclaimed(it));
+        if self.checkpoint_file().is_none() {
+            let digest = address::of_released_dead_letters(self.config);
+            let exact = self.released_file(digest, DEAD_LETTERS);
+            // Every sink that has run here has such a file, so a single one is of an earlier address.
+            (record.dead_letters, record.is_borrowed) = match &self.released_files(DEAD_LETTERS)[..]
+            {
+                all if all.contains(&exact) => (Some(exact), false),
+                [only] if has_checkpoint => (Some(only.clone()), true),
+                _ => (None, false),
+            };
+        }
+        record
+    }
+
+    /// The records, and the entries of releases whose ledgers none of them has adopted.
+    pub(super) fn candidates(&self) -> Vec<Record> {
+        let entries = self
+            .released_files("json")
+            .into_iter()
+            .filter_map(Record::read);
+        let entries = entries.filter(|it| it.files().any(|it| self.is_unclaimed(it)));
+        self.records.iter().cloned().chain(entries).collect()
+    }
+
+    /// Whether a release has run another sink with this ledger, and not this one.
+    pub(super) fn is_released_by_other(&self, ledger: &PathBuf) -> bool {
+        let mut users = Record::all_in(&self.root);
+        users.retain(|it| it.ledger.as_deref().map(absolute).as_ref() == Some(ledger));
+        let own = self.released(false).path;
+        !users.is_empty() && users.iter().all(|it| it.path != own)
+    }
+
+    /// The files with this id that have content, wherever they belong.
+    pub(super) fn all_files(&self) -> Vec<PathBuf> {
+        let mut files = self.released_files(DEAD_LETTERS);
+        files.extend(self.candidates().iter().flat_map(Record::files).cloned());
+        files.retain(|it| it.metadata().is_ok_and(|it| it.len() > 0));
+        files.sort();
+        files.dedup();
+        files
+    }
+
+    pub(super) fn checkpoint_file(&self) -> Option<PathBuf> {
+        match &self.config.checkpoint.store {
+            Some(CheckpointStore::File(path)) => Some(absolute(path)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn ledger(&self, found: &Record, owner: Owner) -> Option<Location> {
+        match &self.config.ledger.store {
+            Some(LedgerStore::File(path)) => Some(Location::at(absolute(path))),
+            Some(_) => None,
+            None => {
+                let beside = self
+                    .checkpoint_file()
+                    .map(|it| it.with_added_extension("ledger"));
+                Some(self.locate(found, &found.ledger, beside, self.file(owner, "ledger")))
+            }
+        }
+    }
+
+    pub(super) fn dead_letters(&self, found: &Record, owner: Owner) -> Option<Location> {
+        let path = self.config.dead_letter.path.as_ref()?;
+        if !self.config.has_default_dead_letters() {
+            return Some(Location::at(absolute(path)));
+        }
+        Some(self.default_dead_letters(found, owner))
+    }
+
+    pub(super) fn default_dead_letters(&self, found: &Record, owner: Owner) -> Location {
+        let beside = self
+            .checkpoint_file()
+            .map(|it| it.with_extension(DEAD_LETTERS));
+        self.locate(
+            found,
+            &found.dead_letters,
+            beside,
+            self.file(owner, DEAD_LETTERS),
+        )
+    }
+
+    fn locate(
+        &self,
+        found: &Record,
+        known: &Option<PathBuf>,
+        beside_checkpoint: Option<PathBuf>,
+        in_folder: PathBuf,
+    ) -> Location {
+        // A file beside the checkpoint has moved with it.
+        let has_moved = beside_checkpoint.as_ref().is_some_and(|it| it.exists());
+        let own = beside_checkpoint.unwrap_or(in_folder);
+        let known = known
+            .clone()
+            .filter(|it| !has_moved && it.exists() && *it != own);
+        if found.is_borrowed || (found.owner.is_some() && !self.is_here(found)) {
+            Location {
+                own,
+                borrowed: known,
+            }
+        } else {
+            Location::at(known.unwrap_or(own))
+        }
+    }
+
+    /// Sentences that name the earlier checkpoint of `own` and those of similar sinks, and say how to
+    /// continue them. `found` is the record that was selected for it.
+    pub(super) fn describe_earlier(&self, own: &Record, found: &Record) -> String {
+        if self.is_served {
+            return String::new();
+        }
+        let folders = record::files(&self.root).chain([self.root.clone()]);
+        let mut similar: Vec<_> = folders.flat_map(|it| Record::all_in(&it)).collect();
+        similar.retain(|it| {
+            let reads_same = it.component == own.component && it.objects == own.objects;
+            (it.sink_id == own.sink_id || reads_same) && it.ledger.iter().all(|it| it.exists())
+        });
+        similar.sort_by_key(|it| (it.path != found.path, it.path.clone()));
+        let describe = |it: &Record| {
+            let id = &it.sink_id;
+            match &it.checkpoint {
+                _ if it.path == found.path && it.checkpoint == own.checkpoint => String::new(),
+                Some(store) if it.path == found.path => {
+                    format!(". This sink last ran with checkpoint.store = {store:?}")
+                }
+                Some(store) => format!(
+                    ". A similar sink has run on this machine; to continue it instead, use a \
+                     configuration file (`mz-wasm-sink init` writes one) with sink_id = {id:?} and \
+                     checkpoint.store = {store:?}"
+                ),
+                None if *id == own.sink_id => {
+                    ". A sink with this id has run on this machine with a different target".into()
+                }
+                None => format!(
+                    ". A similar sink has run on this machine; to continue it instead, use its \
+                     target and sink_id = {id:?}"
+                ),
+            }
+        };
+        let mut sentences: Vec<_> = similar.iter().take(MAX_NAMED).map(describe).collect();
+        sentences.dedup();
+        one_line(&sentences.concat())
+    }
+}

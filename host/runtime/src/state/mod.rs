@@ -1,0 +1,502 @@
+//! A sink's ledger and dead letters, found from its checkpoint. Internal to the host; not a stable API.
+//!
+//! | the checkpoint | the state |
+//! | --- | --- |
+//! | names an owner | that owner's |
+//! | names none, because an older worker wrote it | the one whose ledger lists its tag, or that of its address |
+//! | is missing | that of the same target or checkpoint store, or else a new one |
+//!
+//! A checkpoint at a new address has either moved or been cloned, and nothing says which. So the sink
+//! *borrows* the files of the old address, and copies them once its claim has fenced their writer.
+
+mod address;
+mod home;
+mod record;
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
+use mz_sink_config::Config;
+use mz_sink_connect::ConnectSource;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::{self, Manifest};
+use mz_sink_core::owner::{Hex, Owner, Stamp};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
+use mz_sink_driver::ledger::{LedgerOptions, LedgerStore};
+use mz_sink_driver::state::{FindFuture, SinkState};
+
+use crate::failure::Failure;
+use crate::load;
+use crate::random::random_seed;
+use home::{Home, Location};
+use record::Record;
+
+/// Sets `dead_letter.path`, if the configuration names no place, to the most likely default file. If its
+/// folder cannot be written, it stays unset.
+pub fn keep_by_default(config: &mut Config) {
+    if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
+        let path = guess_dead_letters(config);
+        let folder = path.parent().unwrap_or(&path);
+        // A mistyped folder of the checkpoint must not be created.
+        let may_exist = Home::read(config).folder == folder || folder.exists();
+        if path.exists() || (may_exist && record::temporary_in(folder).is_ok()) {
+            config.set_default_dead_letters(Some(path));
+        }
+    }
+}
+
+fn guess(config: &Config) -> Location {
+    let home = Home::read(config);
+    let selected = Selection::new(&home, home.guess(), None);
+    home.default_dead_letters(&selected.found, selected.owner)
+}
+
+/// The default file of dead letters while the checkpoint is unknown.
+pub(crate) fn guess_dead_letters(config: &Config) -> PathBuf {
+    guess(config).readable().clone()
+}
+
+/// Whether that file is of another address.
+pub(crate) fn is_guess_borrowed(config: &Config) -> bool {
+    guess(config).borrowed.is_some()
+}
+
+/// Whether only the checkpoint can tell which dead letters are this sink's.
+pub(crate) fn is_ambiguous(config: &Config) -> bool {
+    config.has_default_dead_letters() && !Home::read(config).is_unambiguous()
+}
+
+#[derive(Clone, Debug)]
+struct Selection {
+    found: Record,
+    owner: Owner,
+    ledger: Option<Location>,
+    dead_letters: Option<Location>,
+    /// What an older worker has rejected since the last claim.
+    stray_dead_letters: Option<PathBuf>,
+    /// Whether `ledger.store`, which this sink does not use, holds another sink's ledger.
+    has_foreign_ledger: bool,
+}
+
+impl Selection {
+    fn new(home: &Home<'_>, found: Record, known: Option<Owner>) -> Self {
+        let random =
+            || Hex((u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes());
+        let owner = Owner {
+            identity: known.or(found.owner).map_or_else(random, |it| it.identity),
+            address: home.address,
+        };
+        Self {
+            ledger: home.ledger(&found, owner),
+            dead_letters: home.dead_letters(&found, owner),
+            stray_dead_letters: None,
+            has_foreign_ledger: false,
+            found,
+            owner,
+        }
+    }
+
+    fn locations(&self) -> impl Iterator<Item = &Location> {
+        self.ledger.iter().chain(&self.dead_letters)
+    }
+
+    fn is_borrowed(&self) -> bool {
+        self.locations().any(|it| it.borrowed.is_some())
+    }
+}
+
+/// The state of one deployment. Until a sink of that deployment has been opened, it is a guess.
+#[derive(Clone)]
+pub struct State {
+    config: Arc<Config>,
+    component: String,
+    policy: SchemaPolicy,
+    keeps_ledger: bool,
+    /// Follows the selection.
+    ledger_file: FileLedger,
+    ledger_database: Option<(String, ConnectSource)>,
+    selection: Arc<Mutex<Selection>>,
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.selection.fmt(f)
+    }
+}
+
+async fn manifest(mut store: Box<dyn LedgerStore>) -> Option<Manifest> {
+    Manifest::parse(&store.load(None).await.ok()??.json).ok()
+}
+
+async fn manifest_in(path: Option<&PathBuf>) -> Option<Manifest> {
+    let path = path.filter(|it| it.exists())?;
+    manifest(Box::new(FileLedger::new(path.clone(), Vec::new()))).await
+}
+
+fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
+    move |error| {
+        SessionError::Ledger(format!(
+            "the sink's state cannot be copied to {}: {error}",
+            path.display()
+        ))
+    }
+}
+
+impl State {
+    pub(crate) fn new(
+        config: &Config,
+        component: &str,
+        policy: SchemaPolicy,
+        keeps_ledger: bool,
+    ) -> Result<Self, Failure> {
+        let config = Arc::new(config.clone());
+        let database = config.ledger.connection().map(|name| {
+            let missing = || {
+                config.wrong(
+                    "ledger.store",
+                    format!("there is no [postgres.{name}]; add it"),
+                )
+            };
+            let connection = config.postgres.get(name).ok_or_else(missing)?;
+            Ok::<_, Failure>((
+                name.clone(),
+                load::connect_source(&config, name, connection)?,
+            ))
+        });
+        let home = Home::read(&config);
+        let selection = Selection::new(&home, home.guess(), None);
+        let path = selection.ledger.as_ref().map(|it| it.readable().clone());
+        Ok(Self {
+            ledger_database: database.transpose()?,
+            ledger_file: FileLedger::new(path.unwrap_or_default(), Vec::new()),
+            selection: Arc::new(Mutex::new(selection)),
+            component: component.into(),
+            config,
+            policy,
+            keeps_ledger,
+        })
+    }
+
+    fn selected(&self) -> MutexGuard<'_, Selection> {
+        self.selection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The configuration with the selected file of dead letters.
+    pub fn config(&self) -> Config {
+        let mut config = Config::clone(&self.config);
+        if config.has_default_dead_letters() {
+            config.set_default_dead_letters(None);
+            config.dead_letter.path = self.dead_letter_file();
+        }
+        config
+    }
+
+    /// The file of dead letters, unless they are in a table or not stored.
+    pub fn dead_letter_file(&self) -> Option<PathBuf> {
+        Some(self.selected().dead_letters.as_ref()?.readable().clone())
+    }
+
+    /// Whether the files are those of another address, which this sink must not change.
+    pub fn is_borrowed(&self) -> bool {
+        self.selected().is_borrowed()
+    }
+
+    /// Whether another sink with this id has run with the same file of dead letters.
+    pub fn shares_dead_letters(&self) -> bool {
+        let (file, identity) = (self.dead_letter_file(), self.selected().owner.identity);
+        let home = Home::read(&self.config);
+        let mut others = home.records.iter().filter(|it| !home.is_here(it));
+        file.is_some()
+            && others.any(|it| {
+                it.dead_letters == file && it.owner.is_some_and(|it| it.identity != identity)
+            })
+    }
+
+    /// The files of this sink id that belong to other addresses or sinks.
+    pub fn other_files(&self) -> Vec<PathBuf> {
+        let (mut files, selected) = (Home::read(&self.config).all_files(), self.selected());
+        files.retain(|file| selected.locations().all(|it| it.readable() != file));
+        files
+    }
+
+    pub(crate) fn ledger_store(&self) -> Box<dyn LedgerStore> {
+        match self.ledger_database.clone() {
+            Some((name, connect)) => Box::new(PostgresLedger::new(
+                self.config.sink_id.clone(),
+                name,
+                connect,
+            )),
+            None => Box::new(self.ledger_file.clone()),
+        }
+    }
+
+    pub(crate) fn ledger_file(&self) -> Option<PathBuf> {
+        Some(self.selected().ledger.as_ref()?.readable().clone())
+    }
+
+    pub(crate) fn ledger_location(&self) -> String {
+        match &self.ledger_database {
+            Some((name, _)) => format!("postgres:{name}"),
+            None => format!("file:{}", self.ledger_file().unwrap_or_default().display()),
+        }
+    }
+
+    pub(crate) fn has_foreign_ledger(&self) -> bool {
+        self.selected().has_foreign_ledger
+    }
+
+    /// Deletes the sink's record, so that it gets a new identity if it starts again.
+    pub fn forget(&self) {
+        let home = Home::read(&self.config);
+        // A record whose files are gone does no harm.
+        drop(fs::remove_file(&self.selected().found.path));
+        drop(fs::remove_file(home.released(false).path));
+    }
+
+    /// Whether the sink has run on this machine with the objects that it names now.
+    pub(crate) fn has_read_objects(&self) -> bool {
+        self.selected().found.objects == self.objects()
+    }
+
+    /// Sentences that say how to continue this sink's earlier checkpoint, or that of a similar sink.
+    pub(crate) fn earlier_sinks(&self) -> String {
+        let (home, selected) = (Home::read(&self.config), self.selected());
+        home.describe_earlier(&self.record(&home, &selected, &[]), &selected.found)
+    }
+
+    fn objects(&self) -> Vec<String> {
+        self.config
+            .source
+            .views()
+            .into_iter()
+            .map(|it| it.object)
+            .collect()
+    }
+
+    fn record(&self, home: &Home<'_>, selected: &Selection, views: &[View]) -> Record {
+        let readable = |location: &Option<Location>| Some(location.as_ref()?.readable().clone());
+        Record {
+            path: home.file(selected.owner, "json"),
+            sink_id: self.config.sink_id.clone(),
+            owner: Some(selected.owner),
+            target: Some(home.target),
+            component: self.component.clone(),
+            objects: self.objects(),
+            views: views.to_vec(),
+            checkpoint: address::checkpoint_store(&self.config),
+            ledger: readable(&selected.ledger).filter(|_| !selected.has_foreign_ledger),
+            dead_letters: readable(&selected.dead_letters),
+            is_borrowed: selected.is_borrowed(),
+        }
+    }
+
+    /// The record of a checkpoint, by the table of this module.
+    async fn search(home: &Home<'_>, stored: Option<&str>) -> Record {
+        let owner = stored.and_then(Owner::of);
+        let known = match owner {
+            Some(owner) => home.of_owner(owner),
+            None => home.of_address(stored.is_some()),
+        };
+        let is_released = stored.is_some() && owner.is_none();
+        let mut found = known.cloned().unwrap_or_else(|| home.released(is_released));
+        let Some(tag) = stored
+            .and_then(ledger::tag)
+            .filter(|_| is_released || known.is_none())
+        else {
+            return found;
+        };
+        for other in [found.clone(), home.released(false)]
+            .into_iter()
+            .chain(home.candidates())
+        {
+            if manifest_in(other.ledger.as_ref())
+                .await
+                .is_some_and(|it| it.belongs_to(Some(&tag)))
+            {
+                if other.owner.is_some() {
+                    return other;
+                }
+                found.ledger = other.ledger;
+                break;
+            }
+        }
+        found
+    }
+
+    async fn select(&self, stored: Option<&str>) -> Result<Stamp, SessionError> {
+        let home = Home::read(&self.config);
+        let found = Self::search(&home, stored).await;
+        let (claimed, tag) = (stored.and_then(Owner::of), stored.and_then(ledger::tag));
+        let known = claimed.or(found.owner);
+        let may_be_shared = self.config.ledger.store.is_some() && !home.is_served;
+        let earlier = self.selected().clone();
+        let ledger = match home.ledger(&found, known.unwrap_or(earlier.owner)) {
+            _ if known.is_some() && !may_be_shared => None,
+            Some(file) => manifest_in(Some(file.readable())).await,
+            None => manifest(self.ledger_store()).await,
+        };
+        let stamped = ledger.as_ref().and_then(|ledger| {
+            let stamp = ledger
+                .stamp
+                .as_ref()
+                .filter(|it| it.sink_id == self.config.sink_id)?;
+            let is_own =
+                !may_be_shared || stamp.target == home.target || ledger.belongs_to(tag.as_deref());
+            is_own.then_some(stamp.owner)
+        });
+        // The identity that a new sink has drawn is already in its log.
+        let drawn = earlier.found.owner.is_none().then_some(earlier.owner);
+        let mut selected = Selection::new(&home, found, known.or(stamped).or(drawn));
+        if claimed.is_none()
+            && selected.found.owner.is_some()
+            && self.config.has_default_dead_letters()
+        {
+            selected.stray_dead_letters = home.released(false).dead_letters;
+        }
+        let stamp = Stamp {
+            sink_id: self.config.sink_id.clone(),
+            owner: selected.owner,
+            target: home.target,
+        };
+        selected.has_foreign_ledger = ledger.filter(|_| may_be_shared).is_some_and(|ledger| {
+            if ledger.stamp.is_none() {
+                // A release has recorded the owner of its ledger only in the state directory.
+                let file = selected.ledger.as_ref().map(Location::readable);
+                return stored.is_none()
+                    && file.is_some_and(|file| home.is_released_by_other(file));
+            }
+            // Without a checkpoint, the session reports that it is lost.
+            let is_lost =
+                stored.is_none() && stamped.is_some_and(|it| it.identity == stamp.owner.identity);
+            !is_lost && !stamp.may_use(&ledger, tag.as_deref())
+        });
+        if selected.has_foreign_ledger && self.keeps_ledger {
+            return Err(SessionError::ForeignState(self.ledger_location()));
+        }
+        if let Some(ledger) = &selected.ledger {
+            self.ledger_file.set_path(ledger.readable());
+        }
+        *self.selected() = selected;
+        Ok(stamp)
+    }
+
+    /// Copies borrowed files. Only the writer that has claimed the checkpoint may do that.
+    pub(crate) fn take_files(&self) -> Result<(), SessionError> {
+        let selected = &mut *self.selected();
+        let (mut taken, is_borrowed) = (selected.clone(), selected.is_borrowed());
+        if let Some(Location { own, borrowed }) = &mut taken.ledger
+            && borrowed.take().is_some()
+        {
+            let copied = self.ledger_file.copy_to(own);
+            copied.map_err(|error| SessionError::Ledger(error.to_string()))?;
+            self.ledger_file.set_path(own);
+        }
+        if let Some(Location { own, borrowed }) = &mut taken.dead_letters {
+            take_dead_letters(own, borrowed.take(), taken.stray_dead_letters.take())
+                .map_err(unwritable(own))?;
+        }
+        if is_borrowed {
+            let record = self.record(&Home::read(&self.config), &taken, &selected.found.views);
+            record.write().map_err(unwritable(&record.path))?;
+            tracing::info!(
+                sink_id = %self.config.sink_id,
+                "the checkpoint has a new address, so the sink continues with a copy of its state; \
+                 `status` lists the files of the old one"
+            );
+        }
+        *selected = taken;
+        Ok(())
+    }
+}
+
+fn take_dead_letters(
+    own: &Path,
+    borrowed: Option<PathBuf>,
+    stray: Option<PathBuf>,
+) -> io::Result<()> {
+    if let Some(borrowed) = borrowed {
+        // They are from an earlier time at this address, or from a clone that was here.
+        if own.metadata().is_ok_and(|it| it.len() > 0) {
+            fs::rename(own, own.with_added_extension("replaced"))?;
+        }
+        record::replace(own, File::open(borrowed)?)?;
+    }
+    if let Some(stray) = stray {
+        let mut lines = if own.exists() {
+            fs::read(own)?
+        } else {
+            Vec::new()
+        };
+        lines.truncate(
+            lines
+                .iter()
+                .rposition(|it| *it == b'\n')
+                .map_or(0, |at| at + 1),
+        );
+        record::replace(own, lines.as_slice().chain(File::open(&stray)?))?;
+        fs::remove_file(stray)?;
+    }
+    Ok(())
+}
+
+impl SinkState for State {
+    fn policy(&self) -> SchemaPolicy {
+        self.policy.clone()
+    }
+
+    fn find<'a>(&'a self, stored: Option<&'a str>) -> FindFuture<'a> {
+        Box::pin(self.select(stored))
+    }
+
+    fn reserve(&self) -> Result<(), SessionError> {
+        let selected = self.selected();
+        if !selected.is_borrowed() {
+            return Ok(());
+        }
+        let record = self.record(&Home::read(&self.config), &selected, &selected.found.views);
+        record.write().map_err(unwritable(&record.path))
+    }
+
+    fn adopt(&self, views: &[View]) -> Result<(), SessionError> {
+        self.take_files()?;
+        let (home, mut selected) = (Home::read(&self.config), self.selected());
+        let record = self.record(&home, &selected, views);
+        // Without it, the names of the default files still follow from the owner.
+        if home.records.first() != Some(&record)
+            && let Err(error) = record.write()
+        {
+            tracing::debug!(%error, "the sink was not recorded in its state directory");
+        }
+        selected.found = record;
+        Ok(())
+    }
+
+    fn views(&self) -> Vec<View> {
+        let has_read_objects = self.has_read_objects();
+        let views = has_read_objects.then(|| self.selected().found.views.clone());
+        views.unwrap_or_default()
+    }
+
+    fn ledger(&self) -> Option<LedgerOptions> {
+        let mut options = self
+            .keeps_ledger
+            .then(|| LedgerOptions::boxed(self.ledger_store()))?;
+        options.max_bytes = self.config.ledger.max_size;
+        options.may_be_shared =
+            self.config.ledger.store.is_some() && !self.config.checkpoint.is_offered;
+        let state = self.clone();
+        options.dead_letters = Box::new(move || {
+            let letters = crate::dead_letters::list(&state.config());
+            Ok(letters
+                .map_err(|error| error.to_string())?
+                .unwrap_or_default())
+        });
+        Some(options)
+    }
+}

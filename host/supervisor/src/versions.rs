@@ -1,0 +1,113 @@
+//! Which version of a sink its commands use.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_admin::Record;
+use mz_sink_config::ConfigError;
+use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
+use mz_sink_runtime::deployment::LoadedComponent;
+
+use crate::source::env;
+
+/// A configuration, with its component if that is loaded. Its file may have been replaced since.
+pub type Version = (Arc<TenantSink>, Option<LoadedComponent>);
+
+/// The worker that was started last.
+struct Started {
+    version: Version,
+    /// Counts until the worker has claimed the sink, because it may still be refused.
+    previous: Option<Version>,
+    record: Arc<Record>,
+    initial: (Option<u64>, u64),
+}
+
+fn position(record: &Record) -> (Option<u64>, u64) {
+    let snapshot = record.progress.snapshot();
+    (snapshot.epoch, snapshot.batches)
+}
+
+impl Started {
+    fn running(&self) -> Option<Version> {
+        if position(&self.record) == self.initial {
+            self.previous.clone()
+        } else {
+            Some(self.version.clone())
+        }
+    }
+}
+
+#[derive(Default)]
+struct Known {
+    started: BTreeMap<SinkName, Started>,
+    /// The last valid configuration of each sink.
+    desired: BTreeMap<SinkName, Arc<TenantSink>>,
+    /// The tenants' current grants.
+    tenants: Listing,
+}
+
+/// The running and the desired versions of all sinks.
+#[derive(Default)]
+pub struct Versions(Mutex<Known>);
+
+impl Versions {
+    /// A panic cannot leave the content half changed.
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the desired versions and the grants from a listing.
+    pub fn update(&self, listing: &Listing) {
+        let known = &mut *self.known();
+        known
+            .desired
+            .retain(|name, _| listing.sinks.contains_key(name));
+        for (name, sink) in &listing.sinks {
+            if let Ok(sink) = sink
+                && known
+                    .desired
+                    .get(name)
+                    .is_none_or(|it| it.written != sink.written)
+            {
+                known.desired.insert(name.clone(), Arc::new(sink.clone()));
+            }
+        }
+        known.tenants = listing.last_valid_grants(&known.tenants);
+    }
+
+    /// Notes a worker before it runs.
+    pub fn start(&self, name: &SinkName, version: Version, record: Arc<Record>) {
+        let mut known = self.known();
+        let started = Started {
+            previous: known.started.get(name).and_then(Started::running),
+            initial: position(&record),
+            version,
+            record,
+        };
+        known.started.insert(name.clone(), started);
+    }
+
+    /// Notes that no earlier version will run again.
+    pub fn forget(&self, name: &SinkName) {
+        self.known().started.remove(name);
+    }
+
+    /// The running version, or else the desired one, with the tenant's current grants.
+    pub fn get(
+        &self,
+        name: &SinkName,
+        wants_desired: bool,
+    ) -> Option<Result<Version, ConfigError>> {
+        let known = self.known();
+        let desired = known.desired.get(name)?;
+        let regrant = |(sink, loaded): Version| {
+            let sink = known.tenants.with_present_grants(name, &sink, env)?;
+            Ok((Arc::new(sink), loaded))
+        };
+        let running = known.started.get(name).filter(|_| !wants_desired);
+        let running = running.and_then(Started::running).map(regrant);
+        running
+            .filter(Result::is_ok)
+            .or_else(|| Some(regrant((desired.clone(), None))))
+    }
+}
