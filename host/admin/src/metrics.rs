@@ -424,7 +424,7 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_table_of_all_metrics() {
-        let documented = include_str!("../../docs/operations.md");
+        let documented = include_str!("../../deploy/monitoring/README.md");
         assert!(
             documented.contains(&table()),
             "put this there:\n{}",
