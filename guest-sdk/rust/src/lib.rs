@@ -71,6 +71,7 @@
 //!
 //! The signatures of a sink must not contain generated bindings, and this crate must not do I/O.
 
+mod backoff;
 mod batch;
 mod capability;
 mod chunk;

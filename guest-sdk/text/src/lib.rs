@@ -6,6 +6,8 @@
 mod datetime;
 mod scalar;
 
+#[doc(hidden)]
+pub use datetime::{civil_from_days, days_from_civil};
 pub use datetime::{
     parse_date, parse_time, parse_timestamp, write_date, write_time, write_timestamp,
 };

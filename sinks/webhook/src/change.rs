@@ -10,8 +10,8 @@ use mz_sink_guest::events::{Kind, Transition};
 use mz_sink_guest::{Column, ColumnType, Context, JsonRow, Op, Result, View};
 use serde_json::value::RawValue;
 
-use crate::calendar::DateTime;
 use crate::config::Config;
+use crate::js_date::DateTime;
 use crate::liquid::{Object, Value, quoted};
 
 pub(crate) struct Change<'a> {

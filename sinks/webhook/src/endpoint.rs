@@ -3,13 +3,12 @@
 use std::rc::Rc;
 
 use mz_sink_guest::event_format::EventFormat;
-use mz_sink_guest::{Clock, Op, Request, Result, View};
+use mz_sink_guest::{Clock, Failure, Op, Request, Result, View};
 use serde::de::IgnoredAny;
 
 use crate::change::{Change, example_row, key_names};
 use crate::config::{Config, DeleteOverrides, Format, Method, RequestPer, wrong_setting};
 use crate::liquid::{Object, Value, is_json};
-use crate::progress::Rejection;
 use crate::template::{Escaping, Template, is_host_placeholder, wrong_template};
 use crate::url;
 
@@ -182,7 +181,7 @@ impl Endpoint {
         )))
     }
 
-    pub fn event_text(&self, change: &Change, clock: &dyn Clock) -> Result<String, Rejection> {
+    pub fn event_text(&self, change: &Change, clock: &dyn Clock) -> Result<String, Failure> {
         let text = match &self.body {
             None => change.default_event(),
             Some(body) => {
@@ -191,7 +190,7 @@ impl Endpoint {
                 if self.has_json_body && !is_json(&text) {
                     let message =
                         format!("{} does not produce valid JSON for this row", body.setting);
-                    return Err(Rejection::new("template", message));
+                    return Err(Failure::new("template", message));
                 }
                 text
             }
@@ -201,7 +200,7 @@ impl Endpoint {
                 "the event has {} bytes, more than sink.max_bytes",
                 text.len()
             );
-            return Err(Rejection::new("too-large", message));
+            return Err(Failure::new("too-large", message));
         }
         Ok(text)
     }
@@ -212,7 +211,7 @@ impl Endpoint {
         events: &[Event],
         key: &str,
         clock: &dyn Clock,
-    ) -> Result<Request, Rejection> {
+    ) -> Result<Request, Failure> {
         let mut request = self.head(&events[0].change, clock)?;
         request
             .headers
@@ -263,7 +262,7 @@ impl Endpoint {
         }
     }
 
-    fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Rejection> {
+    fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Failure> {
         let row = if self.head_uses_rows() {
             change.row().ok_or_else(|| self.url.rejection())?
         } else {
@@ -293,7 +292,7 @@ impl Endpoint {
         if request.url.len() + sizes.sum::<usize>() > MAX_HEAD_BYTES {
             let message =
                 format!("the URL and the headers have more than {MAX_HEAD_BYTES} characters");
-            return Err(Rejection::new("too-large", message));
+            return Err(Failure::new("too-large", message));
         }
         Ok(request)
     }
@@ -306,7 +305,7 @@ impl Endpoint {
         row: &Rc<Object>,
         identifying: &[&str],
         clock: &dyn Clock,
-    ) -> Result<String, Rejection> {
+    ) -> Result<String, Failure> {
         let render = |row: &Rc<Object>| {
             self.url
                 .render_url(&self.head_variables(change, row), clock)
@@ -317,7 +316,7 @@ impl Endpoint {
                  relative path",
                 self.url.setting
             );
-            Err(Rejection::new("invalid-request", message))
+            Err(Failure::new("invalid-request", message))
         };
         row.take_reads();
         let actual = render(row)?;

@@ -7,12 +7,12 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::{mem, ptr};
 
+use mz_sink_guest::delivery::Progress;
 use mz_sink_guest::{Error, Result};
 
 use crate::change::Change;
 use crate::config::{Config, RequestPer};
 use crate::endpoint::Event;
-use crate::progress::Progress;
 
 /// How many bytes of rows are searched for several changes of a key.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;

@@ -1,7 +1,7 @@
 //! The webhook sink: sends the changes of views to an HTTP endpoint, each at least once.
 //!
 //! ```text
-//!  batch ─► change ─► endpoint ─────────► group ───────────► delivery ─► responses
+//!  batch ─► change ─► endpoint ─────────► group ───────────► Delivery ─► transport
 //!           (keys)    (templates, URL     (the events of     (ordering,  (done, retry,
 //!                      guards)             one request)       retries)    reject or stop)
 //! ```
@@ -9,18 +9,16 @@
 //! The host keeps the checkpoint and replaces it when `write` returns. After a crash it writes the
 //! last batch again, and every repeated request has the same idempotency key.
 
-mod calendar;
 mod change;
 mod config;
-mod delivery;
 mod endpoint;
 mod group;
+mod js_date;
 mod liquid;
-mod progress;
-mod queue;
 mod responses;
 mod sink;
 mod template;
+mod transport;
 mod url;
 
 pub use config::Config;

@@ -1,6 +1,6 @@
 //! Opens the sink, and passes each batch from changes to requests.
 
-use mz_sink_guest::delivery::EventReader;
+use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink, json_rows,
@@ -8,10 +8,9 @@ use mz_sink_guest::{
 
 use crate::change::Change;
 use crate::config::{Config, DeleteOverrides, RequestPer, Selection};
-use crate::delivery::Delivery;
 use crate::endpoint::{Endpoint, Event};
 use crate::group::{Grouper, WINDOW_BYTES, last_of_each_key};
-use crate::progress::Progress;
+use crate::transport::WebhookTransport;
 
 /// Small, because the host ends a call that pulls no rows for `limits.idle_timeout`, and the changes
 /// of one key are sent one after another.
@@ -88,7 +87,8 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         };
         let per_key = config.request_per == RequestPer::Key;
         let pull_bytes = if per_key { WINDOW_BYTES } else { PULL_BYTES };
-        let mut delivery = Delivery::new(&self.host, config, batch, &reader, &mut self.progress);
+        let transport = WebhookTransport::new(&self.host, config, batch.info());
+        let mut delivery = Delivery::new(&self.host, transport, batch, &reader, &mut self.progress);
         let mut grouper = Grouper::default();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
             let mut changes = Vec::new();
@@ -120,7 +120,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                         },
                         config,
                     ))?,
-                    Err(rejection) => delivery.reject(&change, &rejection)?,
+                    Err(rejection) => delivery.reject(change.id, change.position, &rejection)?,
                 }
             }
         }

@@ -2,11 +2,10 @@
 
 use std::borrow::Cow;
 
-use mz_sink_guest::{Clock, Error, Result};
+use mz_sink_guest::{Clock, Error, Failure, Result};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::liquid::{self, Node, Object, Rendered, Value, quoted};
-use crate::progress::Rejection;
 use crate::url::{COMPONENT, RenderedUrl};
 
 /// Braces are escaped so that no row can name a secret.
@@ -70,7 +69,7 @@ impl Template {
         Ok(self.join(&rendered.map_err(|reason| unusable(&self.setting, &reason))?))
     }
 
-    pub fn render(&self, variables: &Object, clock: &dyn Clock) -> Result<String, Rejection> {
+    pub fn render(&self, variables: &Object, clock: &dyn Clock) -> Result<String, Failure> {
         let rendered = liquid::render(&self.nodes, variables, clock);
         Ok(self.join(&rendered.map_err(|_| self.rejection())?))
     }
@@ -79,7 +78,7 @@ impl Template {
         &self,
         variables: &Object,
         clock: &dyn Clock,
-    ) -> Result<RenderedUrl, Rejection> {
+    ) -> Result<RenderedUrl, Failure> {
         let rendered =
             liquid::render(&self.nodes, variables, clock).map_err(|_| self.rejection())?;
         let escape = |value: &Value| (!value.is_nil()).then(|| self.escape(value, false));
@@ -91,8 +90,8 @@ impl Template {
     }
 
     /// It has no reason, because that could contain a row value.
-    pub fn rejection(&self) -> Rejection {
-        Rejection::new(
+    pub fn rejection(&self) -> Failure {
+        Failure::new(
             "template",
             format!("{} cannot be rendered for this row", self.setting),
         )

@@ -18,7 +18,6 @@
 //! - **The control document** has the checkpoint and the names of the active incarnations. One
 //!   compare-and-set changes both.
 
-mod backoff;
 mod cleanup;
 mod control;
 mod graces;
@@ -26,14 +25,13 @@ mod incarnations;
 mod names;
 mod parts;
 mod rejections;
+mod retry;
 mod target;
 mod text_key;
 mod version;
 mod window;
 
-pub use backoff::Backoff;
-#[doc(hidden)]
-pub use backoff::{retry, retry_commit};
+pub use crate::backoff::Backoff;
 #[doc(hidden)]
 pub use cleanup::{Cleanup, CleanupState, abandoned, clean_up, is_current};
 pub use control::{Commit, Control, Stored};
@@ -43,6 +41,8 @@ pub use names::{Names, Unread};
 pub use parts::Parts;
 #[doc(hidden)]
 pub use rejections::{RejectedRow, Rejections};
+#[doc(hidden)]
+pub use retry::{retry, retry_commit};
 pub use target::{Place, Target, Unsent, checkpoint, missing, open, write};
 pub use text_key::TextKey;
 pub use version::version;

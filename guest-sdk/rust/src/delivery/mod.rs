@@ -1,9 +1,23 @@
-//! What the built-in event sinks share, whatever their transport. Internal; not a stable API.
+//! Ordered, at-least-once delivery for the built-in event sinks. Internal; not a stable API.
+//!
+//! ```text
+//!  batch ─► EventReader ─► the sink ─────► Delivery ◄──────► Transport
+//!           (keys, JSON)   (packs events   (order, retries,  (wire format)
+//!                           into requests)  dead letters)
+//! ```
 
-mod backoff;
+mod engine;
+mod progress;
 mod reader;
+mod retry_queue;
+mod rounds;
 mod settled;
+mod transport;
 
-pub use backoff::Backoff;
+pub use engine::Delivery;
+pub use progress::Progress;
 pub use reader::{Change, EventReader, Snapshot, ViewState};
+// The released name.
+pub use rounds::Rounds as Backoff;
 pub use settled::{RowId, SettledRows};
+pub use transport::{Deliverable, Outcome, RetryMode, Transport, Verdict};

@@ -1,11 +1,11 @@
-//! Orders the unsettled messages by group, and packs them into requests.
-//!
-//! A group is in at most one open request, so a message cannot overtake an earlier one that fails.
+//! Packs waiting messages into requests, so that a busy group does not hold up the others.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
 
-use super::{Limits, Packing, Pending};
+use super::{Limits, Packing};
+use crate::delivery::{Deliverable, RowId};
 
 /// Bounds the memory of messages that are waiting or in flight.
 const MAX_BYTES: usize = 8 << 20;
@@ -13,14 +13,40 @@ const MAX_BYTES: usize = 8 << 20;
 /// rows for `limits.idle_timeout`.
 const MAX_ROUND_TRIPS: usize = 1000;
 
+/// A [`Message`](super::Message) that is not settled yet.
+pub(super) struct Pending {
+    pub id: RowId,
+    pub position: u64,
+    pub group: Rc<str>,
+    pub entry: String,
+    pub size: usize,
+}
+
+impl Deliverable for Pending {
+    fn id(&self) -> RowId {
+        self.id
+    }
+
+    fn position(&self) -> u64 {
+        self.position
+    }
+
+    fn ordering_key(&self) -> &Rc<str> {
+        &self.group
+    }
+
+    fn bytes(&self) -> usize {
+        self.entry.len()
+    }
+}
+
 pub(super) struct Backlog {
     limits: Limits,
     max_messages: usize,
-    /// The waiting messages of each group that is ready or in flight.
-    groups: HashMap<String, VecDeque<Pending>>,
-    /// The groups that have waiting messages and none in flight.
-    ready: VecDeque<String>,
-    /// Waiting or in flight.
+    /// No group is empty.
+    groups: HashMap<Rc<str>, VecDeque<Pending>>,
+    /// The keys of `groups`, in round-robin order.
+    order: VecDeque<Rc<str>>,
     messages: usize,
     bytes: usize,
 }
@@ -36,80 +62,80 @@ impl Backlog {
             limits,
             max_messages: MAX_ROUND_TRIPS.saturating_mul(per_round_trip),
             groups: HashMap::new(),
-            ready: VecDeque::new(),
+            order: VecDeque::new(),
             messages: 0,
             bytes: 0,
         }
     }
 
-    pub fn is_full(&self) -> bool {
-        self.messages >= self.max_messages || self.bytes >= MAX_BYTES
+    pub fn is_full(&self, bytes_in_flight: usize) -> bool {
+        self.messages >= self.max_messages || self.bytes + bytes_in_flight >= MAX_BYTES
     }
 
     pub fn push(&mut self, pending: Pending) {
         self.messages += 1;
-        self.bytes += pending.message.entry.len();
-        match self.groups.entry(pending.message.group.clone()) {
+        self.bytes += pending.entry.len();
+        match self.groups.entry(pending.group.clone()) {
             Entry::Occupied(group) => group.into_mut().push_back(pending),
             Entry::Vacant(group) => {
-                self.ready.push_back(group.key().clone());
+                self.order.push_back(group.key().clone());
                 group.insert(VecDeque::from([pending]));
             }
         }
     }
 
     /// Whether more rows would not make the next request larger.
-    pub fn has_full_request(&self) -> bool {
+    pub fn has_full_request(&self, is_busy: impl Fn(&str) -> bool) -> bool {
+        let mut ready = self.order.iter().filter(|group| !is_busy(group));
         let available = match self.limits.packing {
-            Packing::DistinctGroups => self.ready.len(),
+            Packing::DistinctGroups => ready.take(self.limits.request_messages).count(),
             Packing::SingleGroup => {
-                let next = self.ready.front().and_then(|group| self.groups.get(group));
+                let next = ready.next().and_then(|group| self.groups.get(group));
                 next.map_or(0, VecDeque::len)
             }
         };
         available >= self.limits.request_messages
     }
 
-    /// Removes the messages of the next request. Their groups are blocked until [`Self::finish`].
-    pub fn take_request(&mut self) -> Option<Vec<Pending>> {
-        let is_single = self.limits.packing == Packing::SingleGroup;
-        let (mut request, mut bytes, mut max_messages) = (Vec::new(), 0, usize::MAX);
-        while let Some(waiting) = self.ready.front().and_then(|it| self.groups.get_mut(it))
-            && let Some(next) = waiting.front()
-        {
-            bytes += next.message.size;
-            max_messages = max_messages.min(next.max_request_messages);
-            let fits = request.len() < max_messages && bytes <= self.limits.request_bytes;
-            if !fits && !request.is_empty() {
+    /// Removes the messages of the next request, from groups that are not busy.
+    pub fn take_request(&mut self, is_busy: impl Fn(&str) -> bool) -> Option<Vec<Pending>> {
+        let (max_groups, per_group) = match self.limits.packing {
+            Packing::DistinctGroups => (self.limits.request_messages, 1),
+            Packing::SingleGroup => (1, self.limits.request_messages),
+        };
+        let (mut request, mut size, mut groups) = (Vec::new(), 0, 0);
+        for _ in 0..self.order.len() {
+            if groups == max_groups || size > self.limits.request_bytes {
                 break;
             }
-            request.extend(waiting.pop_front());
-            if !is_single {
-                self.ready.pop_front();
+            let Some(group) = self.order.pop_front() else {
+                break;
+            };
+            if !is_busy(&group)
+                && let Some(waiting) = self.groups.get_mut(&group)
+            {
+                let is_first = request.is_empty();
+                let fitting = waiting.iter().take(per_group).take_while(|next| {
+                    size += next.size;
+                    size <= self.limits.request_bytes
+                });
+                // A message that exceeds the size of a request is sent alone.
+                let count = fitting.count().max(usize::from(is_first));
+                if count == 0 {
+                    self.order.push_front(group);
+                    break;
+                }
+                request.extend(waiting.drain(..count));
+                groups += 1;
+                if waiting.is_empty() {
+                    self.groups.remove(&group);
+                    continue;
+                }
             }
+            self.order.push_back(group);
         }
-        if is_single {
-            self.ready.pop_front();
-        }
+        self.messages -= request.len();
+        self.bytes -= request.iter().map(Pending::bytes).sum::<usize>();
         (!request.is_empty()).then_some(request)
-    }
-
-    /// Unblocks the groups of a request. The messages that are not settled become their first ones again.
-    pub fn finish(&mut self, request: Vec<Pending>, is_settled: impl Fn(&Pending) -> bool) {
-        for (index, pending) in request.into_iter().enumerate().rev() {
-            let unblocks = index == 0 || self.limits.packing == Packing::DistinctGroups;
-            let group = unblocks.then(|| pending.message.group.clone());
-            if is_settled(&pending) {
-                self.messages -= 1;
-                self.bytes -= pending.message.entry.len();
-            } else if let Some(waiting) = self.groups.get_mut(&pending.message.group) {
-                waiting.push_front(pending);
-            }
-            match group.map(|group| self.groups.entry(group)) {
-                Some(Entry::Occupied(group)) if group.get().is_empty() => drop(group.remove()),
-                Some(group) => self.ready.push_back(group.key().clone()),
-                None => {}
-            }
-        }
     }
 }

@@ -1,9 +1,9 @@
 //! Sinks for message queues with an HTTP API, one message for each change. Internal; not a stable API.
 //!
 //! ```text
-//!  batch ─► EventReader ─► Queue::message ─► Backlog ─────► Publisher ─► Queue::outcomes
-//!           (keys, JSON)   (wire format)     (order by      (requests,   (accepted, retry,
-//!                                             group)         retries)     reject or stop)
+//!  batch ─► EventReader ─► Queue::message ─► Backlog ─────► Delivery ──► Queue::outcomes
+//!           (keys, JSON)   (wire format)     (packs         (order,      (accepted, retry,
+//!                                             requests)      retries)     reject or stop)
 //! ```
 //!
 //! A [`Queue`] knows only its service's wire format and limits. The host keeps the checkpoint.
@@ -17,12 +17,13 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-use crate::delivery::{Change, EventReader, RowId, SettledRows, Snapshot};
+pub use crate::delivery::Outcome;
+use crate::delivery::{Change, EventReader, Progress, Snapshot};
 use crate::documents::Host;
 use crate::event_format::EventFormat;
 use crate::{
-    Batch, Context, Description, Diagnose, Envelope, Error, Failure, Guarantee, Http, Request,
-    Response, Result, Sink,
+    Batch, Context, Description, Diagnose, Envelope, Error, Guarantee, Http, Request, Response,
+    Result, Sink,
 };
 use publisher::Publisher;
 
@@ -97,33 +98,6 @@ pub struct Message {
     pub size: usize,
 }
 
-/// What became of a message. A [`Failure`] never contains row values.
-#[derive(Clone)]
-pub enum Outcome {
-    /// The service has stored it.
-    Accepted,
-    /// It may be accepted later.
-    Retry(Failure),
-    /// It will never be accepted, and becomes a dead letter with the server's own explanation.
-    Reject(Failure, String),
-    /// No message will be accepted until the operator acts.
-    Stop(Failure),
-}
-
-impl Outcome {
-    /// The outcome of a request that had no message.
-    ///
-    /// # Errors
-    /// Returns its failure, if it has one.
-    pub fn into_result(self) -> Result {
-        match self {
-            Self::Accepted => Ok(()),
-            Self::Retry(failure) => Err(Error::Retryable(failure)),
-            Self::Reject(failure, _) | Self::Stop(failure) => Err(Error::Permanent(failure)),
-        }
-    }
-}
-
 /// What became of a request.
 pub enum Outcomes {
     /// The same for all messages. Several rejected ones are sent again in halves, to find the cause.
@@ -151,21 +125,12 @@ pub fn split_url(url: &str) -> Option<(&str, &str)> {
         .then(|| url.split_at(url.len() - path.len()))
 }
 
-/// A message that is not settled yet.
-struct Pending {
-    message: Message,
-    id: RowId,
-    position: u64,
-    /// How many messages its request may have. It shrinks when a request is rejected as a whole.
-    max_request_messages: usize,
-}
-
 /// A [`Queue`] as a sink: `export!(QueueSink<Imports, MyQueue>, Diagnose)`.
 pub struct QueueSink<H, Q> {
     host: H,
     context: Context<Q>,
     options: Options,
-    settled: SettledRows,
+    progress: Progress,
 }
 
 impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
@@ -200,7 +165,7 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
             host,
             context,
             options,
-            settled: SettledRows::default(),
+            progress: Progress::default(),
         };
         Ok((sink, None))
     }
@@ -212,9 +177,8 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
         let (context, options) = (&self.context, self.options);
         let reader = EventReader::new(context, batch, options.event_format, options.snapshot);
-        self.settled.begin(&reader, false);
-        let (queue, settled) = (&context.config, &mut self.settled);
-        Publisher::new(&self.host, queue, options, batch, reader, settled).run()
+        let (queue, progress) = (&context.config, &mut self.progress);
+        Publisher::new(&self.host, queue, options, batch, reader, progress).run()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The date filters. An input that is no date passes unchanged.
 
 use super::{Arguments, Context, Filter};
-use crate::calendar::{self, DateTime, MONTHS, WEEKDAYS};
+use crate::js_date::{self, DateTime, MONTHS, WEEKDAYS};
 use crate::liquid::{Result, Value};
 
 const DEFAULT_FORMAT: &str = "%A, %B %-e, %Y at %-l:%M %P %z";
@@ -43,7 +43,7 @@ fn format(input: &Value, pattern: &str, zone: &Value, context: &Context) -> Resu
             "" => f64::NAN,
             "now" | "today" => context.clock.now_ms() as f64,
             text if text.bytes().all(|byte| byte.is_ascii_digit()) => input.number() * 1000.0,
-            text => calendar::parse(text).map_or(f64::NAN, |ms| ms as f64),
+            text => js_date::parse(text).map_or(f64::NAN, |ms| ms as f64),
         },
     };
     // A sink has no time zone database, so a name only changes `%Z`.

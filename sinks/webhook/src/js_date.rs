@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use mz_sink_guest::text::{civil_from_days, days_from_civil};
+
 pub(crate) const MONTHS: [&str; 12] = [
     "January",
     "February",
@@ -45,13 +47,12 @@ impl DateTime {
     pub fn new(unix_ms: f64) -> Option<Self> {
         let unix_ms = (unix_ms.abs() <= MAX_MS).then_some(unix_ms as i64)?;
         let (days, ms) = (unix_ms.div_euclid(DAY_MS), unix_ms.rem_euclid(DAY_MS));
-        let year = year_of(days);
-        let month = (1..=12).rfind(|&month| first_day(year, month) <= days)?;
+        let (year, month, day) = civil_from_days(days);
         Some(Self {
             days,
             year,
             month,
-            day: days - first_day(year, month) + 1,
+            day,
             hour: ms / 3_600_000,
             minute: ms / 60_000 % 60,
             second: ms / 1000 % 60,
@@ -65,14 +66,14 @@ impl DateTime {
     }
 
     pub fn day_of_year(&self) -> i64 {
-        self.days - first_day(self.year, 1) + 1
+        self.days - days_from_civil(self.year, 1, 1) + 1
     }
 
     /// The year and week of ISO 8601, which are those of the week's Thursday.
     pub fn iso_week(&self) -> (i64, i64) {
         let thursday = self.days - (self.weekday() + 6) % 7 + 3;
-        let year = year_of(thursday);
-        (year, (thursday - first_day(year, 1)) / 7 + 1)
+        let (year, ..) = civil_from_days(thursday);
+        (year, (thursday - days_from_civil(year, 1, 1)) / 7 + 1)
     }
 }
 
@@ -89,22 +90,6 @@ impl fmt::Display for DateTime {
             self.month, self.day, self.hour, self.minute, self.second, self.millisecond
         )
     }
-}
-
-/// The first day of a month, in days since 1970-01-01.
-fn first_day(year: i64, month: i64) -> i64 {
-    // In a year that starts in March, the leap day comes last.
-    let (year, month) = (year - i64::from(month <= 2), (month + 9) % 12);
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    year * 365 + leap_days + (153 * month + 2) / 5 - 719_468
-}
-
-fn year_of(days: i64) -> i64 {
-    let mut year = 1971 + (days * 400).div_euclid(146_097);
-    while first_day(year, 1) > days {
-        year -= 1;
-    }
-    year
 }
 
 /// Parses ISO 8601, SQL timestamps, RFC 2822 and US dates into milliseconds since 1970.
@@ -159,7 +144,7 @@ fn parse_date(text: &str) -> Option<i64> {
         (_, year) => year,
     };
     let day = number(day, 31)?;
-    (month > 0 && day > 0).then(|| first_day(year, month) + day - 1)
+    (month > 0 && day > 0).then(|| days_from_civil(year, month, day))
 }
 
 fn parse_time(text: &str) -> Option<i64> {

@@ -3,31 +3,32 @@
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 
-use crate::endpoint::Event;
+use super::transport::{Deliverable, total_bytes};
 
 /// Beyond either limit, the sink pulls no more rows until requests have left the queue.
 const MAX_REQUESTS: usize = 1000;
 const MAX_BYTES: usize = 8 << 20;
 
-struct Waiting<'a> {
-    events: Vec<Event<'a>>,
+struct Waiting<E> {
+    events: Vec<E>,
     /// On the monotonic clock.
     due_ms: u64,
 }
 
 /// The changes of each key leave it in their order.
-#[derive(Default)]
-pub(crate) struct Queue<'a> {
-    waiting: VecDeque<Waiting<'a>>,
+pub(super) struct RetryQueue<E> {
+    waiting: VecDeque<Waiting<E>>,
     bytes: usize,
 }
 
-fn size(events: &[Event]) -> usize {
-    let sizes = events.iter().map(|it| it.text.len() + it.change.json.len());
-    sizes.sum()
-}
+impl<E: Deliverable> RetryQueue<E> {
+    pub fn new() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            bytes: 0,
+        }
+    }
 
-impl<'a> Queue<'a> {
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -37,29 +38,29 @@ impl<'a> Queue<'a> {
     }
 
     /// Adds events that follow all queued ones.
-    pub fn push_back(&mut self, events: Vec<Event<'a>>, due_ms: u64) {
-        self.bytes += size(&events);
+    pub fn push_back(&mut self, events: Vec<E>, due_ms: u64) {
+        self.bytes += total_bytes(&events);
         self.waiting.push_back(Waiting { events, due_ms });
     }
 
     /// Adds events that were in flight, and so precede all other changes of their keys.
-    pub fn push_front(&mut self, events: Vec<Event<'a>>, due_ms: u64) {
-        self.bytes += size(&events);
+    pub fn push_front(&mut self, events: Vec<E>, due_ms: u64) {
+        self.bytes += total_bytes(&events);
         self.waiting.push_front(Waiting { events, due_ms });
     }
 
     /// Removes the first request that is due, and shares no key with an earlier one or with `busy`.
-    pub fn pop_ready(&mut self, now_ms: u64, busy: &HashSet<Rc<str>>) -> Option<Vec<Event<'a>>> {
+    pub fn pop_ready(&mut self, now_ms: u64, busy: &HashSet<Rc<str>>) -> Option<Vec<E>> {
         let mut blocked = HashSet::new();
         let ready = self.waiting.iter().position(|waiting| {
-            let keys = waiting.events.iter().map(|it| &it.change.correlation_key);
+            let keys = waiting.events.iter().map(E::ordering_key);
             let is_free = |key| !busy.contains(key) && !blocked.contains(key);
             let is_ready = waiting.due_ms <= now_ms && keys.clone().all(is_free);
             blocked.extend(keys);
             is_ready
         })?;
         let events = self.waiting.remove(ready)?.events;
-        self.bytes -= size(&events);
+        self.bytes -= total_bytes(&events);
         Some(events)
     }
 

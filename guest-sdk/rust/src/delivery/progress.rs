@@ -1,0 +1,76 @@
+//! Remembers which changes are settled, in case the host writes the same batch again.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{Deliverable, EventReader, RowId, SettledRows};
+
+#[derive(Default)]
+struct Retry {
+    /// The failed attempts that count towards `max_retries`.
+    failures: u32,
+    /// On the monotonic clock.
+    due_ms: u64,
+}
+
+/// The state that outlives an attempt at a batch.
+#[derive(Default)]
+pub struct Progress {
+    /// Whether the last attempt was deferred, so that the next one can have more rows.
+    pub(super) is_deferred: bool,
+    settled: SettledRows,
+    retries: HashMap<RowId, Retry>,
+    /// The requests that were halved, by their first row and their length.
+    halved: HashSet<(RowId, usize)>,
+}
+
+impl Progress {
+    pub(super) fn begin(&mut self, reader: &EventReader) {
+        let was_deferred = std::mem::take(&mut self.is_deferred);
+        if !self.settled.begin(reader, was_deferred) {
+            self.retries.clear();
+            self.halved.clear();
+        }
+    }
+
+    /// Records a failed attempt, and returns how many there have been.
+    pub(super) fn count_failure(&mut self, id: RowId) -> u32 {
+        let retry = self.retries.entry(id).or_default();
+        retry.failures += 1;
+        retry.failures
+    }
+
+    pub(super) fn set_due_ms(&mut self, events: &[impl Deliverable], due_ms: u64) {
+        for event in events {
+            self.retries.entry(event.id()).or_default().due_ms = due_ms;
+        }
+    }
+
+    /// When the events may be sent again.
+    pub(super) fn due_ms(&self, events: &[impl Deliverable]) -> u64 {
+        let retries = events.iter().filter_map(|it| self.retries.get(&it.id()));
+        retries.map(|retry| retry.due_ms).max().unwrap_or(0)
+    }
+
+    /// Splits a request. A later attempt must split it in the same way, or an event whose response was
+    /// lost would come again under another request's key.
+    pub(super) fn halve<E: Deliverable>(&mut self, mut events: Vec<E>) -> [Vec<E>; 2] {
+        self.halved.insert((events[0].id(), events.len()));
+        let second = events.split_off(events.len() / 2);
+        [events, second]
+    }
+
+    pub(super) fn was_halved<E: Deliverable>(&self, events: &[E]) -> bool {
+        let is_halved = |first: &E| self.halved.contains(&(first.id(), events.len()));
+        events.first().is_some_and(is_halved)
+    }
+
+    /// Whether the row was accepted, rejected or skipped.
+    pub fn is_settled(&self, id: RowId) -> bool {
+        self.settled.contains(id)
+    }
+
+    /// Never sends this row again.
+    pub fn skip(&mut self, id: RowId) {
+        self.settled.insert(id);
+    }
+}
