@@ -2,11 +2,12 @@
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::problem::Problem;
 use crate::record::{Name, Record};
-use crate::recovery::{self, Command, CommandResult};
+use crate::recovery::{Command, CommandError, CommandResult};
 
 /// What an action returns: a text for people that says what has happened.
 pub type Work<'a, T = String> = BoxFuture<'a, Result<T, Problem>>;
@@ -73,7 +74,7 @@ pub trait Operations: Send + Sync + 'static {
     /// Runs a recovery command. Commands that only read may overlap with others for the same sink.
     #[doc(hidden)]
     fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
-        Box::pin(recovery::run_basic(self, name, command))
+        Box::pin(run_basic(self, name, command))
     }
 
     /// Whether [`Self::recover`] accepts this sink although another process runs it.
@@ -105,4 +106,27 @@ pub trait Operations: Send + Sync + 'static {
     fn remove(&self, _name: Name) -> Work<'_> {
         Box::pin(async { Err(Problem::no_uploads()) })
     }
+}
+
+/// Runs a command with the required methods of [`Operations`], which cover only some commands.
+async fn run_basic(
+    operations: &(impl Operations + ?Sized),
+    name: Name,
+    command: Command,
+) -> Result<Value, CommandError> {
+    let message = match command {
+        Command::ListDeadLetters => return Ok(json!(operations.dead_letters(name).await?)),
+        Command::Replay {
+            ids,
+            dry_run: false,
+        } => operations.replay(name, ids),
+        Command::Discard(ids) => operations.discard(name, ids),
+        Command::Resnapshot(views) => operations.resnapshot(name, views),
+        Command::AcceptEnvironment => operations.accept_environment(name),
+        _ => {
+            let text = "this process does not support the command; run it locally";
+            return Err(Problem::conflict("unsupported", text).into());
+        }
+    };
+    Ok(json!({ "message": message.await? }))
 }

@@ -8,13 +8,11 @@ use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use mz_sink_core::dead_letter::{Change, Entry};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use crate::operations::Operations;
 use crate::problem::Problem;
-use crate::record::Name;
 
 pub use report::{RepairReport, RowDifference, ViewReport};
 
@@ -200,27 +198,4 @@ impl DeadLetterSummary {
             line: String::new(),
         }
     }
-}
-
-/// Runs a command with the required methods of [`Operations`], which cover only some commands.
-pub(crate) async fn run_basic(
-    operations: &(impl Operations + ?Sized),
-    name: Name,
-    command: Command,
-) -> Result<Value, CommandError> {
-    let message = match command {
-        Command::ListDeadLetters => return Ok(json!(operations.dead_letters(name).await?)),
-        Command::Replay {
-            ids,
-            dry_run: false,
-        } => operations.replay(name, ids),
-        Command::Discard(ids) => operations.discard(name, ids),
-        Command::Resnapshot(views) => operations.resnapshot(name, views),
-        Command::AcceptEnvironment => operations.accept_environment(name),
-        _ => {
-            let text = "this process does not support the command; run it locally";
-            return Err(Problem::conflict("unsupported", text).into());
-        }
-    };
-    Ok(json!({ "message": message.await? }))
 }

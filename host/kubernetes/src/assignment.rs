@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::catalog::Catalog;
 use crate::grants::Grants;
-use crate::status::{Reason, Rejection};
+use crate::status::{Reason, Rejection, invalid_spec, without_field_list};
 
 /// How often the supervisor reads an unchanged assignment.
 const RESYNC: Duration = Duration::from_secs(5);
@@ -174,29 +174,6 @@ fn replace_location(message: &str, path: &Path, replacement: &str) -> String {
         let rest = part.trim_start_matches(|c: char| c == ':' || c.is_ascii_digit());
         message + replacement + rest.trim_start()
     })
-}
-
-/// The top-level fields of a file, which begin with `version`, are not those of a resource.
-fn without_field_list(message: &str) -> String {
-    match message.split_once(", expected one of `version`") {
-        Some((head, _)) => format!("{head}; `kubectl explain` lists the fields"),
-        None => message.to_owned(),
-    }
-}
-
-/// Leaves out the file and the line, which the author of a resource has never seen.
-pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
-    let message = match error {
-        ConfigError::Field { field, message, .. } => {
-            let message = message.replace("the tenant's file", "the SinkTenant");
-            format!("spec.{field}: {}", without_field_list(&message))
-        }
-        ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
-            message.clone()
-        }
-        other => other.to_string(),
-    };
-    Rejection::new(Reason::InvalidSpec, message)
 }
 
 /// Follows the controller's assignments. There is none until the pod has joined.

@@ -11,9 +11,8 @@ use serde_json::value::RawValue;
 
 use crate::api::{Change, Kind, Object, parse_or_default};
 use crate::lease::DRAINING_ANNOTATION;
-use crate::membership::{Lease, Membership};
+use crate::membership::{LEASE_DURATION, Lease, Membership};
 use crate::placement::{self, Placeable};
-use crate::pod::LEASE_DURATION;
 use crate::status::{SinkStatus, TenantStatus};
 
 /// Changing the value of this annotation restarts a sink.

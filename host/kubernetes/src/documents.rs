@@ -16,9 +16,8 @@ use mz_sink_runtime::{Builtin, deployment};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::assignment::invalid_spec;
 use crate::cluster::Secret;
-use crate::status::{Reason, Rejection};
+use crate::status::{Reason, Rejection, invalid_spec};
 
 /// Where tokens for cloud identities are projected: by IRSA, by EKS Pod Identity, and by the operator.
 /// The pod's other files, such as its token for the API server, must not be sent anywhere.

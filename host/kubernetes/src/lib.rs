@@ -39,9 +39,10 @@ mod throttle;
 
 pub use controller::DRAIN_WITHIN;
 #[doc(hidden)]
-pub use controller::sink_status;
+pub use controller::{DrainOptions, sink_status};
 pub use crd::custom_resource_definitions;
+pub use membership::LEASE_DURATION;
 pub use placement::preferred_pod;
 #[doc(hidden)]
-pub use pod::{DrainOptions, serve_with_drain};
-pub use pod::{LEASE_DURATION, PodOptions, serve};
+pub use pod::serve_with_drain;
+pub use pod::{PodOptions, serve};

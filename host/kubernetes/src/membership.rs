@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 
 const SETTLE: Duration = Duration::from_secs(1);
 
+/// The default of [`PodOptions::lease_duration`](crate::PodOptions::lease_duration).
+pub const LEASE_DURATION: Duration = Duration::from_secs(15);
+
 /// How often a Lease of this duration is renewed.
 pub fn renew_interval(duration: Duration) -> Duration {
     duration / 8

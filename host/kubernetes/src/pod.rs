@@ -11,29 +11,17 @@ use tokio::task::JoinSet;
 
 use crate::api::{ApiServer, Kind};
 use crate::assignment::AssignmentSource;
-use crate::controller::{Channels, Controller, DRAIN_WITHIN};
+use crate::controller::{Channels, Controller, DRAIN_WITHIN, DrainOptions};
 use crate::events;
 use crate::lease::{self, Presence};
 use crate::mirror::Mirror;
 use crate::reporter::Reporter;
-
-/// The default of [`PodOptions::lease_duration`].
-pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 
 /// Events that wait for the controller. Beyond this, the watches wait.
 const EVENT_BUFFER: usize = 1024;
 
 /// How long an exiting pod keeps sending its queued Events.
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
-
-/// How a pod waits for a successor after it was asked to stop.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub struct DrainOptions {
-    pub timeout: Duration,
-    /// The pod's Deployment. If it is deleted or scaled to zero, no successor will come.
-    pub deployment: Option<String>,
-}
 
 /// The settings of one pod.
 #[derive(Clone, Debug)]

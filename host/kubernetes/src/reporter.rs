@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use crate::api::{ApiServer, Kind};
 use crate::cluster::{Key, Metadata};
 use crate::events::EventSender;
-use crate::throttle::{Throttle, Urgency};
+use crate::status::Urgency;
+use crate::throttle::Throttle;
 
 /// Failures are logged at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

@@ -3,12 +3,12 @@
 
 mod report;
 
+use mz_sink_config::ConfigError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::report::{FailedVersion, SinkReport, WorkerState};
 use crate::grants::Grants;
-use crate::throttle::Urgency;
 
 /// The longest message, in bytes. A component chooses the text of its errors.
 const MAX_MESSAGE: usize = 1024;
@@ -322,3 +322,35 @@ pub fn camel_case(kebab: &str) -> String {
 
 #[cfg(test)]
 mod tests;
+
+/// How much a status differs from the stored one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// In something that `kubectl wait` or another pod may be waiting for.
+    Transition,
+    /// Only in messages, which can change with every retry.
+    Detail,
+}
+
+/// The top-level fields of a file, which begin with `version`, are not those of a resource.
+pub(crate) fn without_field_list(message: &str) -> String {
+    match message.split_once(", expected one of `version`") {
+        Some((head, _)) => format!("{head}; `kubectl explain` lists the fields"),
+        None => message.to_owned(),
+    }
+}
+
+/// Leaves out the file and the line, which the author of a resource has never seen.
+pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
+    let message = match error {
+        ConfigError::Field { field, message, .. } => {
+            let message = message.replace("the tenant's file", "the SinkTenant");
+            format!("spec.{field}: {}", without_field_list(&message))
+        }
+        ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
+            message.clone()
+        }
+        other => other.to_string(),
+    };
+    Rejection::new(Reason::InvalidSpec, message)
+}

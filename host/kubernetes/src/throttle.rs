@@ -4,18 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Key;
+use crate::status::Urgency;
 
 const WRITES_PER_SECOND: u32 = 20;
 const BURST: u32 = 40;
-
-/// How much a status differs from the stored one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
-    /// In something that `kubectl wait` or another pod may be waiting for.
-    Transition,
-    /// Only in messages, which can change with every retry.
-    Detail,
-}
 
 impl Urgency {
     /// The shortest time since the resource's previous write.

@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::compiled::{self, Programs, starts};
-use crate::create::install;
 use crate::error::Error;
 use crate::inputs::Inputs;
-use crate::language::Language;
+use crate::language::{Language, install};
 use crate::rust;
 
 /// A component that was just built.

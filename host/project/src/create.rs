@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::language::{Form, Language};
+use crate::language::{Form, Language, install};
 use crate::{name, template};
 
 /// A project that was just made.
@@ -64,17 +64,6 @@ pub fn create_with(folder: &Path, language: Language, form: Form) -> Result<Crea
         name: name.into_owned(),
         next,
     })
-}
-
-/// The command that installs the dependencies of a project. Cargo needs none.
-pub(crate) fn install(language: Language) -> Option<&'static str> {
-    match language {
-        Language::Rust | Language::C | Language::Go | Language::Wit => None,
-        Language::JavaScript | Language::TypeScript => Some("npm install"),
-        Language::Python => {
-            Some("python3 -m venv .venv && .venv/bin/pip install -r requirements.txt")
-        }
-    }
 }
 
 fn not_empty(folder: &Path) -> Error {

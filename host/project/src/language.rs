@@ -96,3 +96,14 @@ impl FromStr for Language {
         })
     }
 }
+
+/// The command that installs the dependencies of a project. Cargo needs none.
+pub(crate) fn install(language: Language) -> Option<&'static str> {
+    match language {
+        Language::Rust | Language::C | Language::Go | Language::Wit => None,
+        Language::JavaScript | Language::TypeScript => Some("npm install"),
+        Language::Python => {
+            Some("python3 -m venv .venv && .venv/bin/pip install -r requirements.txt")
+        }
+    }
+}

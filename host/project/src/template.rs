@@ -2,8 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::create::install;
-use crate::language::{Form, Language};
+use crate::language::{Form, Language, install};
 
 /// Path in the repository and content, in the order of paths.
 static FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/files.rs"));

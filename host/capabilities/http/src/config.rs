@@ -7,6 +7,7 @@ use mz_sink_config::{self as config, Config, ConfigError, SecretValue};
 use mz_sink_core::check::{Finding, Level};
 use mz_sink_sandbox::SetupError;
 
+use crate::proxy::proxy;
 use crate::{
     AwsSettings, Binding, Egress, EgressProxy, EndpointOverride, HmacSettings, HttpClient,
     HttpGrant, HttpOptions, HttpPolicy, HttpRate, KeyStore, Keys, PolicyError, Secret, SigningRule,
@@ -73,25 +74,6 @@ fn tls(config: &Config) -> Result<TlsSettings, PolicyError> {
         settings.add(&format!("grants.http[{index}]"), &grant.url, files)?;
     }
     Ok(settings)
-}
-
-/// The egress proxy, if there is one. Reads its password.
-///
-/// # Errors
-/// When its settings or its password cannot be used.
-pub fn proxy(config: &Config) -> Result<Option<EgressProxy>, ConfigError> {
-    let Some(proxy) = &config.grants.proxy else {
-        return Ok(None);
-    };
-    let password = proxy
-        .password_secret
-        .as_ref()
-        .map(|name| config.secret(name));
-    let password = password.transpose()?;
-    let login = proxy.username.as_deref().zip(password.as_deref());
-    EgressProxy::new(&proxy.url, login, &proxy.bypass)
-        .map(Some)
-        .map_err(|error| config.refused(error))
 }
 
 fn granted(grant: &config::HttpGrant) -> HttpGrant {

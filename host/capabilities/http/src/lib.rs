@@ -50,7 +50,7 @@ mod wasi;
 
 pub use address::AddressRules;
 pub use client::{Exchange, HttpClient, HttpSetupError};
-pub use config::{check_secrets, proxy, rate};
+pub use config::{check_secrets, rate};
 pub use config_error::PolicyError;
 pub use denial::{Denial, Denied};
 pub use endpoint_override::EndpointOverride;
@@ -59,7 +59,7 @@ pub use mask::{Mask, MaskError, Search};
 pub use message::{HttpError, Request, Response};
 pub use options::{Egress, HttpOptions, TraceHeaders};
 pub use policy::{HttpGrant, HttpPolicy};
-pub use proxy::EgressProxy;
+pub use proxy::{EgressProxy, proxy};
 pub use rate::{HttpRate, RateLimiter};
 pub use resolver::{Found, Resolver};
 pub use roots::Roots;

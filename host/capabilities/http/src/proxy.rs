@@ -1,5 +1,6 @@
 //! The operator's egress proxy.
 
+use mz_sink_config::{Config, ConfigError};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use url::{Host, Url};
 
@@ -78,4 +79,23 @@ impl EgressProxy {
         let is_below = |parent: &Host| format!(".{host}").ends_with(&format!(".{parent}"));
         !is_loopback && !self.bypass.iter().any(is_below)
     }
+}
+
+/// The egress proxy, if there is one. Reads its password.
+///
+/// # Errors
+/// When its settings or its password cannot be used.
+pub fn proxy(config: &Config) -> Result<Option<EgressProxy>, ConfigError> {
+    let Some(proxy) = &config.grants.proxy else {
+        return Ok(None);
+    };
+    let password = proxy
+        .password_secret
+        .as_ref()
+        .map(|name| config.secret(name));
+    let password = password.transpose()?;
+    let login = proxy.username.as_deref().zip(password.as_deref());
+    EgressProxy::new(&proxy.url, login, &proxy.bypass)
+        .map(Some)
+        .map_err(|error| config.refused(error))
 }

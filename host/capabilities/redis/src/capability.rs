@@ -43,7 +43,7 @@ impl Capability for RedisClient {
         wire::add_to_linker::<T, RedisHost<'static>>(linker, |data| {
             let (client, sessions, host) = data.capability::<Self>();
             RedisHost {
-                client,
+                endpoints: &client.endpoints,
                 sessions,
                 host,
             }

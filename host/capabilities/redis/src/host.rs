@@ -1,6 +1,6 @@
 //! The host functions of `materialize:sink/redis`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use mz_sink_sandbox::HostState;
@@ -11,7 +11,6 @@ use tokio::task::JoinSet;
 use wasmtime::component::HasData;
 
 use crate::bindings::wire::{self, RedisError};
-use crate::capability::RedisClient;
 use crate::config::Endpoint;
 use crate::reply;
 use crate::request::{Request, argument};
@@ -62,7 +61,7 @@ impl Slot {
 
 /// What the host functions borrow from an instance.
 pub(crate) struct RedisHost<'a> {
-    pub(crate) client: &'a RedisClient,
+    pub(crate) endpoints: &'a BTreeMap<String, Arc<Endpoint>>,
     pub(crate) sessions: &'a mut Sessions,
     pub(crate) host: &'a mut HostState,
 }
@@ -180,7 +179,7 @@ impl Link<'_> {
 
 impl RedisHost<'_> {
     async fn link(&mut self, name: &str) -> Result<Link<'_>, RedisError> {
-        let Some(endpoint) = self.client.endpoints.get(name) else {
+        let Some(endpoint) = self.endpoints.get(name) else {
             let name: String = name.escape_debug().take(64).collect();
             let message = format!(
                 "there is no Redis connection `{name}`; add [capabilities.redis.{name}] with its url"
@@ -345,7 +344,7 @@ impl wire::Host for RedisHost<'_> {
         });
         rules.truncate(MAX_ACL_RULES);
         rules.shrink_to_fit();
-        if let Some(endpoint) = self.client.endpoints.get(&connection) {
+        if let Some(endpoint) = self.endpoints.get(&connection) {
             endpoint.observed().acl = rules;
         }
         Ok(())

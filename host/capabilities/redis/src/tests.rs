@@ -38,7 +38,7 @@ impl Guest {
         };
         let commands: Vec<Command> = commands.iter().map(command).collect();
         let mut host = RedisHost {
-            client: &self.0,
+            endpoints: &self.0.endpoints,
             sessions: &mut self.1,
             host: &mut self.2,
         };

@@ -22,12 +22,20 @@ use crate::events::EventRecorder;
 use crate::lease::Presence;
 use crate::mirror::Mirror;
 use crate::placement::Role;
-use crate::pod::DrainOptions;
 use crate::reporter::Reporter;
 use crate::status::{FailedVersion, Rejection};
 
 /// How long a pod that was asked to stop waits for others to take over its sinks, by default.
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(30);
+
+/// How a pod waits for a successor after it was asked to stop.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct DrainOptions {
+    pub timeout: Duration,
+    /// The pod's Deployment. If it is deleted or scaled to zero, no successor will come.
+    pub deployment: Option<String>,
+}
 
 /// The least time for which a pod tries to mark its sinks as stopped before it exits.
 const REPORT_STOP_WITHIN: Duration = Duration::from_secs(3);

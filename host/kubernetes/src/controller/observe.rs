@@ -13,8 +13,7 @@ use crate::api::Kind;
 use crate::cluster::SinkResource;
 use crate::placement::Role;
 use crate::reporter::StatusWrite;
-use crate::status::{FailedVersion, LeaseReference, SinkReport, SinkStatus, WorkerState};
-use crate::throttle::Urgency;
+use crate::status::{FailedVersion, LeaseReference, SinkReport, SinkStatus, Urgency, WorkerState};
 
 /// How long a new owner that cannot start a sink leaves it running on the previous one.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(60);

@@ -16,6 +16,9 @@ use tracing::Instrument as _;
 
 use crate::signing::Scheme;
 
+pub(super) const EXPIRED: &str =
+    "the endpoint issued credentials that have already expired; check the system clock";
+
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The range of the pause between two fetches.
@@ -119,7 +122,7 @@ impl TokenCache {
             return Ok(scheme);
         }
         let (usable, error) = self.settled().await;
-        usable.ok_or_else(|| error.unwrap_or_else(|| super::provider::EXPIRED.into()))
+        usable.ok_or_else(|| error.unwrap_or_else(|| EXPIRED.into()))
     }
 
     /// Tries to replace a token that a target has refused, perhaps because it was revoked. Returns

@@ -14,14 +14,11 @@ use reqsign_google::{
 };
 use url::{Position, Url};
 
-use super::cache::Issued;
+use super::cache::{EXPIRED, Issued};
 use super::key::{self, Rs256};
 use super::transport::Transport;
 use crate::proxy::EgressProxy;
 use crate::signing::{AwsSettings, AwsV4, Bearer, Scheme, SettingError, shared};
-
-pub(super) const EXPIRED: &str =
-    "the endpoint issued credentials that have already expired; check the system clock";
 
 const JWT_TOKEN_TYPE: &str = "urn:ietf:params:oauth:token-type:jwt";
 
