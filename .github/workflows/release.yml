@@ -49,7 +49,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: apt-get update && apt-get install --yes --no-install-recommends npm python3-pip
-      - run: cargo xtask dist
+      - run: MZ_WASM_SINK_COMMIT="$GITHUB_SHA" cargo xtask dist
       - run: target/release/mz-wasm-sink demo
       - uses: actions/upload-artifact@v4
         with:
@@ -76,7 +76,7 @@ jobs:
       - run: |
           image="ghcr.io/${GITHUB_REPOSITORY,,}:${TAG#v}-$ARCH"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
-          docker build --file host/deploy/Containerfile --tag "$image" .
+          docker build --file host/deploy/Containerfile --build-arg MZ_WASM_SINK_COMMIT="$GITHUB_SHA" --tag "$image" .
           docker run --rm "$image" --version
           docker push "$image"
 

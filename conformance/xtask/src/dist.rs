@@ -27,7 +27,13 @@ pub fn run(program: Option<PathBuf>) -> Result<()> {
         Some(program) => program,
         None => {
             builtins::check()?;
-            process::run(&mut process::cargo(&["build", "--release", "--locked"])?)?;
+            process::run(&mut process::cargo(&[
+                "build",
+                "--release",
+                "--locked",
+                "--package",
+                "mz-wasm-sink",
+            ])?)?;
             target.join("release/mz-wasm-sink")
         }
     };

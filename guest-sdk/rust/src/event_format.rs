@@ -144,7 +144,8 @@ impl PairedChange<'_> {
             _ => ("r", "null"),
         };
         let source = json!({
-            "version": env!("CARGO_PKG_VERSION"),
+            // Of the format, so that an event which is repeated after an upgrade keeps its bytes.
+            "version": "0.1.0",
             "connector": "materialize",
             "name": self.sink_id,
             "ts_ms": self.timestamp,

@@ -30,7 +30,7 @@ use crate::telemetry::LogFormat;
 
 /// Run sandboxed WebAssembly sinks on Materialize change streams.
 #[derive(Parser)]
-#[command(version, about, arg_required_else_help = true)]
+#[command(version = env!("MZ_WASM_SINK_VERSION"), about, arg_required_else_help = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
