@@ -28,7 +28,6 @@ const LEFT_OUT: [&str; 14] = [
 fn main() -> io::Result<()> {
     let manifest = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
     let root = Path::new(&manifest).join("embedded");
-    println!("cargo::rerun-if-changed=embedded");
     let mut files = Vec::new();
     collect(&root, "", &mut files)?;
     files.sort();
@@ -50,6 +49,13 @@ fn collect(root: &Path, path: &str, files: &mut Vec<String>) -> io::Result<()> {
         return Ok(());
     }
     let full = root.join(path);
+    // cargo watches a folder recursively, but tools install packages at the top of an SDK, and Python
+    // writes bytecode anywhere. A new file in those places is noticed when another one changes.
+    let is_tool_free =
+        path.starts_with("wit") || path.matches('/').count() >= 2 && !path.contains("python");
+    if is_tool_free || !full.is_dir() {
+        println!("cargo::rerun-if-changed=embedded/{path}");
+    }
     if !full.is_dir() {
         files.push(path.to_owned());
         return Ok(());

@@ -111,6 +111,7 @@ fn fleet(sinks: usize) -> Fleet {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node and Chromium"]
 async fn the_page_works_with_a_thousand_sinks_and_hostile_texts() {
     let access = Access::default();
     access.set(vec![

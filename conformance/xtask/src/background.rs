@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Seek};
-use std::process::Child;
+use std::process::{Child, Command};
 
 use anyhow::{Context, Result, ensure};
 
@@ -18,12 +18,14 @@ impl Background {
     /// Starts the steps, with the flag that selects this run's share.
     pub fn start(steps: &[&str], share: &str) -> Result<Self> {
         let output = tempfile::tempfile()?;
-        let mut command = process::cargo(&["xtask", "test", "--only", &steps.join(",")])?;
+        // `cargo xtask` could compile it again, with other features.
+        let mut command = Command::new(process::target()?.join("debug/xtask"));
+        command.args(["test", "--only", &steps.join(",")]);
         command.args(share.split(' '));
         command
             .stdout(output.try_clone()?)
             .stderr(output.try_clone()?);
-        let child = command.spawn().context("could not start cargo")?;
+        let child = command.spawn().context("could not start xtask")?;
         Ok(Self { child, output })
     }
 

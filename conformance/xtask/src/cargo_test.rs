@@ -1,21 +1,41 @@
 //! Runs `cargo test`, and counts the tests of all test programs.
 //!
-//! It always tests the whole workspace. For a single package, the dependencies would have other
-//! features and would be compiled again.
+//! It never selects a single package, because the dependencies would have other features and
+//! would be compiled again.
 
 use std::io::{BufRead, BufReader};
-use std::num::NonZero;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::share::Share;
-use crate::{packages, process, setup};
+use crate::{packages, process, pubsub, setup, workspace};
 
-/// How many tests of a program run at the same time. Many of them wait for other processes, so with
-/// one test per processor, a quarter of the machine would be idle.
-const THREADS: &str = "RUST_TEST_THREADS";
+/// Filters for the ignored tests that other steps run.
+const OTHER_STEPS: &[&str] = &[
+    "::privileged_",
+    "::slow_",
+    "::real_server_",
+    "kubernetes::the_chart",
+    "meilisearch::",
+    "pgvector",
+    pubsub::FILTER,
+];
+
+/// With this variable, tests cannot start PostgreSQL or Redis. So a test that lacks its `#[ignore]` fails
+/// on machines that have them, too.
+const NO_SERVERS: &str = "MZ_TEST_NO_SERVERS";
+
+/// `--all-targets` would also compile a benchmark harness for each crate without tests.
+pub const BUILD: &[&str] = &[
+    "build",
+    "--workspace",
+    "--lib",
+    "--bins",
+    "--tests",
+    "--examples",
+];
 
 /// The test program that takes as long as all others together.
 const LONGEST: &str = "end_to_end";
@@ -23,11 +43,7 @@ const LONGEST: &str = "end_to_end";
 /// Builds all programs. Tests start programs of other packages, but `cargo test` builds only those of their
 /// own package.
 pub fn build() -> Result<()> {
-    process::run(&mut process::cargo(&[
-        "build",
-        "--workspace",
-        "--all-targets",
-    ])?)
+    process::run(&mut process::cargo(BUILD)?)
 }
 
 /// [`build`] in the background, to use the cores that downloads and single-threaded tools leave idle.
@@ -37,7 +53,7 @@ pub struct Prebuild(Child);
 impl Prebuild {
     /// Starts the build. Dropping the result stops it.
     pub fn start() -> Result<Self> {
-        let mut command = process::cargo(&["build", "--workspace", "--all-targets"])?;
+        let mut command = process::cargo(BUILD)?;
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         Ok(Self(child.context("could not start cargo")?))
     }
@@ -51,33 +67,76 @@ impl Drop for Prebuild {
     }
 }
 
-/// Runs all tests, or those that the arguments select.
-pub fn all(arguments: &[String], share: &Share) -> Result<()> {
+/// Runs plain `cargo test`.
+pub fn basic(share: &Share) -> Result<()> {
+    let mut command = process::cargo(&["test", "--no-fail-fast"])?;
+    select_share(&mut command, share);
+    counted(command.env(NO_SERVERS, "1"))
+}
+
+fn prepared(share: &Share) -> Result<Command> {
     setup::servers()?;
     packages::install()?;
     build()?;
     let mut command = process::cargo(&["test", "--workspace", "--no-fail-fast"])?;
     configure(&mut command, share)?;
-    if !arguments.is_empty() {
-        return counted(command.args(arguments));
+    Ok(command)
+}
+
+/// Runs the tests that these arguments of `cargo test` select, whether they are ignored or not.
+pub fn selected(arguments: &[String], share: &Share) -> Result<()> {
+    let has = |word: &str| arguments.iter().any(|argument| argument == word);
+    let mut command = prepared(share)?;
+    command.args(arguments);
+    if !has("--ignored") && !has("--include-ignored") {
+        command
+            .args((!has("--")).then_some("--"))
+            .arg("--include-ignored");
+        skip(&mut command, OTHER_STEPS);
+    }
+    counted(&mut command)
+}
+
+fn skip(command: &mut Command, filters: &[&str]) {
+    command.args(filters.iter().flat_map(|filter| ["--skip", filter]));
+}
+
+/// Runs the tests that neither [`basic`] nor another step runs.
+pub fn remaining(share: &Share) -> Result<()> {
+    let mut doctests = prepared(share)?;
+    let root = process::root()?;
+    let mut covered = workspace::packages(&root)?;
+    covered.retain(|package| package.is_default);
+    let left_out = share.left_out();
+    for filter in &left_out {
+        println!("left to --full: {filter}");
     }
     // cargo runs one program at a time, and several of the shorter ones mostly wait.
     let (mut longest, mut others) = (Vec::new(), Vec::new());
-    for (name, mut program) in programs()? {
+    for (name, manifest, mut program) in programs()? {
         configure(&mut program, share)?;
-        let lane = if name == LONGEST {
-            for filter in share.left_out() {
-                println!("left to another rotation: {filter}");
-                program.args(["--skip", filter]);
-            }
-            &mut longest
+        let is_covered = covered.iter().any(|it| it.manifest_path == manifest);
+        program.arg(if is_covered {
+            "--ignored"
         } else {
-            &mut others
-        };
-        lane.push(program);
+            "--include-ignored"
+        });
+        skip(&mut program, OTHER_STEPS);
+        if name == LONGEST {
+            skip(&mut program, &left_out);
+            longest.push(program);
+        } else {
+            others.push(program);
+        }
     }
-    command.arg("--doc");
-    others.push(command);
+    doctests.args(["--doc", "--"]);
+    for package in &covered {
+        // The name of a doctest begins with its file.
+        doctests
+            .arg("--skip")
+            .arg(package.folder()?.strip_prefix(&root)?.join("src"));
+    }
+    others.push(doctests);
     let (first, second) = std::thread::scope(|scope| {
         let second = scope.spawn(|| tallied(&mut others));
         (tallied(&mut longest), second.join())
@@ -86,8 +145,8 @@ pub fn all(arguments: &[String], share: &Share) -> Result<()> {
     report(&[first?, second?])
 }
 
-/// The name and command of each test program.
-fn programs() -> Result<Vec<(String, Command)>> {
+/// The name, manifest and command of each test program.
+fn programs() -> Result<Vec<(String, PathBuf, Command)>> {
     let mut build = process::cargo(&["test", "--workspace", "--no-run", "--quiet"])?;
     let messages = process::output(build.arg("--message-format=json-render-diagnostics"))?;
     let mut programs = Vec::new();
@@ -101,29 +160,30 @@ fn programs() -> Result<Vec<(String, Command)>> {
         ) else {
             continue;
         };
-        let folder = Path::new(manifest).parent().context("no folder")?;
+        let manifest = PathBuf::from(manifest);
+        let folder = manifest.parent().context("no folder")?;
         let mut command = process::command(executable)?;
         command
             .current_dir(folder)
             .env("CARGO_MANIFEST_DIR", folder);
-        programs.push((name.to_owned(), command));
+        programs.push((name.to_owned(), manifest, command));
     }
     ensure!(
-        programs.iter().any(|(name, _)| name == LONGEST),
+        programs.iter().any(|(name, ..)| name == LONGEST),
         "cargo has not built {LONGEST}"
     );
     Ok(programs)
 }
 
-fn configure(command: &mut Command, share: &Share) -> Result<()> {
-    if std::env::var_os(THREADS).is_none() {
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        command.env(THREADS, (2 * processors).to_string());
-    }
+fn select_share(command: &mut Command, share: &Share) {
     if share.is_full {
         command.env("E2E_FULL", "1");
     }
     command.env("E2E_ROTATION", share.rotation.to_string());
+}
+
+fn configure(command: &mut Command, share: &Share) -> Result<()> {
+    select_share(command, share);
     // New projects in C and Go are built with the compilers on PATH. Tests have caches of their own,
     // where these compilers would first build their libraries again.
     let cache = process::cache()?;
@@ -131,23 +191,6 @@ fn configure(command: &mut Command, share: &Share) -> Result<()> {
     command.env("ZIG_GLOBAL_CACHE_DIR", cache.join("zig"));
     command.env("GOCACHE", cache.join("go-build"));
     Ok(())
-}
-
-/// Runs the tests that need no other program: unit tests and vectors.
-pub fn quick() -> Result<()> {
-    counted(&mut process::cargo(&[
-        "test",
-        "--workspace",
-        "--lib",
-        "--bins",
-    ])?)?;
-    counted(&mut process::cargo(&[
-        "test",
-        "--workspace",
-        "--test",
-        "vectors",
-        "native",
-    ])?)
 }
 
 /// Runs the tests and prints how many there were.

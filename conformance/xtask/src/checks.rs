@@ -65,11 +65,33 @@ pub fn run() -> Result<()> {
     report_long_files(&metadata)?;
     check_direction(&metadata)?;
     check_core_closure(&metadata)?;
+    check_default_features()?;
     test_targets::check()?;
     public_api::check()?;
     builtins::check()?;
     sim::check()?;
     check_purity()
+}
+
+/// Checks that `cargo test --workspace` can reuse everything that `cargo test` has compiled.
+fn check_default_features() -> Result<()> {
+    let crates = |selection: &[&str]| -> Result<BTreeSet<String>> {
+        let mut tree =
+            process::cargo(&["tree", "--prefix=none", "--color=never", "--format={p} {f}"])?;
+        let tree = process::output(tree.args(selection))?;
+        Ok(tree
+            .lines()
+            .map(|line| line.trim_end_matches(" (*)").into())
+            .collect())
+    };
+    let different = &crates(&[])? - &crates(&["--workspace"])?;
+    if !different.is_empty() {
+        bail!(
+            "these crates have more features with `--workspace`; enable them in a default member: {different:#?}"
+        );
+    }
+    println!("features: the same with and without --workspace");
+    Ok(())
 }
 
 /// Reports long files, because each file should have only one concern.

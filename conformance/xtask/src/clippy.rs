@@ -19,7 +19,12 @@ fn is_in_build() -> bool {
 
 /// Makes a cargo command that builds the workspace lint it too, if that is selected.
 pub fn configure(cargo: &mut Command, arguments: &[&str]) {
-    if is_in_build() && matches!(arguments, ["build" | "test", "--workspace", ..]) {
+    if is_in_build()
+        && matches!(
+            arguments,
+            ["build" | "test", "--workspace" | "--no-fail-fast", ..]
+        )
+    {
         cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     }
 }
@@ -31,7 +36,7 @@ pub fn run() -> Result<()> {
         return process::run(clippy.args(["--", "-D", "warnings"]));
     }
     // cargo repeats the warnings of crates that it has built before.
-    let mut build = process::cargo(&["build", "--workspace", "--all-targets"])?;
+    let mut build = process::cargo(crate::cargo_test::BUILD)?;
     let mut warnings = 0;
     let output = build.arg("--message-format=json");
     let output = output.stderr(std::process::Stdio::inherit()).output()?;

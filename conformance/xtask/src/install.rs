@@ -68,7 +68,11 @@ fn test_source(source: Source) -> Result<()> {
     };
     guests::run(&["kv-rust".into()])?;
     let mut tests = process::cargo(&["test", "--workspace", "--test", "end_to_end"])?;
-    process::run(tests.arg(filter).env("E2E_PROGRAM", program))
+    process::run(
+        tests
+            .args([filter, "--", "--include-ignored"])
+            .env("E2E_PROGRAM", program),
+    )
 }
 
 /// Unpacks the packages into a workspace in which they stand in for their published versions.

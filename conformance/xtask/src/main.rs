@@ -41,6 +41,7 @@ mod pgvector;
 mod privileged;
 mod process;
 mod public_api;
+mod pubsub;
 mod released;
 mod sdks;
 mod setup;

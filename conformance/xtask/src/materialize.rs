@@ -7,7 +7,14 @@ use crate::{guests, process, setup};
 /// Runs the scenarios. Returns the reason if some of them had to be skipped.
 pub fn test() -> Result<Option<&'static str>> {
     let is_set = |name| std::env::var_os(name).is_some();
-    let mut command = process::cargo(&["test", "--workspace", "--test", "stock", "--"])?;
+    let mut command = process::cargo(&[
+        "test",
+        "--workspace",
+        "--test",
+        "stock",
+        "--",
+        "--include-ignored",
+    ])?;
     let mut components = vec!["postgres".to_owned()];
     let mut skipped = None;
     if is_set("MATERIALIZE_TEST_URL") {

@@ -85,7 +85,14 @@ fn run_tests(url: Option<&str>) -> Result<()> {
     guests::run(&["opensearch".into()])?;
     cargo_test::build()?;
     let of_sink: &[&str] = &["--test", "opensearch", "--", "--include-ignored"];
-    let mut others = vec!["--test", "it", "--test", "end_to_end", "--"];
+    let mut others = vec![
+        "--test",
+        "it",
+        "--test",
+        "end_to_end",
+        "--",
+        "--include-ignored",
+    ];
     others.extend(["official_clients::", "search::operate", "search::readers"]);
     others.push("with_opensearch");
     for selected in [of_sink, &others] {

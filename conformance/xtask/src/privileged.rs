@@ -1,11 +1,11 @@
-//! Runs the end-to-end tests whose names begin with `privileged_`. They mount a file system.
+//! Runs the tests whose names begin with `privileged_`. They mount a file system.
 
 use std::process::Command;
 
 use anyhow::Result;
 
 use crate::share::Share;
-use crate::{cargo_test, guests, process};
+use crate::{cargo_test, process};
 
 /// Runs the tests. If this user cannot mount, returns the reason.
 pub fn test(share: &Share) -> Result<Option<&'static str>> {
@@ -15,7 +15,14 @@ pub fn test(share: &Share) -> Result<Option<&'static str>> {
     if !process::succeeds(mount.arg(folder.path())) {
         return Ok(Some("it needs root and mount namespaces"));
     }
-    guests::run(&["postgres".into()])?;
-    let arguments = ["--test", "end_to_end", "--", "--ignored", "::privileged_"];
-    cargo_test::all(&arguments.map(String::from), share).map(|()| None)
+    let arguments = [
+        "--test",
+        "it",
+        "--test",
+        "end_to_end",
+        "--",
+        "--ignored",
+        "::privileged_",
+    ];
+    cargo_test::selected(&arguments.map(String::from), share).map(|()| None)
 }

@@ -1,9 +1,5 @@
 //! How much of each open-ended test a run includes. `cargo xtask sim`, `soak` and `fuzz` run more.
 
-use std::process::Command;
-
-use crate::process;
-
 /// The number of different shares: a multiple of every step that the tests' matrices use.
 pub const ROTATIONS: u32 = 12;
 
@@ -73,7 +69,7 @@ const COMPILING: [&[&str]; 3] = [
 ];
 
 impl Share {
-    /// Filters for the end-to-end tests that this run leaves to other rotations.
+    /// Filters for the end-to-end tests that this run leaves to a full one.
     pub fn left_out(&self) -> Vec<&'static str> {
         // Not the remainder, by which these tests choose among their own cases.
         let chosen = self.rotation as usize * COMPILING.len() / ROTATIONS as usize;
@@ -81,18 +77,4 @@ impl Share {
         let others = groups.filter(|(at, _)| !self.is_full && *at != chosen);
         others.flat_map(|(_, group)| group).copied().collect()
     }
-}
-
-/// Seeds of the simulator for `--quick`.
-pub const QUICK_SEEDS: &str = "100";
-
-/// The share of the current commit, so that successive commits cover the whole matrices. It is 0
-/// outside a git checkout.
-pub fn rotation_of_commit() -> u32 {
-    let commit = process::root().ok().and_then(|root| {
-        let mut git = Command::new("git");
-        process::output(git.args(["rev-parse", "HEAD"]).current_dir(root)).ok()
-    });
-    let number = commit.and_then(|commit| u32::from_str_radix(commit.get(..7)?, 16).ok());
-    number.unwrap_or(0) % ROTATIONS
 }

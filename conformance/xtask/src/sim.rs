@@ -27,11 +27,6 @@ pub fn test(share: &share::Share) -> Result<()> {
     Ok(())
 }
 
-/// Runs a short test for use between edits.
-pub fn test_quickly() -> Result<()> {
-    simulate(false, &["--seeds", share::QUICK_SEEDS])
-}
-
 fn simulate(plants: bool, arguments: &[&str]) -> Result<()> {
     let planted = format!("mz-sink-sim/{PLANTED}");
     let features: &[&str] = if plants { &[&planted] } else { &[] };

@@ -9,5 +9,5 @@ use crate::{cargo_test, guests};
 pub fn test(share: &Share) -> Result<()> {
     guests::run(&[])?;
     let arguments = ["--test", "end_to_end", "--", "--ignored", "::slow_"];
-    cargo_test::all(&arguments.map(String::from), share)
+    cargo_test::selected(&arguments.map(String::from), share)
 }

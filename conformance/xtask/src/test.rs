@@ -8,22 +8,22 @@ use anyhow::{Context, Result, bail};
 use crate::background::Background;
 use crate::{
     cargo_test, checks, clippy, crates, deny, guests, install, kubernetes, linters, materialize,
-    meilisearch, opensearch, pgvector, privileged, process, released, sdks, setup, share, sim,
-    slow, soak, valkey,
+    meilisearch, opensearch, pgvector, privileged, process, pubsub, released, sdks, setup, share,
+    sim, slow, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// For use between edits: format, lints, unit tests, vectors and 100 seeds of the simulator.
+    /// For use between edits: `cargo test`, format, lints and the tests of the SDKs.
     #[arg(long)]
     quick: bool,
     /// Run the long matrices, seeds and soaks whole, instead of a share of them.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
-    /// Which share of the matrices to run. Default: derived from the commit.
-    #[arg(long, value_name = "N", conflicts_with_all = ["quick", "full"], value_parser = clap::value_parser!(u32).range(..i64::from(share::ROTATIONS)))]
-    rotation: Option<u32>,
+    /// Which share of the matrices to run.
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with_all = ["quick", "full"], value_parser = clap::value_parser!(u32).range(..i64::from(share::ROTATIONS)))]
+    rotation: u32,
     /// Only these steps, with commas between them. Each builds what it needs.
     #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names(), conflicts_with = "quick")]
     only: Vec<String>,
@@ -49,12 +49,18 @@ struct Step {
     name: &'static str,
     about: &'static str,
     run: fn(&Options) -> Result<Ended>,
-    /// Whether `--quick` includes it, perhaps in a shorter form.
+    /// Whether `--quick` includes it.
     is_quick: bool,
 }
 
-/// The steps in their order. Those before `lints` need no native build, and run beside it.
+/// The steps in their order. Those from `setup` to `checks` need no native build, and run beside it.
 const STEPS: &[Step] = &[
+    Step {
+        name: "basic",
+        about: "plain `cargo test`, which needs only Rust and a C compiler",
+        run: |options| passed(cargo_test::basic(&options.share())),
+        is_quick: true,
+    },
     Step {
         name: "setup",
         about: "install what is missing on this machine",
@@ -99,15 +105,21 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "tests",
-        about: "unit, vector, integration and end-to-end tests, and inputs for the fuzz targets",
+        about: "the tests that `cargo test` ignores, and those of the other crates",
         run: |options| {
-            passed(match options.quick {
-                true => cargo_test::quick(),
-                false => guests::run(&[])
-                    .and_then(|()| cargo_test::all(&options.arguments, &options.share())),
+            guests::run(&[])?;
+            passed(match &options.arguments[..] {
+                [] => cargo_test::remaining(&options.share()),
+                arguments => cargo_test::selected(arguments, &options.share()),
             })
         },
-        is_quick: true,
+        is_quick: false,
+    },
+    Step {
+        name: "pubsub",
+        about: "the Pub/Sub sink with Google's emulator",
+        run: |_| Ok(pubsub::test()?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
     },
     Step {
         name: "privileged",
@@ -123,7 +135,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "turbopuffer",
-        about: "the part of `tests` for turbopuffer: TURBOPUFFER_API_KEY and TURBOPUFFER_REGION, or the emulator",
+        about: "the part of `basic` for turbopuffer: TURBOPUFFER_API_KEY and TURBOPUFFER_REGION, or the emulator",
         run: |_| Ok(crate::turbopuffer::test()?.map_or(Ended::Passed, Ended::Skipped)),
         is_quick: false,
     },
@@ -166,13 +178,8 @@ const STEPS: &[Step] = &[
     Step {
         name: "simulator",
         about: "the whole worker in simulated time, under attack",
-        run: |options| {
-            passed(match options.quick {
-                true => sim::test_quickly(),
-                false => sim::test(&options.share()),
-            })
-        },
-        is_quick: true,
+        run: |options| passed(sim::test(&options.share())),
+        is_quick: false,
     },
     Step {
         name: "soak",
@@ -249,19 +256,17 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let started = Instant::now();
     let includes = |name| options.steps().any(|step| step.name == name);
-    let _prebuild = (includes("guests") && includes("tests"))
-        .then(cargo_test::Prebuild::start)
-        .transpose()?;
+    let mut _prebuild = None;
     let share = options.share_flag();
-    if !options.quick {
-        println!("to repeat this share of the test matrices: cargo xtask test {share}");
-    }
     let mut done = Vec::new();
     let mut skipped = Vec::new();
     let mut background = None;
     for step in options.steps() {
         if background.is_some() && WAITING.contains(&step.name) {
             continue;
+        }
+        if step.name == "setup" && includes("tests") {
+            _prebuild = Some(cargo_test::Prebuild::start()?);
         }
         println!("\n== {}: {}", step.name, step.about);
         let began = Instant::now();
@@ -303,12 +308,12 @@ impl Options {
             return share::FULL;
         }
         share::Share {
-            rotation: self.rotation.unwrap_or_else(share::rotation_of_commit),
+            rotation: self.rotation,
             ..share::DEFAULT
         }
     }
 
-    /// The flag that repeats this run's share on any commit.
+    /// The flag that repeats this run's share.
     fn share_flag(&self) -> String {
         if self.full {
             "--full".into()
@@ -326,7 +331,7 @@ impl Options {
             match (only_tests, self.quick) {
                 (true, _) => step.name == "tests",
                 (_, true) => step.is_quick,
-                // The step `tests` includes it.
+                // The steps `basic` and `tests` include them.
                 _ if matches!(step.name, "materialize" | "turbopuffer") => {
                     is_named || self.from.as_deref() == Some(step.name)
                 }
@@ -399,15 +404,7 @@ mod tests {
         assert_eq!(steps("--only soak,format"), ["format", "soak"]);
         assert_eq!(steps("--from dependencies"), ["dependencies", "advisories"]);
         assert_eq!(steps("-- a_name"), ["tests"]);
-        let quick = [
-            "setup",
-            "format",
-            "linters",
-            "sdks",
-            "lints",
-            "tests",
-            "simulator",
-        ];
+        let quick = ["basic", "setup", "format", "linters", "sdks", "lints"];
         assert_eq!(steps("--quick"), quick);
     }
 

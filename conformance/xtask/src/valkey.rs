@@ -17,6 +17,7 @@ pub fn test() -> Result<Option<&'static str>> {
         "--test",
         "end_to_end",
         "--",
+        "--include-ignored",
         "redis::",
         "--skip",
         "languages::",

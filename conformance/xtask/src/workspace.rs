@@ -10,6 +10,10 @@ use crate::process;
 /// A member of the workspace.
 #[derive(Deserialize)]
 pub struct Package {
+    id: String,
+    /// Whether plain `cargo test` covers it.
+    #[serde(skip)]
+    pub is_default: bool,
     pub name: String,
     pub version: String,
     pub manifest_path: PathBuf,
@@ -56,10 +60,14 @@ pub fn packages(root: &Path) -> Result<Vec<Package>> {
     #[derive(Deserialize)]
     struct Metadata {
         packages: Vec<Package>,
+        workspace_default_members: Vec<String>,
     }
     let mut command = process::cargo(&["metadata", "--no-deps", "--format-version", "1"])?;
     command.arg("--manifest-path").arg(root.join("Cargo.toml"));
-    let metadata: Metadata = serde_json::from_str(&process::output(&mut command)?)
+    let mut metadata: Metadata = serde_json::from_str(&process::output(&mut command)?)
         .context("reading the output of `cargo metadata`")?;
+    for package in &mut metadata.packages {
+        package.is_default = metadata.workspace_default_members.contains(&package.id);
+    }
     Ok(metadata.packages)
 }

@@ -94,6 +94,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn server_certificates_are_judged_as_psql_judges_them() {
     // Without SCRAM, whose channel binding in psql fails for some key types.
     let mut fixture = Fixture::start(&["host all all 127.0.0.1/32 password"]).await;
@@ -133,6 +134,7 @@ async fn server_certificates_are_judged_as_psql_judges_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn client_certificates_authenticate_and_can_be_renewed() {
     let mut fixture = Fixture::start(&["hostssl all all all cert"]).await;
     let authority = fixture.cluster.authority_file();
@@ -169,6 +171,7 @@ async fn client_certificates_authenticate_and_can_be_renewed() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn urls_are_read_as_psql_reads_them() {
     let mut fixture = Fixture::start(&["hostssl template1 all all reject"]).await;
     fixture.serve("v1").await;
@@ -244,6 +247,7 @@ async fn urls_are_read_as_psql_reads_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn target_session_attrs_chooses_between_primary_and_standby() {
     let primary = Cluster::start(Options::default()).await.unwrap();
     let standby = primary.standby().await.unwrap();

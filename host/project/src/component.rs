@@ -11,7 +11,8 @@ use crate::error::Error;
 use crate::template;
 
 /// The system interface that most compilers expect, answered with what every sink may use.
-const PREVIEW1: &str = include_str!("preview1.wat");
+/// It is assembled from `preview1.wat` in advance, so that the program needs no assembler.
+const PREVIEW1: &[u8] = include_bytes!("preview1.wasm");
 
 /// What [`PREVIEW1`] imports.
 const PREVIEW1_WORLD: &str = "package local:preview1;
@@ -65,9 +66,8 @@ fn encode(project: &Path, module: &[u8]) -> Result<Vec<u8>, String> {
     }
     let (package, _) = resolve.push_dir(&wit).map_err(text)?;
     let module = described(module.to_owned(), &resolve, package)?;
-    let system = wat::parse_str(PREVIEW1).map_err(text)?;
     let package = resolve.push_str("preview1.wit", PREVIEW1_WORLD);
-    let system = described(system, &resolve, package.map_err(text)?)?;
+    let system = described(PREVIEW1.into(), &resolve, package.map_err(text)?)?;
     ComponentEncoder::default()
         .validate(true)
         .module(&module)
@@ -90,4 +90,18 @@ fn described(
 
 fn text(error: impl Display) -> String {
     format!("{error:#}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_adapter_matches_its_source() -> Result<(), Box<dyn std::error::Error>> {
+        let assembled = wat::parse_str(include_str!("preview1.wat"))?;
+        if std::env::var_os("UPDATE_ADAPTER").is_some() {
+            std::fs::write("src/preview1.wasm", &assembled)?;
+        }
+        let is_current = std::fs::read("src/preview1.wasm")? == assembled;
+        assert!(is_current, "run this test with UPDATE_ADAPTER=1");
+        Ok(())
+    }
 }

@@ -13,6 +13,10 @@ const DEBIAN: &str = "/usr/lib/postgresql";
 /// Returns the folder with all programs of a version: that of the first `initdb` on PATH, or else
 /// the newest that Debian installed.
 pub(crate) fn postgres() -> anyhow::Result<PathBuf> {
+    ensure!(
+        std::env::var_os("MZ_TEST_NO_SERVERS").is_none(),
+        r#"this test lacks #[ignore = "needs PostgreSQL"]"#
+    );
     // PATH may have links to some programs only.
     let mut on_path = (folders_on_path().into_iter())
         .filter_map(|folder| folder.join("initdb").canonicalize().ok())

@@ -140,6 +140,10 @@ impl Server {
     /// # Errors
     /// Returns an error with the server's log if it does not start.
     pub async fn restart(&mut self) -> Result<()> {
+        anyhow::ensure!(
+            std::env::var_os("MZ_TEST_NO_SERVERS").is_none(),
+            r#"this test lacks #[ignore = "needs Redis"]"#
+        );
         self.kill();
         let log = self.folder.path().join("log");
         let file = fs::File::create(&log)?;

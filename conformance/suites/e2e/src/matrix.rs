@@ -5,7 +5,7 @@ pub fn is_full() -> bool {
     std::env::var_os("E2E_FULL").is_some()
 }
 
-/// Which share of the matrices runs. `cargo xtask test` derives it from the commit.
+/// Which share of the matrices runs: the first, unless `cargo xtask test --rotation` selects another.
 ///
 /// # Panics
 /// When `E2E_ROTATION` is not a number.

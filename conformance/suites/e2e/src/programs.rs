@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
+use mz_sink_builtins::Builtin;
 
 /// The folder `target/<profile>` of this build. It has the programs, and its subfolder `deps` has
 /// the tests.
@@ -28,7 +29,7 @@ pub fn program() -> anyhow::Result<PathBuf> {
     let program = profile_folder()?.join("mz-wasm-sink");
     ensure!(
         program.exists(),
-        "{} is missing: run `cargo build -p mz-wasm-sink` first",
+        "{} is missing: run `cargo build --bin mz-wasm-sink` first",
         program.display()
     );
     Ok(program)
@@ -42,11 +43,14 @@ pub fn component() -> anyhow::Result<PathBuf> {
     guest("turbopuffer")
 }
 
-/// A component that `cargo xtask guests` builds, by its name.
+/// The file of an embedded sink, or of a component that `cargo xtask guests` builds.
 ///
 /// # Errors
 /// When it is not built.
 pub fn guest(name: &str) -> anyhow::Result<PathBuf> {
+    if let Some(builtin) = Builtin::named(name) {
+        return unpacked(builtin);
+    }
     let component = profile_folder()?.join(format!("../guests/{name}.wasm"));
     ensure!(
         component.exists(),
@@ -54,6 +58,25 @@ pub fn guest(name: &str) -> anyhow::Result<PathBuf> {
         component.display()
     );
     Ok(component)
+}
+
+fn unpacked(builtin: &Builtin) -> anyhow::Result<PathBuf> {
+    static CURRENT: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let folder = profile_folder()?.join("../tmp/e2e-builtins");
+    let file = folder.join(builtin.name).with_extension("wasm");
+    let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+    if !current.contains(builtin.name) {
+        let bytes = builtin.component()?;
+        if std::fs::read(&file).ok().as_ref() != Some(&bytes) {
+            // Other test programs may be reading it.
+            let partial = file.with_extension(std::process::id().to_string());
+            std::fs::create_dir_all(&folder)?;
+            std::fs::write(&partial, bytes)?;
+            std::fs::rename(partial, &file)?;
+        }
+        current.insert(builtin.name);
+    }
+    Ok(file)
 }
 
 /// Returns the cache of compiled components that all tests share. The component is in it when this

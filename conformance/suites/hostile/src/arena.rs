@@ -108,7 +108,7 @@ impl Arena {
             Guest::Text(bytes) => write(&folder, bytes)?,
             Guest::Built(name) => {
                 config.remove("sink");
-                e2e::component()?.with_file_name(format!("{name}.wasm"))
+                e2e::guest(name)?
             }
         };
         let settings = toml::to_string(&expected.config)?

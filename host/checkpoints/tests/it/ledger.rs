@@ -104,6 +104,7 @@ async fn a_file_keeps_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_keeps_the_contract() {
     let database = postgres_server::database().await.unwrap();
     let open = |sink_id: &str| {

@@ -23,6 +23,7 @@ fn store(url: &str) -> PostgresCheckpoint {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_contract_holds() {
     let database = database().await.unwrap();
     contract::compares_and_replaces(|| store(&database.url())).await;
@@ -30,12 +31,14 @@ async fn the_contract_holds() {
 
 /// All of them create the table at first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs PostgreSQL"]
 async fn several_workers_lose_no_change() {
     let database = database().await.unwrap();
     contract::loses_no_change_of_several_workers(|| store(&database.url())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn a_connection_lost_at_any_message_leaves_the_old_checkpoint_or_the_new_one() {
     let database = database().await.unwrap();
     let admin = database.connect().await.unwrap();
@@ -82,6 +85,7 @@ async fn a_connection_lost_at_any_message_leaves_the_old_checkpoint_or_the_new_o
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_role_that_may_not_write_and_a_wrong_password_are_told_at_once() {
     let database = database().await.unwrap();
     let admin = database.connect().await.unwrap();

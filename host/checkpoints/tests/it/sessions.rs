@@ -26,6 +26,7 @@ fn stores(url: String) -> (PostgresCheckpoint, DeadLetterTable) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
     let mut old = Cluster::start(Options::default()).await.unwrap();
     let database = old.database().await.unwrap();

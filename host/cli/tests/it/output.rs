@@ -1,4 +1,4 @@
-//! Output whose reader has gone, or cannot be written.
+//! The version, and output whose reader has gone, or cannot be written.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -45,4 +45,17 @@ fn output_that_cannot_be_written_is_an_error() {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.starts_with("error[output]: cannot write"), "{text}");
+}
+
+#[test]
+fn the_version_names_the_release_and_the_commit() {
+    let mut expected = format!("mz-wasm-sink {}", env!("CARGO_PKG_VERSION"));
+    let head = Command::new("git")
+        .args(["--git-dir=../../.git", "rev-parse", "HEAD"])
+        .output();
+    if let Some(head) = head.ok().filter(|head| head.status.success()) {
+        expected += &format!(" ({:.7})\n", String::from_utf8_lossy(&head.stdout));
+    }
+    let version = String::from_utf8(program(&["--version"]).output().unwrap().stdout).unwrap();
+    assert!(version.starts_with(&expected), "{version}");
 }

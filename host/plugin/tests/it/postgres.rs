@@ -84,6 +84,7 @@ async fn count(client: &tokio_postgres::Client, sql: &str) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn parameters_and_results_keep_their_values_and_statements_their_order() {
     let database = database().await.expect("a database");
     let told = steps(
@@ -124,6 +125,7 @@ async fn parameters_and_results_keep_their_values_and_statements_their_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn what_is_not_committed_is_rolled_back() {
     let database = database().await.expect("a database");
     let admin = database.connect().await.expect("a connection");
@@ -163,6 +165,7 @@ async fn what_is_not_committed_is_rolled_back() {
 
 /// The connection ends while the server carries out what may be the last statement.
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn what_may_have_been_committed_is_told_apart_from_what_was_not() {
     let database = database().await.expect("a database");
     let admin = database.connect().await.expect("a connection");
@@ -191,6 +194,7 @@ async fn what_may_have_been_committed_is_told_apart_from_what_was_not() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_commit_after_an_error_is_refused_and_a_savepoint_helps() {
     let database = database().await.expect("a database");
     let told = steps(
@@ -218,6 +222,7 @@ async fn a_commit_after_an_error_is_refused_and_a_savepoint_helps() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn rows_are_copied_in_pieces_that_end_anywhere() {
     let database = database().await.expect("a database");
     let rows: String = (0..20_000)
@@ -260,6 +265,7 @@ async fn rows_are_copied_in_pieces_that_end_anywhere() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn limits_and_mistakes_are_told_with_what_to_do() {
     let database = database().await.expect("a database");
     let client = to(database.url());
@@ -338,6 +344,7 @@ async fn counted(server: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
 
 /// The server would send almost a gigabyte in one row.
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_row_that_is_too_long_is_refused_before_it_is_received() {
     let database = database().await.expect("a database");
     let (address, received) = counted(database.cluster().address()).await;
@@ -361,6 +368,7 @@ async fn a_row_that_is_too_long_is_refused_before_it_is_received() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_statement_that_takes_too_long_is_stopped_on_the_server() {
     let database = database().await.expect("a database");
     let url = Arc::new(Mutex::new(database.url()));
@@ -389,6 +397,7 @@ async fn a_statement_that_takes_too_long_is_stopped_on_the_server() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn connections_are_made_anew_after_a_restart_and_with_a_new_password() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a server");
     let (name, address) = {
@@ -425,6 +434,7 @@ async fn connections_are_made_anew_after_a_restart_and_with_a_new_password() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_pooler_may_change_the_connection_after_each_transaction() {
     let cluster = Cluster::start(Options::default()).await.expect("a server");
     let database = cluster.database().await.expect("a database");
@@ -452,6 +462,7 @@ async fn a_pooler_may_change_the_connection_after_each_transaction() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_timeout_of_a_role_does_not_apply_to_a_statement_outside_of_a_transaction() {
     let database = database().await.expect("a database");
     let admin = database.connect().await.expect("a connection");

@@ -74,6 +74,7 @@ fn code(result: Result<(), SinkError>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn every_way_to_fail_is_told_apart() {
     for (behaviour, expected) in [
         ("spin", "trapped idle-timeout"),
@@ -92,6 +93,7 @@ async fn every_way_to_fail_is_told_apart() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_hostile_message_is_cut_and_cleaned() {
     match behave("hostile-message").await {
         Err(SinkError::Permanent(failure)) => {
@@ -104,6 +106,7 @@ async fn a_hostile_message_is_cut_and_cleaned() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn after_a_panic_or_a_limit_the_next_open_works_on_a_new_instance() {
     for behaviour in ["panic", "allocate"] {
         let limits = Limits {
@@ -121,6 +124,7 @@ async fn after_a_panic_or_a_limit_the_next_open_works_on_a_new_instance() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_panic_in_open_is_told_at_each_open() {
     let config = serde_json::json!({ "behaviour": "panic", "at": "open" });
     let mut sink = probe(config, Limits::default(), HttpClient::deny_all());
@@ -133,6 +137,7 @@ async fn a_panic_in_open_is_told_at_each_open() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn housekeeping_and_reading_back_are_called_where_the_component_has_them() {
     let config = serde_json::json!({ "behaviour": "ok" });
     let mut sink = probe(config, Limits::default(), HttpClient::deny_all());
@@ -149,6 +154,7 @@ async fn housekeeping_and_reading_back_are_called_where_the_component_has_them()
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn after_a_failure_in_housekeeping_the_sink_can_be_opened_again() {
     for (behaviour, expected) in [
         ("panic", "trapped trap"),
@@ -166,6 +172,7 @@ async fn after_a_failure_in_housekeeping_the_sink_can_be_opened_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_denial_gives_the_guest_a_code_and_the_operator_the_line_to_add() {
     let (lines, _guard) = Lines::of_this_thread();
     let config = serde_json::json!({ "behaviour": "http", "url": "https://x.example/y" });
@@ -188,6 +195,7 @@ async fn a_denial_gives_the_guest_a_code_and_the_operator_the_line_to_add() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_flood_of_log_lines_is_cut_and_every_line_is_accounted_for_when_the_sink_ends() {
     let (lines, _guard) = Lines::of_this_thread();
     let limits = Limits {
@@ -252,6 +260,7 @@ impl std::io::Write for Lines {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_sink_refuses_every_row_or_none_and_the_rest_is_committed() {
     let chunk = Arc::new(recorded().1);
     for (behaviour, expected) in [("reject", chunk.rows() as u64), ("ok", 0)] {
@@ -272,6 +281,7 @@ async fn a_sink_refuses_every_row_or_none_and_the_rest_is_committed() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_secret_reaches_the_server_and_a_guest_only_sees_its_name_when_it_comes_back() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -398,6 +408,7 @@ fn recorded() -> (View, Chunk) {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn every_recorded_value_reaches_a_guest_exactly_in_both_forms_and_a_secret_goes_along() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));

@@ -95,6 +95,7 @@ async fn sent(
 }
 
 #[tokio::test]
+#[ignore = "needs the vendors' clients"]
 async fn the_official_programs_accept_the_signatures() {
     let id = ("webhook-id", "msg_1");
     let json = ("content-type", "application/json");

@@ -372,6 +372,7 @@ fn meant((server, path): &(String, String)) -> (String, Vec<u8>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl, Node and Python"]
 async fn what_one_program_would_send_elsewhere_is_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();

@@ -74,6 +74,7 @@ impl Interposer for Tap {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn timers_clocks_and_random_bytes_are_real() {
     let now = || {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -95,6 +96,7 @@ async fn timers_clocks_and_random_bytes_are_real() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn output_is_logged_by_line_and_an_unfinished_one_survives_a_trap() {
     let mut sink = sink(HttpClient::deny_all(), &json!({ "behaviour": "print" }));
     let tap = Arc::<Tap>::default();
@@ -106,6 +108,7 @@ async fn output_is_logged_by_line_and_an_unfinished_one_survives_a_trap() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_request_arrives_whole_with_the_hosts_transport_headers() {
     for behaviour in ["send", "send-http-types"] {
         let (listener, url, client) = server(HttpOptions::default()).await;
@@ -134,6 +137,7 @@ async fn a_request_arrives_whole_with_the_hosts_transport_headers() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn the_guest_gets_a_code_and_the_operator_the_reason() {
     let options = || HttpOptions {
         request_bytes: 10_000,
@@ -170,6 +174,7 @@ async fn the_guest_gets_a_code_and_the_operator_the_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn faults_are_injected_into_its_requests() {
     let (_silent, url, client) = server(HttpOptions::default()).await;
     let config = json!({ "behaviour": "send", "requests": [{ "method": "GET", "url": url }] });
@@ -179,6 +184,7 @@ async fn faults_are_injected_into_its_requests() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_call_whose_last_request_was_denied_is_not_retried() {
     let (_silent, url, client) = server(HttpOptions::default()).await;
     let granted = json!({ "method": "GET", "url": url });
@@ -199,6 +205,7 @@ async fn a_call_whose_last_request_was_denied_is_not_retried() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_request_does_not_outlive_its_call() {
     let (listener, url, client) = server(HttpOptions::default()).await;
     let config =

@@ -71,6 +71,7 @@ async fn refused(registry: &Registry, options: &Options, says: &[&str]) -> Fetch
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_component_is_fetched_once_and_then_nobody_is_asked() {
     let (registry, options) = pushed().await;
     let Fetched { file, digest } = fetch(options.clone()).await.unwrap();
@@ -92,6 +93,7 @@ async fn a_component_is_fetched_once_and_then_nobody_is_asked() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_password_goes_to_the_registry_and_its_login_service_only() {
     let (registry, open) = pushed().await;
     let storage = format!("https://127.0.0.1:{}", registry.storage.port());
@@ -130,6 +132,7 @@ async fn a_password_goes_to_the_registry_and_its_login_service_only() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_password_is_read_only_if_the_registry_asks_for_it() {
     let (registry, options) = pushed().await;
     let unreadable = Options {
@@ -145,6 +148,7 @@ async fn a_password_is_read_only_if_the_registry_asks_for_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_registry_leads_only_to_allowed_addresses_and_never_without_encryption() {
     let (registry, options) = pushed().await;
     // The operator has named this address, so the registry may be there.
@@ -191,6 +195,7 @@ async fn a_registry_leads_only_to_allowed_addresses_and_never_without_encryption
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn something_else_than_what_the_digest_names_is_not_used() {
     let (registry, options) = pushed().await;
     for part in ["/manifests/", "/blobs/"] {
@@ -234,6 +239,7 @@ async fn something_else_than_what_the_digest_names_is_not_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn an_answer_takes_no_more_memory_disk_or_time_than_is_allowed() {
     let (registry, options) = pushed().await;
     let small = Options {
@@ -276,6 +282,7 @@ async fn an_answer_takes_no_more_memory_disk_or_time_than_is_allowed() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_server_that_nobody_vouches_for_is_not_asked() {
     let (registry, options) = pushed().await;
     let stranger = Options {
@@ -292,6 +299,7 @@ async fn a_server_that_nobody_vouches_for_is_not_asked() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn with_a_key_only_what_it_has_signed_is_fetched() {
     let (registry, options) = pushed().await;
     let (owner, other) = (Signer::new().unwrap(), Signer::new().unwrap());
@@ -351,6 +359,7 @@ async fn with_a_key_only_what_it_has_signed_is_fetched() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_signature_that_is_listed_without_its_type_is_verified() {
     for listed in [Some("application/vnd.oci.empty.v1+json"), None] {
         let (registry, options) = pushed().await;
@@ -380,6 +389,7 @@ async fn a_signature_that_is_listed_without_its_type_is_verified() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_registry_is_reached_through_the_proxy() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

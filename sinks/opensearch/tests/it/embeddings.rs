@@ -187,7 +187,7 @@ fn each_product_gets_its_own_type_for_vectors() {
 
 #[test]
 #[ignore = "needs a real server: cargo xtask test --only opensearch"]
-fn a_real_server_finds_the_nearest_text() {
+fn real_server_finds_the_nearest_text() {
     let search = Search::start();
     let rows = [
         ("1", Some("aaab")),

@@ -189,7 +189,7 @@ fn a_failed_shard_is_an_error() {
 
 #[test]
 #[ignore = "needs a real server with one node: cargo xtask test --only opensearch"]
-fn an_unassigned_shard_is_an_error() {
+fn real_server_with_an_unassigned_shard_is_an_error() {
     let search = Search::start();
     let mut worker = Worker::start(&search, json!({}));
     worker.load(100, &[("a", Some("1"))]);

@@ -14,6 +14,7 @@ fn people() -> Vec<mz_sink_core::types::View> {
 const ALL: &str = "SELECT * FROM people ORDER BY id";
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_and_checkpoint_commit_together_in_three_round_trips() {
     let mut world = World::open(people(), defaults(), "");
     world.snapshot(&["0 + 1|Ada|a", "0 + 2|Bob|NULL"]).unwrap();
@@ -31,6 +32,7 @@ fn rows_and_checkpoint_commit_together_in_three_round_trips() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_worker_that_was_overtaken_changes_nothing_and_learns_the_checkpoint() {
     let mut world = World::open(people(), defaults(), "");
     world.snapshot(&["0 + 1|Ada|a"]).unwrap();
@@ -49,6 +51,7 @@ fn a_worker_that_was_overtaken_changes_nothing_and_learns_the_checkpoint() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn only_one_of_two_first_workers_wins() {
     let mut world = World::open(people(), defaults(), "");
     world.write(&[]).unwrap();
@@ -59,6 +62,7 @@ fn only_one_of_two_first_workers_wins() {
 
 /// The other one commits its first rows after this one has found no checkpoint.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_rows_of_another_first_worker_are_no_reason_to_stop() {
     let mut world = World::open(people(), defaults(), "");
     let other = RUNTIME.block_on(world.database.connect()).unwrap();
@@ -79,6 +83,7 @@ fn the_rows_of_another_first_worker_are_no_reason_to_stop() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn keys_move_to_their_neighbours() {
     let mut world = World::open(people(), defaults(), "");
     world.run("ALTER TABLE people ADD UNIQUE (email)");
@@ -94,6 +99,7 @@ fn keys_move_to_their_neighbours() {
 
 /// Each way to make room for a unique value, with a table that needs it.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn unique_values_change_places_between_two_rows_of_different_chunks() {
     let tables = [
         "",
@@ -125,6 +131,7 @@ fn unique_values_change_places_between_two_rows_of_different_chunks() {
 /// With such a constraint, the rows cannot all give their values up at the same time. Needs
 /// PostgreSQL 15.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn unique_values_change_places_even_if_only_one_row_may_have_null() {
     let mut world = World::open(people(), defaults(), "");
     world.run("ALTER TABLE people ADD UNIQUE NULLS NOT DISTINCT (email)");
@@ -135,6 +142,7 @@ fn unique_values_change_places_even_if_only_one_row_may_have_null() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_that_others_refer_to_are_never_deleted_while_they_stay() {
     let mut world = World::open(people(), defaults(), "");
     world.run(
@@ -164,6 +172,7 @@ fn rows_that_others_refer_to_are_never_deleted_while_they_stay() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_refused_row_stops_the_sink_or_becomes_a_dead_letter() {
     let rules = [
         ("CHECK (name <> 'bad')", "people_name_check"),
@@ -205,6 +214,7 @@ fn a_refused_row_stops_the_sink_or_becomes_a_dead_letter() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_row_that_a_trigger_refuses_is_rejected_and_its_text_is_not_told() {
     for code in ["P0001", "23514", "45000", "ZZ001"] {
         let mut world = World::open(people(), json!({ "on_violation": "reject" }), "");
@@ -226,6 +236,7 @@ fn a_row_that_a_trigger_refuses_is_rejected_and_its_text_is_not_told() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_row_that_is_referred_to_cannot_be_deleted_and_the_error_names_the_constraint() {
     for on_violation in ["stop", "reject"] {
         let mut world = World::open(people(), json!({ "on_violation": on_violation }), "");
@@ -240,6 +251,7 @@ fn a_row_that_is_referred_to_cannot_be_deleted_and_the_error_names_the_constrain
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn what_postgresql_cannot_store_is_rejected_or_replaced() {
     let changes = ["0 + 1|a\0b|x", "0 + 2|Bob|b", "0 + NULL|Cy|c"];
     let mut world = World::open(people(), json!({ "on_violation": "reject" }), "");
@@ -260,6 +272,7 @@ fn what_postgresql_cannot_store_is_rejected_or_replaced() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn several_views_commit_in_one_transaction_whatever_refers_to_what() {
     let views = vec![
         view("lines", "line integer, order_id integer", &["line"]),
@@ -285,6 +298,7 @@ fn several_views_commit_in_one_transaction_whatever_refers_to_what() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_without_a_key_are_counted() {
     let views = vec![view("log", "a integer, b text", &[])];
     let mut world = World::open(views, defaults(), "");
@@ -325,6 +339,7 @@ fn rows_without_a_key_are_counted() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_write_waits_for_the_worker_before_it_and_then_learns_its_checkpoint() {
     let mut world = World::open(people(), defaults(), "");
     world.snapshot(&["0 + 1|Ada|a"]).unwrap();
@@ -345,6 +360,7 @@ fn a_write_waits_for_the_worker_before_it_and_then_learns_its_checkpoint() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_error_that_passes_is_tried_again() {
     let mut world = World::open(people(), json!({ "on_violation": "reject" }), "");
     world.snapshot(&["0 + 1|Ada|a"]).unwrap();
@@ -361,6 +377,7 @@ fn an_error_that_passes_is_tried_again() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_batch_of_many_pieces_stops_at_the_first_when_another_worker_is_ahead() {
     let mut world = World::open(people(), defaults(), "");
     world.snapshot(&[]).unwrap();
@@ -381,6 +398,7 @@ fn a_batch_of_many_pieces_stops_at_the_first_when_another_worker_is_ahead() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_that_is_too_long_for_the_index_is_refused_alone() {
     let views = vec![view("words", "word text", &["word"])];
     let mut world = World::open(views, json!({ "on_violation": "reject" }), "");

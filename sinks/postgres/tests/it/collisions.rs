@@ -27,6 +27,7 @@ fn set(world: &mut World, values: impl IntoIterator<Item = i32>, is_snapshot: bo
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_row_that_needs_the_unique_value_of_a_stale_row_is_rejected() {
     for constraint in [
         "UNIQUE (v)",
@@ -47,6 +48,7 @@ fn a_row_that_needs_the_unique_value_of_a_stale_row_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_deferred_swap_succeeds_next_to_a_collision() {
     let mut world = numbers("reject", "UNIQUE (v) DEFERRABLE");
     set(&mut world, [4, 0, 2, 1], true);
@@ -54,6 +56,7 @@ fn a_deferred_swap_succeeds_next_to_a_collision() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_row_waits_until_another_has_released_its_value() {
     let mut world = numbers("stop", "UNIQUE (v)");
     set(&mut world, 2..=13, false);
@@ -61,6 +64,7 @@ fn a_row_waits_until_another_has_released_its_value() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_advice_for_a_swap_under_an_index_that_cannot_be_deferred_works() {
     for (index, advice, fix) in [
         (

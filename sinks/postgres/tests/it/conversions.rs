@@ -173,6 +173,7 @@ fn check_values(world: &mut World, cases: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_value_is_stored_so_that_it_verifies_or_is_a_violation() {
     check_values(&mut world(), VALUES);
 }
@@ -204,6 +205,7 @@ fn pgvector_columns_are_written_and_created() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_configured_type_must_exist_and_never_rounds() {
     let mut world = world();
     world.views = vec![view("t", "id integer, v numeric", &["id"])];
@@ -225,6 +227,7 @@ fn a_configured_type_must_exist_and_never_rounds() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_that_does_not_fit_never_touches_another_row() {
     let mut world = world();
     let uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
@@ -267,6 +270,7 @@ fn a_key_that_does_not_fit_never_touches_another_row() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn each_of_several_equal_rows_that_do_not_fit_is_rejected() {
     let mut world = world();
     let table = "v price, mz_row_id uuid PRIMARY KEY, mz_count bigint";
@@ -286,6 +290,7 @@ fn each_of_several_equal_rows_that_do_not_fit_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_replaced_nul_verifies_in_every_type_that_can_have_one() {
     let mut world = world();
     world.config = json!({ "on_nul": "replace" });

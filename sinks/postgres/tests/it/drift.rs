@@ -15,6 +15,7 @@ fn running() -> World {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_next_write_follows_an_altered_table() {
     let mut world = running();
     world.run("ALTER TABLE t ALTER n TYPE numeric(5, 1)");
@@ -35,6 +36,7 @@ fn the_next_write_follows_an_altered_table() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_recreated_table_stops_the_sink_across_restarts_until_a_snapshot_commits() {
     let recreate = format!("DROP TABLE t; {CREATE}");
     for (change, is_reopened) in [
@@ -67,6 +69,7 @@ fn a_recreated_table_stops_the_sink_across_restarts_until_a_snapshot_commits() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_operator_can_accept_a_complete_copy_of_the_table() {
     let mut world = running();
     world.run(&format!(
@@ -79,6 +82,7 @@ fn an_operator_can_accept_a_complete_copy_of_the_table() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_fenced_worker_leaves_no_marker() {
     let mut world = running();
     world.run(&format!("DROP TABLE t; {CREATE}"));
@@ -103,6 +107,7 @@ fn partitioned() -> World {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn values_change_places_under_a_unique_index_of_one_partition() {
     let mut world = partitioned();
     world.run("CREATE UNIQUE INDEX ON t1 (v)");
@@ -111,6 +116,7 @@ fn values_change_places_under_a_unique_index_of_one_partition() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_recreated_partition_needs_a_snapshot_and_an_added_or_expired_one_does_not() {
     for (name, commits_between) in [("t1", false), ("other", true)] {
         let mut world = partitioned();
@@ -129,6 +135,7 @@ fn a_recreated_partition_needs_a_snapshot_and_an_added_or_expired_one_does_not()
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_advice_for_a_dropped_table_works_with_several_views() {
     let views = ["a", "b"].map(|name| view(name, "id integer", &["id"]));
     let mut world = World::open(views.into(), defaults(), "");

@@ -102,6 +102,7 @@ fn config() -> Value {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn only_changed_text_is_embedded_by_updates_restarts_and_snapshots() {
     let rows = ["0 + 1|aab|0", "0 + 2|b|0", "0 + 3|NULL|0", "0 + 4|b|0"];
     let mut world = deployed(t(COLUMNS), config(), &rows);
@@ -133,6 +134,7 @@ fn only_changed_text_is_embedded_by_updates_restarts_and_snapshots() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_snapshot_that_fails_keeps_its_embeddings_for_the_next_worker() {
     let views = vec![view("t", COLUMNS, &["id", "likes"])];
     let mut world = World::new(views, config(), "");
@@ -160,6 +162,7 @@ fn a_snapshot_that_fails_keeps_its_embeddings_for_the_next_worker() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_refused_transaction_is_retried_without_embedding_again() {
     let mut world = deployed(t(COLUMNS), config(), &[]);
     world.run("ALTER TABLE t ADD CONSTRAINT few CHECK (likes < 9)");
@@ -171,6 +174,7 @@ fn a_refused_transaction_is_retried_without_embedding_again() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_rejected_text_is_a_dead_letter_that_hides_the_older_row() {
     let mut world = deployed(t(COLUMNS), config(), &["0 + 1|a|0", "0 + 2|bad|0"]);
     assert_eq!(world.query(VECTORS), ["1|{1,0}"]);
@@ -180,6 +184,7 @@ fn a_rejected_text_is_a_dead_letter_that_hides_the_older_row() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_fenced_worker_embeds_nothing() {
     let mut world = deployed(t(COLUMNS), config(), &[]);
     world.run("UPDATE mz_wasm_sink SET checkpoint = 'of another'");
@@ -191,6 +196,7 @@ fn a_fenced_worker_embeds_nothing() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_view_that_loses_its_source_column_stops_the_sink() {
     let views = |first| vec![view("t", first, &["id"]), view("u", COLUMNS, &["id"])];
     let mut config = config();
@@ -205,6 +211,7 @@ fn a_view_that_loses_its_source_column_stops_the_sink() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_transform_is_added_by_a_snapshot_and_spares_columns_with_values() {
     let mut world = deployed(t(COLUMNS), json!({}), &["0 + 1|a|0"]);
     world.config = config();
@@ -230,6 +237,7 @@ fn a_transform_is_added_by_a_snapshot_and_spares_columns_with_values() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn unusable_transforms_are_refused_at_the_start() {
     let mut world = World::new(t(COLUMNS), with_pgvector(), "");
     let (_, message) = permanent(world.start());

@@ -31,6 +31,7 @@ const ORDER: &str =
     "SELECT orders.* FROM orders JOIN lines ON of_order = orders.id JOIN notes USING (of_order)";
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_row_that_moves_away_from_a_deleted_parent_keeps_its_children() {
     let mut world = shop(defaults());
     world.server.calls.lock().unwrap().clear();
@@ -51,6 +52,7 @@ fn a_row_that_moves_away_from_a_deleted_parent_keeps_its_children() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_parent_stays_while_its_child_is_in_a_view() {
     let mut world = shop(defaults());
     let (_, text) = permanent(world.write(&["0 - 1"]));
@@ -69,6 +71,7 @@ fn a_parent_stays_while_its_child_is_in_a_view() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_rejected_update_leaves_the_referenced_row_intact_and_reports_it_as_stale() {
     for (on_violation, update) in [
         ("stop", "1 + 10|1|\0"),
@@ -86,6 +89,7 @@ fn a_rejected_update_leaves_the_referenced_row_intact_and_reports_it_as_stale() 
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_rejected_update_keeps_the_columns_of_the_application() {
     let table = "CREATE TABLE t (id int PRIMARY KEY, v text, mine text)";
     let mut world = World::open(
@@ -100,6 +104,7 @@ fn a_rejected_update_keeps_the_columns_of_the_application() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_cycle_with_megabytes_of_keys_is_deleted_across_partitions() {
     let table = "
         CREATE TABLE t (id text COLLATE \"C\" PRIMARY KEY, next text COLLATE \"POSIX\")
@@ -132,6 +137,7 @@ fn a_cycle_with_megabytes_of_keys_is_deleted_across_partitions() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn foreign_keys_that_no_order_makes_safe_are_refused_at_the_start() {
     let views = vec![
         view("a", "id integer, u integer", &["id"]),
@@ -163,6 +169,7 @@ fn foreign_keys_that_no_order_makes_safe_are_refused_at_the_start() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_violation_keeps_a_referenced_row_and_deletes_any_other() {
     let schema = schemars::schema_for!(postgres_sink::Settings);
     assert_eq!(schema.get("mz:key-violations"), Some(&json!(true)));
@@ -185,6 +192,7 @@ fn a_key_violation_keeps_a_referenced_row_and_deletes_any_other() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_of_a_table_that_inherits_are_neither_read_nor_changed() {
     let mut world = shop(defaults());
     world.run(
@@ -208,6 +216,7 @@ fn rows_of_a_table_that_inherits_are_neither_read_nor_changed() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_parent_that_is_replaced_a_batch_before_its_child_moves_needs_a_snapshot() {
     for on_violation in ["stop", "reject"] {
         let mut world = shop(json!({ "on_violation": on_violation }));

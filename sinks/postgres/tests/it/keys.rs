@@ -17,6 +17,7 @@ fn world(source: &str, target: &str, more: &str) -> World {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_negative_zero_neither_replaces_nor_deletes_the_row_of_zero() {
     for (source, target, zero, negative, is_rejected) in [
         ("double precision", "float8", "0", "-0", true),
@@ -48,6 +49,7 @@ fn a_negative_zero_neither_replaces_nor_deletes_the_row_of_zero() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_in_which_different_values_are_equal_is_refused() {
     let index = "CREATE UNIQUE INDEX ON t (k COLLATE nocase)";
     for (source, target, more) in [
@@ -66,6 +68,7 @@ fn a_key_in_which_different_values_are_equal_is_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_can_be_an_identity_column() {
     for target in ["int", "bigint", "smallint"] {
         let target = format!("{target} GENERATED ALWAYS AS IDENTITY");
@@ -111,6 +114,7 @@ fn assert_only_the_key_is_rejected(world: &mut World, good: &str, bad: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_that_its_column_or_index_cannot_store_is_rejected_and_its_delete_is_ignored() {
     let digits = (1..2000_u64).map(|n| format!("{:x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     let long: String = digits.collect();
@@ -130,6 +134,7 @@ fn a_key_that_its_column_or_index_cannot_store_is_rejected_and_its_delete_is_ign
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_outside_of_the_encoding_is_rejected_and_its_delete_is_ignored() {
     let child = "CREATE TABLE child (k text REFERENCES t ON DELETE CASCADE)";
     for more in ["", child] {
@@ -154,6 +159,7 @@ fn a_key_outside_of_the_encoding_is_rejected_and_its_delete_is_ignored() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_sink_that_rejects_rows_is_not_advised_to_reject_rows() {
     let child = "CREATE TABLE child (k int REFERENCES t); ALTER TABLE t ADD CHECK (v <> 'bad')";
     let mut world = world("integer", "int", child);
@@ -167,6 +173,7 @@ fn a_sink_that_rejects_rows_is_not_advised_to_reject_rows() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_column_with_the_name_of_a_system_column_needs_a_rename() {
     for name in ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"] {
         let columns = format!("k integer, {name} integer");

@@ -17,6 +17,7 @@ fn with_note(config: serde_json::Value) -> World {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_new_column_stops_at_the_users_values_and_each_advice_works() {
     for (advice, expected) in [
         ("rename it", "1|b|mine|new"),
@@ -40,6 +41,7 @@ fn a_new_column_stops_at_the_users_values_and_each_advice_works() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_rollback_does_not_drop_the_users_column() {
     let mut world = with_note(json!({ "on_removed_column": "drop" }));
     permanent(world.swap(WIDE, &["0 + 1|b|new"]));
@@ -48,6 +50,7 @@ fn a_rollback_does_not_drop_the_users_column() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_changed_rename_stops_at_the_users_values() {
     for (before, mine, after) in [
         (json!({}), "note", json!({ "x": "note" })),
@@ -84,6 +87,7 @@ fn a_changed_rename_stops_at_the_users_values() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn unchanged_renames_are_still_the_sinks_when_another_changes() {
     let mut world = with_note(json!({ "tables": { "t": { "rename": { "id": "k" } } } }));
     for name in ["x1", "x2"] {
@@ -97,6 +101,7 @@ fn unchanged_renames_are_still_the_sinks_when_another_changes() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_kept_column_returns_and_keeps_the_users_comment() {
     let mut world = deployed(t(WIDE), defaults(), &["0 + 1|a|old"]);
     world.run(r"COMMENT ON COLUMN t.note IS 'it''s a \ note'");
@@ -112,6 +117,7 @@ fn a_kept_column_returns_and_keeps_the_users_comment() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_role_that_does_not_own_the_table_follows_with_the_printed_statements() {
     let mut world = deployed(t(NARROW), defaults(), &["0 + 1|a"]);
     world.disown();
@@ -130,6 +136,7 @@ fn a_role_that_does_not_own_the_table_follows_with_the_printed_statements() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_of_another_sink_is_refused_whatever_it_holds() {
     let named = json!({ "tables": { "u": { "name": "t" } } });
     for (first, config, rows, second) in [
@@ -155,6 +162,7 @@ fn a_table_of_another_sink_is_refused_whatever_it_holds() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_is_free_if_the_other_sink_has_another_name_or_is_deleted() {
     let mut world = deployed(
         t(NARROW),
@@ -170,6 +178,7 @@ fn a_table_is_free_if_the_other_sink_has_another_name_or_is_deleted() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_added_view_or_a_new_name_does_not_take_a_table_over() {
     for rows in [&[][..], &["0 + 1|a"]] {
         let mut world = deployed(t(NARROW), defaults(), rows);

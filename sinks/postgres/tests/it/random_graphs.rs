@@ -40,6 +40,7 @@ struct Case<'w> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn tables_equal_their_views_and_rows_of_the_application_keep_their_parents() {
     let seeds: u64 = std::env::var("POSTGRES_SEEDS").map_or(16, |seeds| seeds.parse().unwrap());
     let mut world = World::new(Vec::new(), defaults(), "");

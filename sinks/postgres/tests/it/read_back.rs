@@ -6,6 +6,7 @@ use crate::rows::view;
 use crate::world::{World, defaults};
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_with_null_in_their_key_are_returned_once_at_any_page_size() {
     let views = vec![view("t", "a integer, b integer", &["a", "b"])];
     let mut world = World::open(
@@ -25,6 +26,7 @@ fn rows_with_null_in_their_key_are_returned_once_at_any_page_size() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_count_below_one_is_no_row_and_does_not_end_the_pages() {
     let mut world = World::open(vec![view("t", "a integer", &[])], defaults(), "");
     world.snapshot(&["0 + 1", "0 + 2", "0 + 3"]).unwrap();
@@ -43,6 +45,7 @@ fn a_count_below_one_is_no_row_and_does_not_end_the_pages() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_value_that_the_view_cannot_have_is_returned_as_text() {
     let views = vec![view("t", "id integer, v integer[]", &["id"])];
     let mut world = World::open(views, defaults(), "");

@@ -9,6 +9,7 @@ use crate::world::{defaults, permanent};
 const ALL: &str = "SELECT * FROM t ORDER BY 1";
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_stale_row_keeps_a_retyped_value_that_the_new_type_holds() {
     for (from, value, to, expected) in [
         (
@@ -42,6 +43,7 @@ fn a_stale_row_keeps_a_retyped_value_that_the_new_type_holds() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_kept_column_returns_with_another_type() {
     for (from, old, to, new) in [
         ("integer", "7", "bigint", "9000000000"),
@@ -64,6 +66,7 @@ fn a_kept_column_returns_with_another_type() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_kept_column_that_returns_unchanged_keeps_the_users_type() {
     let mut world = deployed(t("id integer, y integer"), defaults(), &["0 + 1|7"]);
     world.run("ALTER TABLE t ALTER y TYPE smallint");
@@ -73,6 +76,7 @@ fn a_kept_column_that_returns_unchanged_keeps_the_users_type() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_kept_column_does_not_prevent_a_key_on_a_new_column() {
     let mut world = deployed(t("id integer, y text"), defaults(), &["0 + 1|a"]);
     world.swap("id integer", &["0 + 1"]).unwrap();
@@ -81,6 +85,7 @@ fn a_kept_column_does_not_prevent_a_key_on_a_new_column() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_with_the_users_values_must_be_given_a_new_key_or_deleted() {
     for (is_filled, expected) in [(true, "new|1|m"), (false, "new|1|NULL")] {
         let mut world = deployed(t("id integer"), defaults(), &["0 + 1"]);
@@ -100,6 +105,7 @@ fn rows_with_the_users_values_must_be_given_a_new_key_or_deleted() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_column_follows_each_change_of_its_rename() {
     let config = json!({ "tables": { "t": { "rename": { "id": "k1" } } } });
     let mut world = deployed(t("id integer, x text"), config, &["0 + 1|a"]);
@@ -113,6 +119,7 @@ fn a_key_column_follows_each_change_of_its_rename() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_removed_table_loses_its_foreign_keys_with_live_tables_and_its_views_are_named() {
     for action in ["NO ACTION", "CASCADE"] {
         let views = ["a", "c", "b"].map(|name| view(name, "id integer, up integer", &["id"]));

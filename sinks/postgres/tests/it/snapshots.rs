@@ -13,6 +13,7 @@ fn people() -> Vec<mz_sink_core::types::View> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_new_snapshot_changes_only_the_rows_that_differ() {
     let mut world = World::open(people(), defaults(), "");
     world
@@ -31,6 +32,7 @@ fn a_new_snapshot_changes_only_the_rows_that_differ() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_new_snapshot_also_replaces_values_that_postgresql_calls_equal() {
     let columns = "id integer, x double precision, every interval";
     let views = vec![view("points", columns, &["id"])];
@@ -46,6 +48,7 @@ fn a_new_snapshot_also_replaces_values_that_postgresql_calls_equal() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn readers_are_never_in_the_way_of_a_snapshot() {
     let mut world = World::open(people(), defaults(), "");
     world.snapshot(&["0 + 1|Ada"]).unwrap();
@@ -65,6 +68,7 @@ fn readers_are_never_in_the_way_of_a_snapshot() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_with_rows_is_replaced_only_if_that_is_configured() {
     let before = "CREATE TABLE people (id int PRIMARY KEY, name text);
                   INSERT INTO people VALUES (1, 'old'), (2, 'old')";
@@ -80,6 +84,7 @@ fn a_table_with_rows_is_replaced_only_if_that_is_configured() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn rows_that_came_after_the_check_are_not_replaced_either() {
     let mut world = World::open(people(), defaults(), "");
     world.run("INSERT INTO people VALUES (1, 'of another program')");
@@ -88,6 +93,7 @@ fn rows_that_came_after_the_check_are_not_replaced_either() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_refused_row_of_a_snapshot_is_found_and_all_others_are_there() {
     let mut world = World::open(people(), json!({ "on_violation": "reject" }), "");
     world.run("ALTER TABLE people ADD CHECK (name <> 'bad')");
@@ -102,6 +108,7 @@ fn a_refused_row_of_a_snapshot_is_found_and_all_others_are_there() {
 
 /// A savepoint that is left open holds a lock, and some thousands of them fill the server's table.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_snapshot_with_every_second_row_refused_takes_linear_work_and_few_locks() {
     let count: usize = std::env::var("POSTGRES_ROWS").map_or(2000, |rows| rows.parse().unwrap());
     let rows = (0..count).map(|id| format!("0 + {id}|{}", if id % 2 == 0 { id } else { 0 }));

@@ -75,6 +75,7 @@ fn replace() -> Value {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_second_sink_needs_replace_even_for_an_empty_table() {
     for config in [defaults(), json!({ "checkpoint_table": "other" })] {
         let mut world = deployed(t(COLUMNS), defaults(), &[]);
@@ -88,6 +89,7 @@ fn a_second_sink_needs_replace_even_for_an_empty_table() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_displaced_sink_stops_and_stays_stopped_until_the_table_is_handed_back() {
     let elsewhere = json!({ "on_existing": "replace", "checkpoint_table": "a (b)" });
     for config in [replace(), elsewhere] {
@@ -113,6 +115,7 @@ fn a_displaced_sink_stops_and_stays_stopped_until_the_table_is_handed_back() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_takeover_waits_for_the_open_transaction_of_the_owner() {
     let mut world = deployed(t(COLUMNS), defaults(), &[]);
     let owner = RUNTIME.block_on(world.database.connect()).unwrap();
@@ -133,6 +136,7 @@ fn a_takeover_waits_for_the_open_transaction_of_the_owner() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_tenant_takes_over_only_from_its_own_sinks() {
     let mut world = World::new(t(COLUMNS), defaults(), "");
     for (owner, taker, is_allowed) in [
@@ -159,6 +163,7 @@ fn a_tenant_takes_over_only_from_its_own_sinks() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_role_that_does_not_own_the_table_takes_over_with_the_printed_statement() {
     let mut world = World::open(t(COLUMNS), defaults(), CREATE);
     world.disown();
@@ -177,6 +182,7 @@ fn a_role_that_does_not_own_the_table_takes_over_with_the_printed_statement() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_predecessor_neither_drops_nor_renames_the_table_of_its_successor() {
     let both = || [t(COLUMNS), vec![view("u", COLUMNS, &["id"])]].concat();
     for removes_view in [false, true] {
@@ -197,6 +203,7 @@ fn a_predecessor_neither_drops_nor_renames_the_table_of_its_successor() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn retire_drops_only_what_the_sink_has_created() {
     let recreate = format!("DROP TABLE t; {CREATE}");
     for (before, after, reason) in [
@@ -228,6 +235,7 @@ fn retire_drops_only_what_the_sink_has_created() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn retire_names_the_table_of_a_view_that_is_no_longer_configured() {
     let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|a"]);
     world.views = vec![view("u", COLUMNS, &["id"])];
@@ -240,6 +248,7 @@ fn retire_names_the_table_of_a_view_that_is_no_longer_configured() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn of_two_sinks_from_an_older_release_the_last_writer_becomes_the_owner() {
     let mut world = deployed(t(COLUMNS), defaults(), &[]);
     world.deploy_as("second", replace(), &["0 + 2|b"]).unwrap();

@@ -17,6 +17,7 @@ fn orders() -> Vec<View> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_that_cannot_hold_the_view_is_refused_with_the_reason_and_the_remedy() {
     let columns = "id int PRIMARY KEY, total numeric, at timestamp";
     let tables = [
@@ -77,6 +78,7 @@ fn a_table_that_cannot_hold_the_view_is_refused_with_the_reason_and_the_remedy()
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_of_the_user_with_more_columns_is_written_to_and_they_stay() {
     let before = "
         CREATE TABLE sales (order_id bigint, total numeric(40, 2), at timestamp, region text
@@ -99,6 +101,7 @@ fn a_table_of_the_user_with_more_columns_is_written_to_and_they_stay() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_role_without_privileges_is_told_which_grant_it_needs() {
     let mut world = World::new(orders(), defaults(), "");
     let role = format!("{}_other", world.database.name());
@@ -132,6 +135,7 @@ fn a_role_without_privileges_is_told_which_grant_it_needs() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_advice_for_a_missing_or_closed_schema_can_be_pasted() {
     for (before, expected) in [
         ("", "no-schema"),
@@ -150,6 +154,7 @@ fn the_advice_for_a_missing_or_closed_schema_can_be_pasted() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn names_that_postgresql_would_cut_or_mix_up_are_refused() {
     let long = "n".repeat(64);
     for (tables, expected) in [
@@ -186,6 +191,7 @@ fn names_that_postgresql_would_cut_or_mix_up_are_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_dropped_table_is_noticed_and_never_silently_created_again() {
     let mut world = World::open(orders(), defaults(), "");
     world.snapshot(&["0 + 1|2|NULL"]).unwrap();
@@ -201,6 +207,7 @@ fn a_dropped_table_is_noticed_and_never_silently_created_again() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_delete_of_a_row_that_was_hidden_meanwhile_is_refused() {
     let mut world = World::open(orders(), defaults(), "");
     world.snapshot(&["0 + 1|2|NULL"]).unwrap();
@@ -215,6 +222,7 @@ fn a_delete_of_a_row_that_was_hidden_meanwhile_is_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_column_that_the_host_may_leave_out_is_missed_only_by_a_write() {
     let mut world = World::open(orders(), defaults(), "");
     world.snapshot(&["0 + 1|2|NULL"]).unwrap();
@@ -229,6 +237,7 @@ fn a_column_that_the_host_may_leave_out_is_missed_only_by_a_write() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_server_that_only_reads_is_tried_again() {
     let mut world = World::open(orders(), defaults(), "");
     world.snapshot(&["0 + 1|2|NULL"]).unwrap();
@@ -243,6 +252,7 @@ fn a_server_that_only_reads_is_tried_again() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_key_must_have_a_collation_that_tells_all_texts_apart() {
     let before = "CREATE COLLATION alike (provider = icu, locale = 'und-u-ks-level2',
                     deterministic = false);
@@ -254,6 +264,7 @@ fn a_key_must_have_a_collation_that_tells_all_texts_apart() {
 
 /// PostgreSQL cuts them off without an error, so that two keys could become one.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_text_with_more_spaces_than_its_column_can_hold_is_refused() {
     let before = "CREATE TABLE words (word varchar(3) PRIMARY KEY, note varchar(3))";
     let views = vec![view("words", "word text, note text", &["word"])];
@@ -280,6 +291,7 @@ fn a_text_with_more_spaces_than_its_column_can_hold_is_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_real_in_a_column_for_doubles_keeps_its_digits_on_every_way() {
     let before = "CREATE TABLE points (id int PRIMARY KEY, x double precision)";
     let views = vec![view("points", "id integer, x real", &["id"])];
@@ -290,6 +302,7 @@ fn a_real_in_a_column_for_doubles_keeps_its_digits_on_every_way() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_interval_cannot_be_a_key() {
     let views = vec![view("waits", "every interval", &["every"])];
     let (_, text) = permanent(World::new(views, defaults(), "").start());

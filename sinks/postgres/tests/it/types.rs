@@ -66,6 +66,7 @@ fn check(views: &[View], rows: &[Row]) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn every_recorded_value_comes_back_as_it_was() {
     let (view, rows) = recorded();
     check(&[view], &rows);
@@ -74,6 +75,7 @@ fn every_recorded_value_comes_back_as_it_was() {
 /// One column with a type that is only sent as text makes the whole table use text. So this test has
 /// a table for each type.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn every_recorded_value_comes_back_as_it_was_from_a_table_of_its_own() {
     let (recorded, rows) = recorded();
     let (mut views, mut all) = (Vec::new(), Vec::new());
@@ -91,6 +93,7 @@ fn every_recorded_value_comes_back_as_it_was_from_a_table_of_its_own() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn columns_have_the_natural_types() {
     let (view, _) = recorded();
     let world = World::open(vec![view], defaults(), "");
@@ -135,6 +138,7 @@ fn columns_have_the_natural_types() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn decimal_numbers_keep_every_digit() {
     let numbers = "0 1 -1 9999 10000 -10001 123456789 0.1 0.0001 0.00001 -0.12345 100000000.00000001 \
                    NaN 99999999999999999999999999999999999999 -0.000000000000000000000000000000000000001 \
@@ -154,6 +158,7 @@ fn decimal_numbers_keep_every_digit() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_number_in_an_unknown_form_is_refused_and_never_changed() {
     let mut world = World::open(
         vec![view("numbers", "n0 integer, n numeric", &["n0"])],
@@ -168,6 +173,7 @@ fn a_number_in_an_unknown_form_is_refused_and_never_changed() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn arrays_keep_texts_that_postgresql_would_read_as_null() {
     let view = view(
         "types",
@@ -194,6 +200,7 @@ fn arrays_keep_texts_that_postgresql_would_read_as_null() {
 
 /// With this setting, the server would read NULL in an array as a text of four letters.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn null_is_no_text_in_a_database_without_array_nulls() {
     let views = vec![view("types", "n0 integer, a text, b text[]", &["n0"])];
     let mut world = World::new(views, defaults(), "");

@@ -28,6 +28,7 @@ async fn passed(language: Language, product: Product) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the vendors' clients"]
 async fn the_official_clients_of_both_products_pass_the_same_checks() {
     for product in [Product::OpenSearch, Product::Elasticsearch] {
         let [python, typescript] =

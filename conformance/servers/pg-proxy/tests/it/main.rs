@@ -53,6 +53,7 @@ async fn write(url: &str) -> anyhow::Result<Client> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_transaction_is_whole_or_absent_wherever_the_connection_is_cut() {
     let world = World::new().await;
     let client = write(&world.url).await.unwrap();
@@ -96,6 +97,7 @@ async fn a_transaction_is_whole_or_absent_wherever_the_connection_is_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_fault_can_wait_for_a_text_and_a_number() {
     let world = World::new().await;
     let client = connect(&world.url).await.unwrap();
@@ -110,6 +112,7 @@ async fn a_fault_can_wait_for_a_text_and_a_number() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_held_message_waits_and_a_delayed_one_is_late() {
     let world = World::new().await;
     let client = connect(&world.url).await.unwrap();
@@ -132,6 +135,7 @@ async fn a_held_message_waits_and_a_delayed_one_is_late() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn each_statement_that_is_awaited_is_one_round_trip() {
     let world = World::new().await;
     let client = connect(&world.url).await.unwrap();
@@ -143,6 +147,7 @@ async fn each_statement_that_is_awaited_is_one_round_trip() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn long_messages_arrive_unchanged_in_both_directions() {
     let world = World::new().await;
     let client = connect(&world.url).await.unwrap();
@@ -152,6 +157,7 @@ async fn long_messages_arrive_unchanged_in_both_directions() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_client_that_would_like_encryption_goes_on_without() {
     let world = World::new().await;
     let mut psql = Command::new("psql");
@@ -166,6 +172,7 @@ async fn a_client_that_would_like_encryption_goes_on_without() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn another_server_can_take_over_behind_the_same_address() {
     let world = World::new().await;
     let server = world.server;

@@ -6,6 +6,7 @@ async fn count(client: &tokio_postgres::Client) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn databases_of_one_cluster_do_not_see_each_other() {
     let (one, other) = (database().await.unwrap(), database().await.unwrap());
     assert_eq!(one.cluster().address(), other.cluster().address());
@@ -17,6 +18,7 @@ async fn databases_of_one_cluster_do_not_see_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_role_needs_its_password_over_tcp() {
     let database = database().await.unwrap();
     let wrong = database.url().replace(postgres_server::PASSWORD, "wrong");
@@ -26,6 +28,7 @@ async fn a_role_needs_its_password_over_tcp() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn committed_rows_survive_every_way_to_stop_and_others_do_not() {
     let mut cluster = Cluster::start(Options::default()).await.unwrap();
     let address = cluster.address();
@@ -52,6 +55,7 @@ async fn committed_rows_survive_every_way_to_stop_and_others_do_not() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_servers_messages_are_in_the_error_when_it_does_not_start() {
     let options = Options {
         settings: vec![("max_connections", "many")],
@@ -63,6 +67,7 @@ async fn the_servers_messages_are_in_the_error_when_it_does_not_start() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_standby_has_the_data_and_is_read_only_until_it_is_promoted() {
     let mut cluster = Cluster::start(Options::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();

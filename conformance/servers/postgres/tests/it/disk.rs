@@ -1,19 +1,13 @@
 use postgres_server::{Cluster, Options};
 
 #[tokio::test]
-async fn a_small_disk_gets_full_and_the_server_goes_on() {
+#[ignore = "needs root and PostgreSQL"]
+async fn privileged_a_small_disk_gets_full_and_the_server_goes_on() {
     let options = Options {
         small_disk: Some(1 << 20),
         ..Options::default()
     };
-    let cluster = match Cluster::start(options).await {
-        Ok(cluster) => cluster,
-        Err(error) => {
-            let is_root = rustix::process::geteuid().is_root();
-            assert!(!is_root && error.to_string().contains("root"), "{error:#}");
-            return;
-        }
-    };
+    let cluster = Cluster::start(options).await.unwrap();
     let database = cluster.database().await.unwrap();
     let client = database.connect().await.unwrap();
     let create = "CREATE TABLE t (v int) TABLESPACE small";

@@ -17,6 +17,7 @@ async fn shares_sessions(mode: PoolMode) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn clients_share_a_session_only_in_transaction_mode() {
     assert!(shares_sessions(PoolMode::Transaction).await);
     assert!(!shares_sessions(PoolMode::Session).await);

@@ -21,6 +21,7 @@ fn is_trusted(cluster: &Cluster, host: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_certificate_is_for_its_names_and_can_be_replaced() {
     let options = Options {
         tls_names: vec!["localhost".to_owned()],

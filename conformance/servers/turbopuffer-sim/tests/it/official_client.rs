@@ -34,6 +34,7 @@ async fn passed(language: Language) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the vendors' clients"]
 async fn the_official_clients_work_unchanged_and_pass_the_same_checks() {
     let [python, typescript] = Language::ALL.map(|language| tokio::spawn(passed(language)));
     let (python, typescript) = (python.await.expect("Python"), typescript.await);

@@ -192,6 +192,7 @@ fn google_token(keys: &[Vec<u8>], host: &str, body: &str) -> (StatusCode, String
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs openssl"]
 async fn the_webhook_sink_uses_a_service_account_across_a_key_rotation() {
     let world = World::start().await.unwrap();
     let (private, public): (Vec<_>, Vec<_>) = [rsa_key(), rsa_key()].into_iter().unzip();

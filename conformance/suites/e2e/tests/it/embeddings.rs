@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 const STALLS_AT: &str = "1400";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_few_embeddings() {
     let (embedded, stalled) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let (count, stall, stalls) = (

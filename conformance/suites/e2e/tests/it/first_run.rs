@@ -127,6 +127,7 @@ async fn new_writes_a_project_with_its_sdk_and_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_run_without_a_file_is_killed_and_continued_from_the_file_of_init() {
     // Stored checkpoints depend on this derivation.
     const ID: &str = "orders-postgres-9297e12e";
@@ -277,6 +278,7 @@ async fn bad_arguments_get_advice_instead_of_a_prompt_or_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_wrong_server_database_or_setting_gets_advice() {
     let mut shell = Shell::new().await;
     let database = postgres_server::database().await.unwrap();

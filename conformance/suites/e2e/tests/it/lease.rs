@@ -15,6 +15,7 @@ async fn until(host: &Host, is_done: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     let server = kv_sim::Server::start(kv_sim::Options::default());
     let server = server.await.unwrap();

@@ -386,6 +386,7 @@ async fn await_result(client: &tokio_postgres::Client, block: &str, host: &mut H
 
 /// Follows the page, except for the installation, which `cargo xtask test-install` covers.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn getting_started_works() {
     let options = materialize_sim::Options {
         stock: true,

@@ -51,6 +51,7 @@ async fn edited(postgres: &Postgres, table: &Table) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_repair_writes_the_wrong_rows_and_the_worker_goes_on() {
     let (postgres, table, mut host) = postgres().await;
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
@@ -98,6 +99,7 @@ async fn documents_are_repaired_beside_a_running_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_new_snapshot_replaces_the_rows_at_once_or_at_the_next_start() {
     let (postgres, table, mut host) = postgres().await;
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
@@ -135,6 +137,7 @@ async fn right(postgres: &Postgres, table: &Table, host: &mut Host) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_damaged_checkpoint_is_reset_and_an_exported_one_can_come_back() {
     let (postgres, table, host) = postgres().await;
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
@@ -186,6 +189,7 @@ async fn a_damaged_checkpoint_is_reset_and_an_exported_one_can_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_status_says_where_a_sink_is_while_it_runs_and_when_it_does_not() {
     let (postgres, table, host) = postgres().await;
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
@@ -218,6 +222,7 @@ async fn the_status_says_where_a_sink_is_while_it_runs_and_when_it_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_retired_sink_leaves_nothing_behind_and_its_worker_stops() {
     let (postgres, table, host) = postgres().await;
     let (world, component) = (&postgres.world, guest("postgres").unwrap());
@@ -254,6 +259,7 @@ async fn a_retired_sink_leaves_nothing_behind_and_its_worker_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn documents_and_keys_can_be_verified_and_retired() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();

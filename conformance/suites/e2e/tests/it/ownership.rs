@@ -15,6 +15,7 @@ async fn table(world: &World) -> Table {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_displaced_postgres_sink_stops_and_can_be_given_its_table_back() {
     let postgres = Postgres::start().await.unwrap();
     let (world, component) = (&postgres.world, guest("postgres").unwrap());

@@ -10,6 +10,7 @@ use tokio_postgres::SimpleQueryMessage;
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_refused_row_is_a_dead_letter_and_is_written_after_all_without_the_rule() {
     let postgres = Postgres::start().await.unwrap();
     let world = &postgres.world;
@@ -59,6 +60,7 @@ async fn a_refused_row_is_a_dead_letter_and_is_written_after_all_without_the_rul
 
 /// Nothing that the database says may bring values of rows into the log, and the password is never there.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn what_a_trigger_says_about_rows_is_in_no_log() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -100,6 +102,7 @@ async fn what_a_trigger_says_about_rows_is_in_no_log() {
 /// The rows of one view are replaced while those of the other go on. Each look of a reader must find
 /// both at the same frontier.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_view_that_is_read_anew_stays_at_one_time_with_the_others() {
     let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let world = &postgres.world;
@@ -166,6 +169,7 @@ async fn a_view_that_is_read_anew_stays_at_one_time_with_the_others() {
 /// The sink asks for the upsert envelope. If it saw the key here, it would take every change for the
 /// last one of its key.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn with_the_diff_envelope_rows_are_counted_even_if_a_key_is_configured() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -252,6 +256,7 @@ async fn until(postgres: &Postgres, host: &mut Host, query: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn converted_values_verify_and_a_repair_does_not_cascade() {
     let postgres = Postgres::start().await.unwrap();
     let world = &postgres.world;
@@ -333,6 +338,7 @@ async fn converted_values_verify_and_a_repair_does_not_cascade() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_recreated_table_stops_every_worker_until_a_resnapshot() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -373,6 +379,7 @@ async fn a_recreated_table_stops_every_worker_until_a_resnapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn each_refused_row_of_a_snapshot_is_one_dead_letter() {
     let count: usize = std::env::var("POSTGRES_ROWS").map_or(200, |rows| rows.parse().unwrap());
     let postgres = Postgres::start().await.unwrap();

@@ -12,6 +12,7 @@ const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 /// The connection is cut before and after each message of a commit. The same worker
 /// must go on, with nothing missing and nothing twice. Readers must see whole commits only.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn any_message_of_a_commit_can_be_lost() {
     let postgres = Postgres::start().await.unwrap();
     let (world, proxy) = (&postgres.world, &postgres.proxy);
@@ -79,6 +80,7 @@ async fn any_message_of_a_commit_can_be_lost() {
 /// The same for a first start, which creates the tables and copies a snapshot. It takes some of the
 /// messages at random; with `E2E_EVERY=1`, all of them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn any_message_of_a_first_start_can_be_lost() {
     let every = std::env::var("E2E_EVERY").map_or(if e2e::is_full() { 12 } else { 37 }, |every| {
         every.parse().unwrap()
@@ -118,6 +120,7 @@ async fn any_message_of_a_first_start_can_be_lost() {
 /// A commit that hangs ends in the statement timeout. If it never reaches the server, the transaction
 /// keeps its locks there until the idle timeout.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_server_that_does_not_answer_is_given_up() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -142,6 +145,7 @@ async fn a_server_that_does_not_answer_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn of_two_workers_the_older_is_fenced_and_writes_nothing_more() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -167,6 +171,7 @@ async fn of_two_workers_the_older_is_fenced_and_writes_nothing_more() {
 
 /// The example in TypeScript, whose users create the table.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_sink_in_typescript_keeps_rows_and_checkpoint_together() {
     let database = postgres_server::database().await.unwrap();
     let postgres = Postgres::with(&database, "postgres-typescript").await;

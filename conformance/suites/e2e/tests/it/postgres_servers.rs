@@ -50,6 +50,7 @@ async fn started_again(host: Host, postgres: &Postgres, table: &Table) -> Host {
 
 /// With `synchronous_commit = off`, a crash takes back rows and checkpoint together.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn commits_that_the_server_has_lost_are_written_again() {
     let options = Options {
         settings: vec![("synchronous_commit", "off"), ("wal_writer_delay", "10s")],
@@ -82,6 +83,7 @@ async fn commits_that_the_server_has_lost_are_written_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_standby_is_written_to_when_it_was_promoted() {
     let mut primary = Cluster::start(Options::default()).await.unwrap();
     let (mut postgres, table) = setting(&primary).await;
@@ -106,6 +108,7 @@ async fn a_standby_is_written_to_when_it_was_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_server_without_a_free_connection_is_tried_again() {
     let options = Options {
         settings: vec![("max_connections", "8")],
@@ -154,6 +157,7 @@ async fn privileged_a_full_disk_is_tried_again_until_there_is_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_sink_works_through_a_pooler_that_changes_its_connection() {
     let cluster = Cluster::start(Options::default()).await.unwrap();
     let (postgres, table) = setting(&cluster).await;
@@ -172,6 +176,7 @@ async fn the_sink_works_through_a_pooler_that_changes_its_connection() {
 
 /// The certificate is checked in full for every connection.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_certificate_of_the_server_may_change() {
     let name = vec!["localhost".to_owned()];
     let options = Options {

@@ -23,6 +23,7 @@ async fn logged(host: &Host, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn after_a_switchover_the_same_worker_writes_to_the_new_primary() {
     let mut old = Cluster::start(Options::default()).await.unwrap();
     let database = old.database().await.unwrap();
@@ -57,6 +58,7 @@ async fn after_a_switchover_the_same_worker_writes_to_the_new_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_host_that_does_not_respond_does_not_hide_the_next_one() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -72,6 +74,7 @@ async fn a_host_that_does_not_respond_does_not_hide_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_timeouts_of_a_role_or_database_do_not_end_a_slow_write() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
@@ -97,6 +100,7 @@ async fn the_timeouts_of_a_role_or_database_do_not_end_a_slow_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_waiting_worker_stops_with_checkpoint_lost_and_creates_no_table() {
     for drop_table in [false, true] {
         let postgres = Postgres::start().await.unwrap();

@@ -45,6 +45,7 @@ fn shows_no_secret(output: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_none() {
     let kv = Kv::start("kv-rust").await.unwrap();
     let table = kv
@@ -122,6 +123,7 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_name_without_a_digest_is_an_argument_that_cannot_be_used() {
     let folder = e2e::folder().unwrap();
     let arguments = ["inspect", "oci://ghcr.io/acme/kv:latest"].map(OsStr::new);
@@ -132,6 +134,7 @@ async fn a_name_without_a_digest_is_an_argument_that_cannot_be_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs docker-registry"]
 async fn a_tenant_takes_components_only_from_its_registries_and_a_slow_one_delays_no_other() {
     let directory = Directory::new(1).await.unwrap();
     let signer = Signer::new().unwrap();

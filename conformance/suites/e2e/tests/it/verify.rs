@@ -57,6 +57,7 @@ fn all_types(world: &World) -> (Table, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn every_type_is_equal_in_postgresql_and_a_changed_value_is_found() {
     let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let (table, rows) = all_types(&postgres.world);
@@ -111,6 +112,7 @@ async fn every_type_is_equal_in_turbopuffer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn what_is_missing_extra_or_different_is_told_without_values() {
     let postgres = Postgres::start().await.unwrap();
     let world = &postgres.world;
@@ -185,6 +187,7 @@ async fn a_repair_that_does_not_reach_every_row_is_no_success() {
 
 /// The worker commits all the time, and each pass must still find nothing wrong.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_target_that_moves_is_right() {
     let postgres = Postgres::start().await.unwrap();
     let world = postgres.world.clone();

@@ -40,6 +40,7 @@ impl Scenario {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_view_resumes_and_outlives_its_index_and_a_restart_of_the_server() {
     let s = Scenario::start().await;
     s.sql(&format!("CREATE VIEW $b.v AS {LATEST}")).await;
@@ -66,6 +67,7 @@ async fn a_view_resumes_and_outlives_its_index_and_a_restart_of_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_indexed_view_resumes_and_a_new_definition_is_a_schema_change() {
     let s = Scenario::start().await;
     s.sql(&format!(
@@ -86,6 +88,7 @@ async fn an_indexed_view_resumes_and_a_new_definition_is_a_schema_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_query_resumes_and_stops_at_a_swap_or_an_edit_until_it_may_follow() {
     let s = Scenario::start().await;
     s.table("$b.t", "(7, 'green'), (8, 'green')").await;
@@ -118,6 +121,7 @@ async fn a_query_resumes_and_stops_at_a_swap_or_an_edit_until_it_may_follow() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn anything_but_one_select_of_objects_is_refused() {
     let s = Scenario::start().await;
     for (sql, code, expected) in [
@@ -137,6 +141,7 @@ async fn anything_but_one_select_of_objects_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_large_query_is_read_in_slices_and_its_key_is_watched() {
     let (s, control) = Scenario::simulated().await;
     control.set_max_result_size(Some(256 << 10));
@@ -156,6 +161,7 @@ async fn a_large_query_is_read_in_slices_and_its_key_is_watched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn one_hold_covers_two_schemas_and_reads_only_one() {
     let (s, control) = Scenario::simulated().await;
     s.table("$b.u", "(1, 'a')").await;

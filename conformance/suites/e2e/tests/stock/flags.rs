@@ -10,6 +10,7 @@ const FLAGS: &[&str] = &[
 const RETAINED: &str = "WITH (RETAIN HISTORY FOR '1h')";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn with_retain_history_a_longer_stop_resumes() {
     let s = Scenario::with_flags(FLAGS).await;
     s.configure(&[TABLE]);
@@ -29,11 +30,13 @@ async fn with_retain_history_a_longer_stop_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn waiting_recovers_from_an_error_in_retained_history() {
     waits_for_the_view(&Scenario::with_flags(FLAGS).await, RETAINED).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn resnapshot_recovers_from_an_error_in_retained_history() {
     stalls_until_resnapshot(&Scenario::with_flags(FLAGS).await, RETAINED).await;
 }
@@ -53,6 +56,7 @@ async fn refreshed(options: &str) -> Scenario {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_daily_view_is_ready_and_can_be_operated_between_refreshes() {
     for retention in ["", ", RETAIN HISTORY FOR '1h'"] {
         let s = refreshed(&format!("REFRESH EVERY '1 day'{retention}")).await;
@@ -89,6 +93,7 @@ async fn a_daily_view_is_ready_and_can_be_operated_between_refreshes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn each_refresh_is_delivered() {
     let s = refreshed("REFRESH EVERY '2s'").await;
     let mut host = s.run("m", ROWS).await;
@@ -98,6 +103,7 @@ async fn each_refresh_is_delivered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn check_compares_the_retention_with_the_refresh_period() {
     for (retention, warns) in [("1h", true), ("3 days", false)] {
         let s = refreshed(&format!(

@@ -9,6 +9,7 @@ const CHANGE: &str = "DELETE FROM $a.t WHERE id = 1; INSERT INTO $a.t VALUES (3,
 const CHANGED: &str = "(2,b) (3,c)";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_object_and_a_target_are_enough() {
     let s = Scenario::start().await;
     s.sql("CREATE MATERIALIZED VIEW $a.m AS SELECT v, count(*) FROM $a.t GROUP BY v")
@@ -48,12 +49,14 @@ async fn resumes_after(s: &Scenario, relay: &Relay, outage: Outage) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_dropped_subscription_resumes_without_a_snapshot() {
     let s = Scenario::start().await;
     resumes_after(&s, &s.source, Outage::Subscriptions).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_indexed_object_resumes_without_a_snapshot() {
     let s = Scenario::start().await;
     s.sql("CREATE INDEX ON $a.t (id)").await;
@@ -61,12 +64,14 @@ async fn an_indexed_object_resumes_without_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_target_outage_resumes_without_a_snapshot() {
     let s = Scenario::start().await;
     resumes_after(&s, &s.target, Outage::All).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_rolling_replacement_resumes_without_a_snapshot() {
     let s = Scenario::start().await;
     s.configure(&[TABLE]);
@@ -91,6 +96,7 @@ async fn a_rolling_replacement_resumes_without_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_longer_stop_takes_a_new_snapshot_and_says_how_to_avoid_it() {
     let s = Scenario::start().await;
     s.configure(&[TABLE]);
@@ -106,6 +112,7 @@ async fn a_longer_stop_takes_a_new_snapshot_and_says_how_to_avoid_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_hold_that_is_lost_or_past_its_limit_costs_only_a_snapshot() {
     for (outage, limit) in [
         (Outage::All, ""),
@@ -124,6 +131,7 @@ async fn a_hold_that_is_lost_or_past_its_limit_costs_only_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn explicit_settings_still_stall_when_history_is_lost() {
     let s = Scenario::start().await;
     let allow = "source.allow_short_retention = true";
@@ -137,6 +145,7 @@ async fn explicit_settings_still_stall_when_history_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn check_passes_and_names_the_flag_for_retain_history() {
     let s = Scenario::start().await;
     s.configure(&[TABLE]);

@@ -9,6 +9,7 @@ const REMOVE_TWIN: &str = "DELETE FROM $a.t WHERE v = 'twin'";
 const TOP: &str = "CREATE MATERIALIZED VIEW $a.m AS SELECT DISTINCT ON (id) v, id FROM $a.t";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_omitted_key_is_the_proved_one() {
     let s = Scenario::start().await;
     s.sql(TOP).await;
@@ -20,6 +21,7 @@ async fn an_omitted_key_is_the_proved_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn only_a_key_that_is_neither_proved_nor_trusted_gets_a_warning() {
     for (source, rows, warns) in [
         ("object = '$a.t', key = ['id']", ROWS, true),
@@ -40,6 +42,7 @@ async fn only_a_key_that_is_neither_proved_nor_trusted_gets_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_watched_key_is_rejected_while_duplicated_and_then_restored() {
     let s = Scenario::start().await;
     s.configure(&[TABLE, QUICK, WATCH]);
@@ -62,6 +65,7 @@ async fn a_watched_key_is_rejected_while_duplicated_and_then_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_duplicate_in_the_snapshot_is_restored_after_a_reconnect() {
     let s = Scenario::start().await;
     s.sql(ADD_TWIN).await;
@@ -75,6 +79,7 @@ async fn a_duplicate_in_the_snapshot_is_restored_after_a_reconnect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_watched_key_can_stall_the_sink() {
     let s = Scenario::start().await;
     s.configure(&[TABLE, WATCH, "source.on_key_violation = 'stall'"]);
@@ -85,6 +90,7 @@ async fn a_watched_key_can_stall_the_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_duplicated_key_does_not_cascade_into_the_application() {
     let s = Scenario::start().await;
     s.in_target("CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE app (id int REFERENCES t ON DELETE CASCADE)").await;

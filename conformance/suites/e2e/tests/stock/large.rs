@@ -72,6 +72,7 @@ async fn admin(host: &Host, path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() {
     let (s, control) = Scenario::simulated().await;
     control.set_max_result_size(Some(1 << 20));
@@ -99,6 +100,7 @@ async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn every_command_reads_several_views_within_the_memory_budget() {
     let (s, control) = Scenario::simulated().await;
     s.table("$b.u", "(1, 'a')").await;
@@ -124,6 +126,7 @@ async fn every_command_reads_several_views_within_the_memory_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_row_above_the_memory_budget_is_read() {
     let (s, _) = Scenario::simulated().await;
     s.sql("INSERT INTO $a.t SELECT 3, repeat('x', 2000000)")
@@ -135,6 +138,7 @@ async fn a_row_above_the_memory_budget_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_paused_sink_is_verified_in_slices_at_its_held_frontier() {
     let (s, _control) = limited().await;
     fill(&s, "$a.t", 3, 100).await;
@@ -147,6 +151,7 @@ async fn a_paused_sink_is_verified_in_slices_at_its_held_frontier() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_small_view_is_one_subscription_and_its_backlog_comes_in_pieces() {
     let (s, control) = limited().await;
     s.configure(&[TABLE, QUICK]);
@@ -167,6 +172,7 @@ async fn a_small_view_is_one_subscription_and_its_backlog_comes_in_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_lost_connection_repeats_only_its_slice_and_progress_is_shown() {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, TOKEN).unwrap();
@@ -195,6 +201,7 @@ async fn a_lost_connection_repeats_only_its_slice_and_progress_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_kill_or_a_stop_in_mid_snapshot_leaves_nothing_visible() {
     let (s, control, mut host) = stalled_in(3, "").await;
     writing(&mut host).await;
@@ -208,6 +215,7 @@ async fn a_kill_or_a_stop_in_mid_snapshot_leaves_nothing_visible() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_lost_hold_starts_a_new_generation() {
     let (s, control, mut host) = stalled_in(2, "").await;
     writing(&mut host).await;
@@ -225,6 +233,7 @@ async fn a_lost_hold_starts_a_new_generation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_swap_in_mid_snapshot_does_not_mix_two_objects() {
     let (s, _, mut host) = stalled_in(2, "source.refollow = true").await;
     writing(&mut host).await;
@@ -235,6 +244,7 @@ async fn a_swap_in_mid_snapshot_does_not_mix_two_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_failing_disk_stops_the_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let (s, control, host) =
@@ -247,6 +257,7 @@ async fn a_failing_disk_stops_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn skewed_slices_are_split_until_one_row_is_too_large() {
     let (s, control) = limited().await;
     // These ids share a slice of four, as the recording `sliced_snapshot` shows.
@@ -269,6 +280,7 @@ async fn skewed_slices_are_split_until_one_row_is_too_large() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn every_command_reads_several_large_views_with_a_duplicate_key() {
     let (s, control) = limited().await;
     s.table("$b.u", "(1, 'a'), (1, 'b')").await;
@@ -298,6 +310,7 @@ async fn every_command_reads_several_large_views_with_a_duplicate_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_sink_can_rewind_and_reject_beyond_the_buffer() {
     let (s, _) = limited().await;
     fill(&s, "$a.t", 3, 100).await;
@@ -308,6 +321,7 @@ async fn a_sink_can_rewind_and_reject_beyond_the_buffer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_large_scheduled_view_gets_snapshots_between_refreshes() {
     let (s, _) = limited().await;
     fill(&s, "$a.t", 3, 100).await;

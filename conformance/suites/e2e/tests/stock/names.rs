@@ -4,6 +4,7 @@ use crate::relay::Outage;
 use crate::scenario::{QUICK, ROWS, Scenario, TABLE, outlast_retention, stop};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn every_command_reads_views_in_different_schemas() {
     let s = Scenario::start().await;
     s.table("$b.u", "(7, 'x')").await;
@@ -22,6 +23,7 @@ async fn every_command_reads_views_in_different_schemas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_search_path_decides_between_objects_of_the_same_name() {
     let s = Scenario::start().await;
     s.configure_with(
@@ -35,6 +37,7 @@ async fn the_search_path_decides_between_objects_of_the_same_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_name_outside_the_search_path_must_be_unique() {
     let s = Scenario::start().await;
     s.table("$a.$unique", "(7, 'x')").await;
@@ -46,6 +49,7 @@ async fn a_name_outside_the_search_path_must_be_unique() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_schema_swap_is_followed() {
     let s = Scenario::start().await;
     s.configure(&[TABLE, QUICK, "source.refollow = true"]);

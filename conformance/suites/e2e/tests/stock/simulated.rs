@@ -10,6 +10,7 @@ use crate::scenario::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn refused_logins_are_retried_once_a_connection_has_worked() {
     let (s, control) = Scenario::simulated().await;
     s.configure(&[TABLE, QUICK]);
@@ -33,6 +34,7 @@ async fn refused_logins_are_retried_once_a_connection_has_worked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_password_that_stays_invalid_ends_the_sink() {
     let (s, control) = Scenario::simulated().await;
     s.configure(&[TABLE, &edited(QUICK, "1000", "3")]);
@@ -49,6 +51,7 @@ async fn a_password_that_stays_invalid_ends_the_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_cluster_without_a_replica_is_retried() {
     let (s, control) = Scenario::simulated().await;
     s.configure(&[TABLE, QUICK]);
@@ -62,6 +65,7 @@ async fn a_cluster_without_a_replica_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_invalid_id_goes_back_to_the_name_lookup() {
     let (s, control) = Scenario::simulated().await;
     s.configure(&[TABLE, QUICK]);
@@ -77,6 +81,7 @@ async fn an_invalid_id_goes_back_to_the_name_lookup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_shard_that_is_not_listed_yet_is_looked_up_again() {
     let (s, control) = Scenario::simulated().await;
     s.configure(&[TABLE, QUICK]);
@@ -87,6 +92,7 @@ async fn a_shard_that_is_not_listed_yet_is_looked_up_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_undecodable_value_names_its_view_column_and_timestamp() {
     let (s, control) = Scenario::simulated().await;
     s.sql("CREATE TABLE $a.shifts (id int, starts time); INSERT INTO $a.shifts VALUES (0, NULL)")
@@ -109,6 +115,7 @@ fn is_catalog_query(sql: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_catalog_queries_of_a_start_do_not_depend_on_the_number_of_views() {
     let mut counts = Vec::new();
     for views in [2, 12] {
@@ -131,6 +138,7 @@ async fn the_catalog_queries_of_a_start_do_not_depend_on_the_number_of_views() {
 
 /// The goal of 1 query/s for 10 tenants allows each tenant 6 a minute, however many sinks it has.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn idle_sinks_of_a_tenant_share_their_catalog_queries() {
     let world = World::simulated(materialize_sim::Options::default())
         .await
@@ -185,6 +193,7 @@ async fn stock_world() -> (World, Table) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_convergent_sink_resyncs_after_a_longer_stop() {
     let (world, table) = stock_world().await;
     let config = world.config_file(&world.config(&table).unwrap()).unwrap();
@@ -206,6 +215,7 @@ async fn a_convergent_sink_resyncs_after_a_longer_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
     let (world, table) = stock_world().await;
     let receiver = event_receiver::Server::start().await.unwrap();

@@ -3,6 +3,7 @@
 use crate::scenario::{QUICK, Scenario, exits, logged};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn second_60_rolls_over_as_in_postgresql() {
     let s = Scenario::start().await;
     s.sql("CREATE TABLE $a.leap (id int NOT NULL, a time, b timestamp, c timestamptz)")
@@ -70,11 +71,13 @@ pub async fn stalls_until_resnapshot(s: &Scenario, options: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_sink_can_wait_until_its_view_recovers() {
     waits_for_the_view(&Scenario::start().await, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_view_error_stalls_and_names_the_command_that_recovers() {
     stalls_until_resnapshot(&Scenario::start().await, "").await;
 }

@@ -12,6 +12,7 @@ const CHANGED: u64 = 60;
 const MADE_UP: u64 = 20;
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn every_hostile_component_ends_as_its_file_says() {
     let cases = cases().unwrap();
     assert!(cases.len() >= 20, "only {} are there", cases.len());
@@ -30,6 +31,7 @@ async fn every_hostile_component_ends_as_its_file_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn good_sinks_go_on_beside_hostile_ones() {
     // The twins for `wasi:http` put the same load on their neighbours.
     let mut cases = cases().unwrap();
@@ -39,6 +41,7 @@ async fn good_sinks_go_on_beside_hostile_ones() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn components_that_nobody_wrote_end_every_command_soon() {
     let changed = (0..CHANGED).map(|n| (format!("changed-{n}"), anything::changed(n).unwrap()));
     let made_up = (0..MADE_UP).map(|n| (format!("made-up-{n}"), anything::made_up(n).unwrap()));

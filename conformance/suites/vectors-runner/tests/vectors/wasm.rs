@@ -61,6 +61,7 @@ fn module() -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs the test components"]
 fn every_case_holds_as_it_does_natively() {
     let mut guest = Guest::start().unwrap();
     for file in FILES {
@@ -79,6 +80,7 @@ fn every_case_holds_as_it_does_natively() {
 }
 
 #[test]
+#[ignore = "needs the test components"]
 fn a_case_that_fails_is_told_there_too() {
     let mut guest = Guest::start().unwrap();
     let case =

@@ -67,6 +67,7 @@ pub(crate) async fn address(host: &Host) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_paused_sink_writes_nothing_and_goes_on_from_its_last_commit() {
     let kv = Kv::start("kv-rust").await.unwrap();
     let table = kv

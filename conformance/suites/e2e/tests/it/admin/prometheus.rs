@@ -81,6 +81,7 @@ fn alerts() -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn every_alert_has_a_part_in_the_guide() {
     let alerts = alerts();
     assert!(alerts.len() >= 6);
@@ -90,6 +91,7 @@ fn every_alert_has_a_part_in_the_guide() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn every_query_has_an_answer_in_a_real_prometheus() {
     promtool(&["check", "rules", ALERTS]);
     let directory = Directory::new(2).await.unwrap();
@@ -157,6 +159,7 @@ async fn every_query_has_an_answer_in_a_real_prometheus() {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn an_alert_fires_when_the_processes_are_gone() {
     let folder = e2e::folder().unwrap();
     let series = |name: &str, job: &str, instance: &str, values: &str| {

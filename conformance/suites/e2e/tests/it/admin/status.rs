@@ -32,6 +32,7 @@ async fn watch(folder: &Path, undelivered: u64, mut is_done: impl FnMut(&Value) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_lag_outlasts_failed_starts_and_lost_history_has_advice_that_works() {
     let (world, control) = World::controlled().await.unwrap();
     let kv = Kv::with(world, "kv-rust").await.unwrap();

@@ -19,6 +19,7 @@ fn spans(collector: &event_receiver::Server) -> Vec<Span> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_collector_gets_a_span_for_each_step_of_a_commit() {
     let collector = event_receiver::Server::start().await.unwrap();
     let kv = Kv::start("kv-rust").await.unwrap();

@@ -40,6 +40,7 @@ async fn command(postgres: &Postgres, arguments: &str) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_table_keeps_each_dead_letter_once_through_crashes_and_serves_the_commands() {
     let postgres = Postgres::start().await.unwrap();
     let database = postgres_server::database().await.unwrap();

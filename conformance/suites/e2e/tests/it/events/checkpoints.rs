@@ -44,6 +44,7 @@ fn received(receiver: &Server) -> Vec<Change> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn after_a_crash_no_change_is_missing_and_a_repeat_can_be_recognised() {
     let database = postgres_server::database().await.unwrap();
     let table = format!(
@@ -142,6 +143,7 @@ async fn a_sink_without_any_checkpoint_and_one_with_two_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_check_tells_where_the_checkpoint_is_and_changes_nothing() {
     let events = Events::start("events").await;
     let check = async |config: &str| {
@@ -192,6 +194,7 @@ async fn a_check_tells_where_the_checkpoint_is_and_changes_nothing() {
 
 /// Under `serve`, the tenant says nothing about checkpoints.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn many_sinks_have_their_checkpoints_in_their_own_folders() {
     let directory = Directory::new(1).await.unwrap();
     let world = &directory.kv.world;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{CHECKPOINT, Events, stopped};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_chat_message_that_comes_again_has_the_same_transaction_id() {
     let events = Events::start("matrix").await;
     events.insert(0).await;

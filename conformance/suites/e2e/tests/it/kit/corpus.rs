@@ -58,6 +58,7 @@ fn kit(mistake: &str) -> Kit {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn each_typical_mistake_is_caught_with_a_hint() {
     for (mistake, test, rule, hint) in e2e::share(CORPUS) {
         let ended = kit(mistake).run(&["--only", test]).await;
@@ -66,6 +67,7 @@ async fn each_typical_mistake_is_caught_with_a_hint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_same_sink_without_a_mistake_passes() {
     let mut tests = Vec::from(CORPUS.map(|(_, test, _, _)| test));
     tests.extend(["placeholder", "snapshot/bad-gateway", "snapshot/lost"]);
@@ -76,6 +78,7 @@ async fn the_same_sink_without_a_mistake_passes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn an_ignored_503_loses_no_row_in_the_short_form_and_gets_a_note() {
     let arguments = ["--only", "snapshot/unavailable"];
     let ended = kit("returns-the-body").run(&arguments).await;
@@ -83,6 +86,7 @@ async fn an_ignored_503_loses_no_row_in_the_short_form_and_gets_a_note() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn an_exception_after_a_400_is_permanent() {
     let findings = kit("invalid-request")
         .findings(&["--only", "snapshot"])
@@ -94,6 +98,7 @@ async fn an_exception_after_a_400_is_permanent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn exceptions_are_shown_only_for_invented_rows() {
     let kit = kit("quotes-a-row");
     let ended = kit.run(&["--only", "snapshot"]).await;

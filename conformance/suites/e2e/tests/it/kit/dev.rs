@@ -46,6 +46,7 @@ pub(super) async fn end(dev: Child) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_live_table_and_its_worker_are_not_disturbed() {
     let postgres = Postgres::start().await.unwrap();
     let world = &postgres.world;
@@ -119,6 +120,7 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_target_that_ignores_the_sink_id_is_refused_when_it_is_in_use() {
     let server = kv_sim::Server::start(kv_sim::Options::default())
         .await
@@ -150,6 +152,7 @@ async fn a_target_that_ignores_the_sink_id_is_refused_when_it_is_in_use() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_checkpoint_file_and_the_dead_letters_are_not_touched() {
     let real = event_receiver::Server::start().await.unwrap();
     let files = "checkpoint.store = 'file:checkpoint'\ndead_letter.path = 'letters'";
@@ -165,6 +168,7 @@ async fn the_checkpoint_file_and_the_dead_letters_are_not_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_person_is_asked_before_events_go_to_a_real_server() {
     let real = event_receiver::Server::start().await.unwrap();
     let url = real.url();

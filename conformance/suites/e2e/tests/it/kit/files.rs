@@ -7,6 +7,7 @@ use e2e::{Host, PATIENCE, World, program};
 use super::{KV, Kit, says};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn scenarios_of_an_author_run_and_results_are_written_for_other_programs() {
     let kit = Kit::new("kv-rust", KV);
     let own = "# Tea.\nview teas (id bigint) key (id)\nbatch\n+ teas [1]\nbatch\n- teas [1]\n";
@@ -25,6 +26,7 @@ async fn scenarios_of_an_author_run_and_results_are_written_for_other_programs()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_recorded_stream_has_other_values_and_can_be_played() {
     let world = World::simulated(materialize_sim::Options::default())
         .await
@@ -63,6 +65,7 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn sql_that_is_typed_reaches_the_target() {
     let kit = Kit::new("kv-rust", KV);
     let mut dev = Command::new(program().unwrap())

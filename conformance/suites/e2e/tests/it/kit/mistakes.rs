@@ -64,6 +64,7 @@ fn kit(mistake: &str) -> Kit {
 
 /// The first finding of each mistake, one after another in each of two tasks.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn each_mistake_is_found_and_named() {
     let (first, second) = MISTAKES.split_at(MISTAKES.len() / 2);
     let tasks = [first, second].map(|mistakes| {
@@ -88,6 +89,7 @@ async fn each_mistake_is_found_and_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn each_mistake_of_a_sink_for_events_is_found_and_named() {
     let kit = |mistake| {
         let settings = format!("url = \"https://example.com\"\nmistake = \"{mistake}\"\n");
@@ -120,6 +122,7 @@ async fn rules(kit: &Kit, only: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_mistake_has_one_name_whatever_shows_it() {
     let faults = [
         "changes/crash-before",
@@ -134,6 +137,7 @@ async fn a_mistake_has_one_name_whatever_shows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn one_mistake_is_not_told_under_other_names() {
     for (mistake, rule) in [
         // A stale worker brings back a checkpoint with which the host cannot go on.
@@ -159,6 +163,7 @@ async fn one_mistake_is_not_told_under_other_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_may_stop_at_a_row_that_its_target_cannot_hold_and_the_author_is_told() {
     let ended = kit("stops-at-null-keys").run(&["--only", "null-key"]).await;
     let note =
@@ -167,6 +172,7 @@ async fn a_sink_may_stop_at_a_row_that_its_target_cannot_hold_and_the_author_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_crash_is_told_with_what_the_sink_has_logged() {
     let findings = kit("crashes-on-null")
         .findings(&["--only", "null-values"])
@@ -188,6 +194,7 @@ async fn a_crash_is_told_with_what_the_sink_has_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_same_sink_without_a_mistake_is_right() {
     let findings = kit("none")
         .findings(&["--calls", "10", "--random", "20"])
@@ -196,6 +203,7 @@ async fn the_same_sink_without_a_mistake_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_finding_is_small_and_can_be_repeated() {
     let kit = kit("checkpoint-first");
     let findings = kit.findings(&["--only", "changes/crash-before"]).await;

@@ -54,6 +54,7 @@ const SCHEMA: [&str; 4] = ["--only", "schema-change", "--only", "view-set"];
 const SOME: [&str; 4] = ["--calls", "11", "--random", "20"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sinks_in_rust_are_right() {
     for component in e2e::share(["kv-rust", "kv-columns", "transactional"]) {
         is_right(component, KV, &SOME).await;
@@ -66,6 +67,7 @@ async fn the_sinks_in_rust_are_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sinks_in_other_languages_are_right() {
     for component in e2e::share(["kv-javascript", "kv-python", "kv-typescript"]) {
         is_right(component, KV, &["--calls", "6", "--random", "5"]).await;
@@ -73,6 +75,7 @@ async fn the_sinks_in_other_languages_are_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sinks_for_events_are_right() {
     let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
     is_right("events", &url, &SOME).await;
@@ -92,6 +95,7 @@ async fn the_sinks_for_events_are_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sink_for_postgresql_is_right() {
     let database = postgres_server::database().await.unwrap();
     let config = format!(
@@ -110,6 +114,7 @@ async fn the_sink_for_postgresql_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sink_for_opensearch_resends_failed_items_and_requests() {
     let server = opensearch_sim::Server::start(opensearch_sim::Options::default());
     let server = server.await.unwrap();
@@ -128,6 +133,7 @@ async fn the_sink_for_opensearch_resends_failed_items_and_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_worker_that_goes_on_late_can_be_killed() {
     is_right("kv-rust", KV, &["--only", "random-1996"]).await;
     // Here it is killed at another of its calls while it stands still.
@@ -136,6 +142,7 @@ async fn a_worker_that_goes_on_late_can_be_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_without_clear_passes_with_a_note() {
     let config = include_str!("../../../../../../sinks/examples/minimal-rust/mz-wasm-sink.toml");
     let kit = Kit::new("minimal-rust", config);

@@ -5,6 +5,7 @@ use e2e::edited;
 use super::{KV, Kit};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_target_that_is_in_use_is_left_alone() {
     let server = kv_sim::Server::start(kv_sim::Options::default())
         .await
@@ -41,6 +42,7 @@ async fn a_target_that_is_in_use_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_target_that_cannot_be_reached_or_read_is_told() {
     let nobody = KV.replace("emulate = { \"http://127.0.0.1:7070\" = \"kv\" }", "");
     let nobody = nobody.replace("127.0.0.1:7070", "127.0.0.1:9");
@@ -61,6 +63,7 @@ async fn a_target_that_cannot_be_reached_or_read_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn what_cannot_be_selected_is_told_with_what_there_is() {
     let kit = Kit::new("kv-rust", KV);
     for (id, says) in [
@@ -77,6 +80,7 @@ async fn what_cannot_be_selected_is_told_with_what_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_server_that_would_be_the_real_one_is_told() {
     let grants = "http = [\"http://127.0.0.1:7070\", \"https://example.com\"]";
     let more = edited(KV, "http = [\"http://127.0.0.1:7070\"]", grants);
@@ -85,6 +89,7 @@ async fn a_server_that_would_be_the_real_one_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn what_a_sink_cannot_remove_is_listed() {
     let server = kv_sim::Server::start(kv_sim::Options::default());
     let server = server.await.unwrap();

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 const KEY: &str = "Bearer {{secret:turbopuffer_api_key}}";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn fetch_may_do_exactly_what_http_may() {
     let kv = Kv::start("trouble-javascript").await.unwrap();
     let table = kv

@@ -62,6 +62,7 @@ const EXTREMES: [(&str, &str); 43] = [
 in_each_language!(what_is_stored_is_what_materialize_prints);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn packed_columns_are_as_exact_as_json() {
     what_is_stored_is_what_materialize_prints("kv-columns").await;
 }
@@ -144,6 +145,7 @@ fn bits<T: std::str::FromStr, B>(text: &str, bits: fn(T) -> B) -> B {
 }
 
 #[test]
+#[ignore = "needs the test components and their compilers"]
 fn a_value_that_is_only_close_is_not_the_same() {
     for (sql_type, json, printed, expected) in [
         ("bigint", "9007199254740993", "9007199254740993", true),

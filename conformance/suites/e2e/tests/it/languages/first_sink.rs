@@ -27,6 +27,7 @@ const STARTERS: [&str; 11] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_readme_leads_to_a_running_sink() {
     let (_, section) = README.split_once("## Write a sink").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
@@ -39,6 +40,7 @@ async fn the_readme_leads_to_a_running_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_readme_of_a_new_project_leads_to_a_running_sink() {
     for starter in e2e::every(6, STARTERS) {
         let (project, _) = projects::create("my-sink", starter).await;

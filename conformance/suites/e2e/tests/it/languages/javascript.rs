@@ -64,6 +64,7 @@ fn stored(kv: &Kv) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn timers_fetch_and_abort_work_and_each_instance_has_its_own_randomness() {
     let mut random = Vec::new();
     for _ in 0..2 {
@@ -91,6 +92,7 @@ async fn timers_fetch_and_abort_work_and_each_instance_has_its_own_randomness() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_request_can_also_be_aborted_when_the_world_imports_http() {
     let kv = Kv::start("trouble-javascript").await.unwrap();
     kv.server.add_faults([rule("/stores/s/slow", HELD)]);
@@ -101,6 +103,7 @@ async fn a_request_can_also_be_aborted_when_the_world_imports_http() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_official_turbopuffer_client_writes_reads_and_retires() {
     let world = World::start().await.unwrap();
     let (component, table) = (guest(LIBRARIES).unwrap(), table(&world).await);
@@ -150,6 +153,7 @@ async fn plain(kv: &Kv, client: &str, rows: usize, limits: &str) -> Host {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_request_for_each_row_stays_within_the_limits_and_leaks_no_handles() {
     let kv = Kv::start(LIBRARIES).await.unwrap();
     // More than one full call. A handle for each request, timer or turn would exceed the limit.
@@ -165,6 +169,7 @@ async fn a_request_for_each_row_stays_within_the_limits_and_leaks_no_handles() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
     let unavailable = Fault::Status {
         code: 503,
@@ -186,6 +191,7 @@ async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_short_form_rejects_a_single_row() {
     let kv = Kv::start(LIBRARIES).await.unwrap();
     let mut host = plain(&kv, "rejects", 3, "").await;
@@ -196,6 +202,7 @@ async fn the_short_form_rejects_a_single_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_host_signs_the_requests_of_aws_clients() {
     let world = World::start().await.unwrap();
     let receiver = event_receiver::Server::start().await.unwrap();
@@ -235,6 +242,7 @@ async fn the_host_signs_the_requests_of_aws_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_failures_of_fetch_become_errors_of_the_contract() {
     let status = |code| Fault::Status {
         code,

@@ -64,6 +64,7 @@ async fn failures_are_permanent(kv: &Kv, settings: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn python_has_its_standard_library_and_http_clients() {
     let clients = ["urllib", "urllib3", "requests", "httpx"];
     let (kv, ended) = round_trips("trouble-python", &clients).await;
@@ -90,6 +91,7 @@ async fn python_has_its_standard_library_and_http_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn go_has_net_http() {
     let (kv, _) = round_trips("trouble-go", &["net-http"]).await;
     failures_are_permanent(&kv, "").await;

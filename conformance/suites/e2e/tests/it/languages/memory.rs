@@ -8,11 +8,13 @@ use e2e::{Host, Kv, Table, edited};
 const MORE: usize = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_javascript_sink_that_has_grown_gets_a_new_instance() {
     grows_and_is_replaced("kv-javascript").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_python_sink_that_has_grown_gets_a_new_instance() {
     grows_and_is_replaced("kv-python").await;
 }

@@ -84,26 +84,31 @@ const GO: &[Case] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_javascript_sink_that_misbehaves_is_told() {
     each_is_told("trouble-javascript", JAVASCRIPT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_python_sink_that_misbehaves_is_told() {
     each_is_told("trouble-python", PYTHON).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_c_sink_that_misbehaves_is_told() {
     each_is_told("trouble-c", C).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_go_sink_that_misbehaves_is_told() {
     each_is_told("trouble-go", GO).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn an_error_in_close_does_not_undo_a_clean_end() {
     for component in ["trouble-javascript", "trouble-python", "trouble-go"] {
         let world = World::start().await.unwrap();

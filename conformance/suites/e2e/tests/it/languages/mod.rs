@@ -32,6 +32,7 @@ macro_rules! in_each_language {
         mod $language {
             $(
                 #[tokio::test(flavor = "multi_thread")]
+                #[ignore = "needs the test components and their compilers"]
                 async fn $test() {
                     super::$test($component).await;
                 }

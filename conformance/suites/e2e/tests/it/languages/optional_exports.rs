@@ -37,6 +37,7 @@ fn key_count(kv: &Kv) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn verify_and_retire_work_in_each_sdk() {
     for component in ["kv-c", "kv-go", "kv-python"] {
         let kv = Kv::start(component).await.unwrap();
@@ -78,6 +79,7 @@ async fn verify_and_retire_work_in_each_sdk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn maintenance_gets_the_committed_frontier_in_each_sdk() {
     for component in ["trouble-c", "trouble-go", "trouble-python"] {
         let kv = Kv::start(component).await.unwrap();

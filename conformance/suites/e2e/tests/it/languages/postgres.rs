@@ -15,6 +15,7 @@ const ROWS: [&str; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn each_sdk_runs_statements_and_reports_errors() {
     for component in ["trouble-c", "trouble-go", "trouble-python"] {
         let database = postgres_server::database().await.unwrap();

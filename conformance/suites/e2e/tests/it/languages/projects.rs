@@ -201,17 +201,20 @@ async fn slow_a_mistake_that_shows_only_at_run_time_is_found_by_test() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_new_c_sink_builds_and_runs_and_mistakes_in_it_are_told() {
     are_told(&builds_and_runs("c").await, IN_C).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_new_go_sink_builds_and_runs_and_mistakes_in_it_are_told() {
     are_told(&builds_and_runs("go").await, IN_GO).await;
 }
 
 /// The page of such a project has the commands for Zig. They are used here as they are.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_sink_in_any_language_is_built_by_its_script() {
     let project = new("my-sink", "wit").await;
     let empty = build(&project).await;
@@ -364,6 +367,7 @@ impl Run {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components and their compilers"]
 async fn a_rust_sink_that_does_not_compile_is_told_with_its_place() {
     let project = new("broken-sink", "rust --full").await;
     let source = project.join("src/lib.rs");
@@ -404,6 +408,7 @@ async fn slow_a_component_that_no_host_would_load_is_told_when_it_is_built() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components and their compilers"]
 async fn what_cannot_become_a_project_or_a_component_is_told() {
     let folder = e2e::folder().unwrap();
     let folder = folder.path();
@@ -440,6 +445,7 @@ const ATTACKS: [(&str, &str); 3] = [
 ];
 
 #[tokio::test]
+#[ignore = "needs the test components and their compilers"]
 async fn the_usual_test_command_of_a_project_attacks_the_sink() {
     let folder = e2e::folder().unwrap();
     // It stands for the real program, which other tests start.

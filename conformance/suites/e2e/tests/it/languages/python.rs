@@ -9,6 +9,7 @@ use super::libraries::random_words;
 use super::optional_exports::output_with;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn a_component_built_with_the_defaults_of_componentize_py_runs() {
     let kv = Kv::start("plain-python").await.unwrap();
     let columns = [("k", "int"), ("v", "text")];
@@ -24,6 +25,7 @@ async fn a_component_built_with_the_defaults_of_componentize_py_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn the_keyed_sink_example_passes_the_test_kit() {
     let component = guest("minimal-python").unwrap();
     let example = "../../../sinks/examples/minimal-python/mz-wasm-sink.toml";

@@ -15,6 +15,7 @@ const CASES: [(&str, &str, &[&str]); 3] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
 async fn each_sdk_sends_commands_and_reports_errors() {
     let world = World::start().await.unwrap();
     let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();

@@ -1,7 +1,6 @@
 //! The sinks on moto and on Google's emulator, read with the vendors' own clients.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::process::Stdio;
 
 use e2e::PATIENCE;
@@ -74,24 +73,23 @@ async fn assert_delivered(site: &Site, origin: &str, transport: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the vendors' clients"]
 async fn boto3_reads_each_key_in_order_from_moto() {
     assert_delivered(&Site::new(FIFO).await, "", "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn googles_client_reads_each_key_in_order() {
+#[ignore = "needs the vendors' clients"]
+async fn googles_client_reads_each_key_in_order_from_the_fake() {
     let site = Site::new(TOPIC).await;
     site.server.delete(site.queue);
+    assert_delivered(&site, &site.server.url(), "rest").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Google's emulator: cargo xtask test --only pubsub"]
+async fn googles_client_reads_each_key_in_order_from_googles_emulator() {
     let emulator = GoogleEmulator::start().await.unwrap();
-    let (server, origin, transport) = match &emulator {
-        Some(emulator) => ("Google's emulator", emulator.url(), "grpc"),
-        None => (
-            "our fake, NOT Google's emulator, which is not installed",
-            site.server.url(),
-            "rest",
-        ),
-    };
-    // The test runner would capture `println!`.
-    writeln!(std::io::stderr(), "Pub/Sub is tested on {server}").unwrap();
-    assert_delivered(&site, &origin, transport).await;
+    let emulator = emulator.expect("gcloud with the component pubsub-emulator");
+    assert_delivered(&Site::new(TOPIC).await, &emulator.url(), "grpc").await;
 }

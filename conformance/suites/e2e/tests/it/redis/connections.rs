@@ -6,6 +6,7 @@ use redis_server::Server;
 use super::{contains, filled, sql};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn the_printed_acl_is_enough_for_every_command_on_each_topology() {
     let topologies = [
         (vec![Server::start(&[]).await.unwrap()], "format = 'hash'"),
@@ -42,6 +43,7 @@ async fn the_printed_acl_is_enough_for_every_command_on_each_topology() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn tls_with_a_private_authority_and_a_client_certificate() {
     let mut redis = Redis::start().await.unwrap();
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -88,6 +90,7 @@ async fn tls_with_a_private_authority_and_a_client_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn an_announced_ip_address_may_have_a_certificate_for_the_configured_host() {
     let mut redis = Redis::start().await.unwrap();
     let table = filled(&redis, 30).await;
@@ -153,6 +156,7 @@ async fn an_announced_ip_address_may_have_a_certificate_for_the_configured_host(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn check_explains_eviction_logins_and_replicas() {
     let redis = Redis::start().await.unwrap();
     let (node, config) = (&redis.nodes[0], redis.config(&[&filled(&redis, 1).await]));
@@ -194,6 +198,7 @@ async fn check_explains_eviction_logins_and_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_reply_above_the_budget_is_refused_and_verify_reads_smaller_pages() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 40).await;
@@ -232,6 +237,7 @@ async fn a_reply_above_the_budget_is_refused_and_verify_reads_smaller_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn both_sinks_run_from_flags_alone() {
     let redis = Redis::start().await.unwrap();
     let (table, node) = (filled(&redis, 2).await, &redis.nodes[0]);

@@ -58,6 +58,7 @@ async fn expires_at_the_time_in_a_column(redis: &Redis, layout: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn strings_expire_at_the_time_in_a_column() {
     for layout in ["", "views.$t.column = 'v'"] {
         expires_at_the_time_in_a_column(&Redis::start().await.unwrap(), layout).await;
@@ -65,12 +66,14 @@ async fn strings_expire_at_the_time_in_a_column() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn hashes_in_a_cluster_expire_at_the_time_in_a_column() {
     let redis = Redis::with(Server::cluster().await.unwrap()).await.unwrap();
     expires_at_the_time_in_a_column(&redis, "format = 'hash'").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_new_ttl_needs_a_snapshot_and_excuses_no_key_before_it_has_elapsed() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;
@@ -90,6 +93,7 @@ async fn a_new_ttl_needs_a_snapshot_and_excuses_no_key_before_it_has_elapsed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn expired_keys_are_neither_reported_nor_brought_back_by_a_resync() {
     let options = Options {
         stock: true,

@@ -8,6 +8,7 @@ use super::{contains, filled, logged, sql};
 const STATE: &str = "mz-wasm-sink:e2e";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for() {
     let mut redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2500).await;
@@ -52,6 +53,7 @@ async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_script_that_fails_halfway_commits_nothing_and_the_next_start_repairs_it() {
     let redis = Redis::start().await.unwrap();
     let (table, node) = (filled(&redis, 10).await, &redis.nodes[0]);
@@ -79,6 +81,7 @@ async fn a_script_that_fails_halfway_commits_nothing_and_the_next_start_repairs_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_failover_to_a_lagging_replica_is_caught_up() {
     let mut redis = Redis::start().await.unwrap();
     let port = redis.nodes[0].port;
@@ -136,6 +139,7 @@ async fn a_failover_to_a_lagging_replica_is_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_cluster_is_fenced_resharded_refilled_and_retired() {
     let redis = Redis::with(Server::cluster().await.unwrap()).await.unwrap();
     let table = filled(&redis, 1500).await;
@@ -246,6 +250,7 @@ async fn a_cluster_is_fenced_resharded_refilled_and_retired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_cluster_failover_in_the_middle_of_a_batch_leaves_no_stale_key() {
     let mut redis = Redis::with(Server::cluster().await.unwrap()).await.unwrap();
     let table = filled(&redis, 2500).await;

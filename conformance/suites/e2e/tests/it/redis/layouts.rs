@@ -7,6 +7,7 @@ use e2e::{CANARY, Redis, edited};
 use super::{contains, filled, logged, sql};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
     let redis = Redis::start().await.unwrap();
     let columns = [
@@ -75,6 +76,7 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
     let redis = Redis::start().await.unwrap();
     let (table, node) = (filled(&redis, 2500).await, &redis.nodes[0]);
@@ -160,6 +162,7 @@ async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_removed_view_loses_its_keys_and_the_other_keeps_them() {
     let redis = Redis::start().await.unwrap();
     let (kept, removed) = (filled(&redis, 3).await, filled(&redis, 3).await);
@@ -182,6 +185,7 @@ async fn a_removed_view_loses_its_keys_and_the_other_keeps_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn settings_under_which_keys_could_collide_are_refused() {
     let redis = Redis::start().await.unwrap();
     let (a, b) = (filled(&redis, 1).await, filled(&redis, 1).await);
@@ -206,6 +210,7 @@ async fn settings_under_which_keys_could_collide_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_row_above_the_limit_is_a_dead_letter_and_a_miss() {
     let redis = e2e::simulated(Redis::start()).await.unwrap();
     let table = filled(&redis, 2).await;

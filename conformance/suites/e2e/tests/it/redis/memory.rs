@@ -55,11 +55,13 @@ async fn is_drained(redis: &Redis, settings: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_full_primary_takes_deletes_snapshots_and_retirement() {
     is_drained(&Redis::start().await.unwrap(), "format = 'hash'").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_full_cluster_takes_deletes_snapshots_and_retirement() {
     is_drained(
         &Redis::with(Server::cluster().await.unwrap()).await.unwrap(),
@@ -69,6 +71,7 @@ async fn a_full_cluster_takes_deletes_snapshots_and_retirement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_full_server_lets_a_stream_be_trimmed_and_its_sink_be_retired() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 500).await;

@@ -57,6 +57,7 @@ fn contains(output: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn the_kit_passes_for_strings_hashes_and_streams() {
     let redis = Redis::start().await.unwrap();
     let config = redis.config(&[&filled(&redis, 1).await]);

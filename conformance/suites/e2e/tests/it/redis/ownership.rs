@@ -9,6 +9,7 @@ use super::sink::{Sink, cli, stops};
 use super::{contains, filled, logged, sql};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
     let redis = Redis::start().await.unwrap();
     let (table, node) = (filled(&redis, 1).await, &redis.nodes[0]);
@@ -48,6 +49,7 @@ async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_claim_in_progress_excludes_another() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 1).await;
@@ -64,6 +66,7 @@ async fn a_claim_in_progress_excludes_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn tenants_and_streams_are_never_taken_over() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;
@@ -131,16 +134,19 @@ async fn takeover(redis: &Redis) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_displaced_sink_stops_and_can_neither_take_back_nor_remove_the_keys() {
     takeover(&Redis::start().await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_sink_is_displaced_in_every_slot_of_a_cluster() {
     takeover(&Redis::with(Server::cluster().await.unwrap()).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn an_operator_hands_keys_back() {
     let redis = Redis::start().await.unwrap();
     let (small, large) = (filled(&redis, 2).await, filled(&redis, 3).await);
@@ -156,6 +162,7 @@ async fn an_operator_hands_keys_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn of_two_released_sinks_on_one_template_the_later_resumes_without_a_snapshot() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;
@@ -192,6 +199,7 @@ async fn of_two_released_sinks_on_one_template_the_later_resumes_without_a_snaps
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn serve_does_not_bring_back_a_retired_sink() {
     let redis = Redis::start().await.unwrap();
     let (world, table) = (&redis.world, filled(&redis, 2).await);

@@ -7,6 +7,7 @@ use super::sink::{Sink, cli};
 use super::{contains, filled, sql};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn both_sinks_write_by_slot_with_the_printed_acl() {
     let redis = Redis::start().await.unwrap();
     let proxy = ShardingProxy::start(&redis.nodes[0]).await.unwrap();
@@ -40,6 +41,7 @@ async fn both_sinks_write_by_slot_with_the_printed_acl() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_running_sink_follows_a_database_that_becomes_sharded() {
     let redis = Redis::start().await.unwrap();
     let proxy = ShardingProxy::start(&redis.nodes[0]).await.unwrap();

@@ -25,6 +25,7 @@ async fn stream<'a>(redis: &'a Redis, id: &str, table: &'a Table) -> Sink<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn sinks_resume_after_an_upgrade_and_name_the_missing_rule() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;
@@ -51,6 +52,7 @@ async fn sinks_resume_after_an_upgrade_and_name_the_missing_rule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;
@@ -84,6 +86,7 @@ async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn of_sinks_that_are_empty_at_first_only_the_first_with_a_row_continues() {
     let redis = Redis::start().await.unwrap();
     let (first, later) = (filled(&redis, 1).await, filled(&redis, 1).await);
@@ -116,6 +119,7 @@ async fn of_sinks_that_are_empty_at_first_only_the_first_with_a_row_continues() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn an_owner_without_keys_yields_to_a_newcomer_that_cannot_see_it() {
     let redis = Redis::start().await.unwrap();
     let (first, later) = (filled(&redis, 1).await, filled(&redis, 2).await);
@@ -149,6 +153,7 @@ async fn an_owner_without_keys_yields_to_a_newcomer_that_cannot_see_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_stream_is_claimed_unless_that_could_trim_the_entries_of_a_hidden_sink() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 2).await;

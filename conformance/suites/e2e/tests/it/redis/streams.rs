@@ -17,6 +17,7 @@ async fn entries(redis: &Redis, stream: &str) -> Vec<BTreeMap<String, String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
     let redis = Redis::start().await.unwrap();
     let (table, node) = (filled(&redis, 1).await, &redis.nodes[0]);
@@ -89,6 +90,7 @@ async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn only_the_undelivered_rows_of_a_skipped_batch_are_dead_letters() {
     for nodes in [
         vec![Server::start(&[]).await.unwrap()],
@@ -135,6 +137,7 @@ async fn only_the_undelivered_rows_of_a_skipped_batch_are_dead_letters() {
 
 /// A later resync would not know of the rows that a replay has sent, and would miss their deletes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_batch_that_the_ledger_has_not_recorded_is_not_skipped() {
     let mut redis = Redis::start().await.unwrap();
     let table = filled(&redis, 1).await;
@@ -166,6 +169,7 @@ async fn a_batch_that_the_ledger_has_not_recorded_is_not_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn an_update_can_have_its_previous_row() {
     let redis = Redis::start().await.unwrap();
     let table = filled(&redis, 1).await;

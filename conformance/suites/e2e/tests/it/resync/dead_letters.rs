@@ -152,6 +152,7 @@ async fn a_receiver_of_states_gets_the_current_row_and_a_requested_snapshot_is_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_table_without_a_key_gets_the_counts_that_the_view_has_now() {
     let site = Site::with_stock_flags(false).await;
     site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
@@ -214,6 +215,7 @@ async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
 
 /// `verify` cannot compare text in a `tsvector` column, so a replay cannot read this table back.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_table_that_cannot_be_read_back_never_gets_a_row_twice() {
     for has_history in [true, false] {
         let site = Site::with_stock_flags(false).await;

@@ -63,6 +63,7 @@ async fn a_running_sink_stops_when_its_url_leads_to_a_copy_of_its_environment() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_leased_sink_does_not_resume_into_another_target() {
     let site = Site::new().await;
     let (url, component) = (site.receiver.url(), guest("minimal-rust").unwrap());

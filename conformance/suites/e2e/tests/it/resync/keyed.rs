@@ -50,6 +50,7 @@ async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_keeps_a_ledger_only_on_request() {
     let site = Site::new().await;
     let database = postgres_server::database().await.unwrap();

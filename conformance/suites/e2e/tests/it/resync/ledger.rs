@@ -122,6 +122,7 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_ledger_in_postgres_moves_with_the_sink_and_is_retired_with_it() {
     let mut site = Site::new().await;
     let database = postgres_server::database().await.unwrap();

@@ -352,6 +352,7 @@ async fn a_source_that_cannot_be_paired_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the vendors' clients"]
 async fn the_official_sdk_parses_cloud_events() {
     const PROGRAM: &str = "
 import json, os

@@ -89,6 +89,7 @@ async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_reads_back_what_it_has_written() {
     let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let table = table(&postgres.world);
@@ -114,6 +115,7 @@ async fn opensearch_reads_back_what_it_has_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn redis_reads_back_what_it_has_written() {
     for format in ["json", "hash"] {
         let redis = e2e::simulated(Redis::start()).await.unwrap();

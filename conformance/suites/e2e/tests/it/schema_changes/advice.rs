@@ -235,16 +235,19 @@ async fn play_all(kind: Kind, own: &'static [&'static [Action]]) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn advice_works_with_postgres() {
     play_all(Kind::Postgres, POSTGRES).await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn advice_works_with_turbopuffer() {
     play_all(Kind::Turbopuffer, TURBOPUFFER).await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn advice_works_with_opensearch() {
     play_all(Kind::OpenSearch, OPENSEARCH).await;
 }

@@ -5,6 +5,7 @@ use super::*;
 const ROWS: &str = "SELECT t::text FROM t ORDER BY k";
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_applications_objects_stay_and_a_removed_column_is_dropped_on_request() {
     let (mut sink, host) = Deployed::start(Kind::Postgres).await;
     stop(host).await;
@@ -33,6 +34,7 @@ async fn the_applications_objects_stay_and_a_removed_column_is_dropped_on_reques
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_lock_timeout_a_kill_and_a_rollback_leave_the_old_shape() {
     let (mut sink, host) = Deployed::start(Kind::Postgres).await;
     stop(host).await;

@@ -61,6 +61,7 @@ async fn looked_up(search: &Search) -> [Value; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the vendors' clients"]
 async fn the_program_of_the_readme_leaves_out_what_is_newer_and_tells_whether_there_is_any() {
     let search = Search::emulated().await.unwrap();
     let columns = [("auction_id", "int"), ("item", "text"), ("bids", "int")];

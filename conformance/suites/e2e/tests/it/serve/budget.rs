@@ -75,6 +75,7 @@ async fn delivered(directory: &Directory, host: &mut Host, rows: impl Fn(usize) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
     let (directory, control) = directory(50, 25).await;
     let tables = directory.sinks[..25].iter().map(|(_, table, _)| table);
@@ -125,6 +126,7 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_paused_sink_frees_the_budget_and_a_queued_one_stops_cleanly() {
     let (directory, control) = directory(1, 2).await;
     for (_, table, _) in &directory.sinks {
