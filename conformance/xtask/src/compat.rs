@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 
 use crate::{guests, process};
 
-/// The folder of the current version.
-const FOLDER: &str = "conformance/fixtures/compat/v0.1.2";
+/// The first version that is not released. The earlier ones are frozen.
+const UNRELEASED: &str = "v0.1.3";
 
 /// One sink for each compiler and engine, and one for events.
 const KEPT: [&str; 8] = [
@@ -22,14 +22,19 @@ const KEPT: [&str; 8] = [
     "kv-zig",
 ];
 
-/// Writes them anew. Do this before a release, and never for a version that was released.
+/// Writes them anew. Do this before a release.
 pub fn keep() -> Result<()> {
-    guests::run(&KEPT.map(str::to_owned))?;
     let (root, built) = (process::root()?, process::target()?.join("guests"));
-    fs::create_dir_all(root.join(FOLDER))?;
+    if !root.join("wit").join(UNRELEASED).exists() {
+        println!("nothing to keep: every version of the contract is released");
+        return Ok(());
+    }
+    guests::run(&KEPT.map(str::to_owned))?;
+    let folder = root.join("conformance/fixtures/compat").join(UNRELEASED);
+    fs::create_dir_all(&folder)?;
     for name in KEPT {
         let file = built.join(name).with_extension("wasm");
-        let out = root.join(FOLDER).join(name).with_extension("wasm");
+        let out = folder.join(name).with_extension("wasm");
         let bytes = fs::copy(&file, &out);
         let bytes = bytes.with_context(|| format!("copying {}", file.display()))?;
         println!("{}: {} KiB", out.display(), bytes.div_ceil(1024));

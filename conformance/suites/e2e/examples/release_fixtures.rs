@@ -1,12 +1,12 @@
 //! Runs a release and saves what it writes. See `conformance/fixtures/releases/README.md`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use e2e::PATIENCE;
-use e2e::release::{AUCTIONS, BEFORE_UPGRADE, Deployment, files, fixtures};
+use e2e::release::{AUCTIONS, BEFORE_UPGRADE, Deployment, as_text, files, fixtures};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -27,8 +27,8 @@ async fn main() -> Result<()> {
             save_case(deployment, &entry.path()).await.context(name)?;
         }
     }
-    for file in ["turbopuffer.wasm", "redis.wasm"] {
-        // Earlier releases have no Redis sink.
+    for file in ["turbopuffer.wasm", "redis.wasm", "webhook.wasm"] {
+        // Earlier releases lack some of these sinks.
         if build.join(file).exists() {
             fs::copy(build.join(file), release.join(file))?;
         }
@@ -43,6 +43,10 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     for (_, server) in deployment.emulators() {
         server.start_recording();
     }
+    deployment.receiver.refuse(|request| {
+        let is_first_row = String::from_utf8_lossy(&request.body).contains("café");
+        (request.path == "/strict" && is_first_row).then_some(413)
+    });
     let mut host = deployment.run()?;
     deployment.caught_up(&mut host).await?;
     deployment.execute(BEFORE_UPGRADE).await?;
@@ -50,16 +54,7 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     host.terminate()?;
     host.end(PATIENCE).await?.assert_clean();
 
-    let folder = Path::new(&deployment.folder);
-    for file in files(folder)?.iter().filter(|file| !inputs.contains(file)) {
-        // Compiled components are a machine-specific cache.
-        if file.starts_with("state/components") {
-            continue;
-        }
-        let to = case.join("state").join(file);
-        fs::create_dir_all(to.parent().context("no folder")?)?;
-        fs::copy(folder.join(file), to)?;
-    }
+    save_state(&deployment, case, &inputs)?;
     for (name, server) in deployment.emulators() {
         let mut lines = String::new();
         for request in server.take_recording() {
@@ -82,6 +77,36 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Saves the files that the release has created, with placeholders for what depends on this run.
+fn save_state(deployment: &Deployment, case: &Path, inputs: &[PathBuf]) -> Result<()> {
+    let (folder, digests) = (Path::new(&deployment.folder), deployment.digests(case));
+    let generalize = |text: &str| {
+        let text = text.replace(&deployment.folder, "$FOLDER");
+        digests
+            .iter()
+            .fold(text, |text, (name, value)| text.replace(value, name))
+    };
+    for file in files(folder)?.iter().filter(|file| !inputs.contains(file)) {
+        // Compiled components are a machine-specific cache.
+        if file.starts_with("state/components") {
+            continue;
+        }
+        let name = generalize(&file.to_string_lossy());
+        ensure!(
+            !file.starts_with("mz-wasm-sink") || name.contains("$DIGEST"),
+            "no line of digests.jsonl explains {name}"
+        );
+        let bytes = fs::read(folder.join(file))?;
+        let contents = as_text(&bytes)
+            .map(generalize)
+            .map_or(bytes, String::into_bytes);
+        let to = case.join("state").join(name);
+        fs::create_dir_all(to.parent().context("no folder")?)?;
+        fs::write(to, contents)?;
+    }
+    Ok(())
+}
+
 /// Dumps a database as commands, one JSON array per line. The output of `DUMP` depends on the server.
 async fn redis_dump(server: &redis_server::Server) -> Result<String> {
     let mut keys: Vec<String> = server.query(&["KEYS", "*"]).await?;
@@ -98,6 +123,7 @@ async fn redis_dump(server: &redis_server::Server) -> Result<String> {
         match server.query::<String>(&["TYPE", key]).await?.as_str() {
             "string" => commands.push(command("SET", vec![server.query(&["GET", key]).await?])),
             "hash" => commands.push(command("HSET", server.query(&["HGETALL", key]).await?)),
+            "set" => commands.push(command("SADD", server.query(&["SMEMBERS", key]).await?)),
             "stream" => {
                 let entries: Vec<(String, Vec<String>)> =
                     server.query(&["XRANGE", key, "-", "+"]).await?;

@@ -6,11 +6,15 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use emulator::{Answer, Api, Call};
 use materialize_sim::Control;
 use postgres_server::Database;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::{CANARY, Host, PATIENCE, World};
 
@@ -68,6 +72,46 @@ pub fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The contents of a file that can have placeholders, which a ledger cannot.
+#[must_use]
+pub fn as_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|it| !it.contains('\0'))
+}
+
+/// An embeddings service whose vectors hold the length of the text.
+struct Embeddings;
+
+impl Api for Embeddings {
+    fn route(&self, _: &str, _: &str) -> &'static str {
+        "POST /"
+    }
+
+    fn max_body_bytes(&self) -> usize {
+        1 << 20
+    }
+
+    fn answer(&self, call: &Call<'_>) -> Answer {
+        let request: Value = serde_json::from_slice(call.body).unwrap_or_default();
+        let Some(texts) = request["input"].as_array() else {
+            return self.refusal(400, "no input");
+        };
+        let lengths = texts.iter().map(|text| text.as_str().map(str::len));
+        let item = |(index, length)| json!({ "index": index, "embedding": [length, 1] });
+        let data: Vec<_> = lengths.enumerate().map(item).collect();
+        Answer::json(200, &json!({ "data": data }))
+    }
+
+    fn refusal(&self, status: u16, text: &str) -> Answer {
+        Answer::json(status, &json!({ "error": { "message": text } }))
+    }
+}
+
+/// A URL without its scheme, credentials and options.
+fn address(url: &str) -> &str {
+    let rest = url.rsplit_once('@').map_or(url, |(_, rest)| rest);
+    rest.split_once('?').map_or(rest, |(address, _)| address)
+}
+
 /// One build of the program, with a component, a working folder and every kind of target.
 pub struct Deployment {
     /// Materialize and turbopuffer.
@@ -80,6 +124,8 @@ pub struct Deployment {
     pub redis: redis_server::Server,
     /// The target of event sinks.
     pub receiver: event_receiver::Server,
+    /// The embeddings service.
+    pub embeddings: emulator::Server,
     /// The folder with the configuration and local state.
     pub folder: String,
     opensearch: opensearch_sim::Server,
@@ -100,6 +146,8 @@ impl Deployment {
             database: postgres_server::database().await?,
             redis: redis_server::Server::start(&[]).await?,
             receiver: event_receiver::Server::start().await?,
+            embeddings: emulator::Server::start(([127, 0, 0, 1], 0).into(), Arc::new(Embeddings))
+                .await?,
             folder: world.file("deployment").display().to_string(),
             opensearch: opensearch_sim::Server::start(opensearch_sim::Options::default()).await?,
             program: program.into(),
@@ -129,22 +177,47 @@ impl Deployment {
         format!("{}/{name}", self.folder)
     }
 
+    fn expand(&self, text: &str) -> String {
+        text.replace("$MATERIALIZE", self.world.url())
+            .replace("$SOURCE_ADDRESS", address(self.world.url()))
+            .replace("$TURBOPUFFER", &self.world.turbopuffer.url())
+            .replace("$OPENSEARCH", &self.opensearch.url())
+            .replace("$POSTGRES", &self.database.url())
+            .replace("$DATABASE_ADDRESS", address(&self.database.url()))
+            .replace("$REDIS", &self.redis.url())
+            .replace("$RECEIVER", &self.receiver.url())
+            .replace("$EMBEDDINGS", &self.embeddings.url())
+            .replace("$FOLDER", &self.folder)
+    }
+
+    /// The placeholders for the digests in a case's file names, each with its value for these servers.
+    #[must_use]
+    pub fn digests(&self, case: &Path) -> Vec<(String, String)> {
+        let lines = fs::read_to_string(case.join("digests.jsonl")).unwrap_or_default();
+        let digest = |line| hex::encode(&Sha256::digest(self.expand(line))[..8]);
+        let placeholders = (1..).map(|number| format!("$DIGEST{number}"));
+        placeholders.zip(lines.lines().map(digest)).collect()
+    }
+
     /// Copies fixtures into the working folder and expands their placeholders. Each sink of a
     /// tenant gets the component.
     ///
     /// # Errors
     /// When a file cannot be copied.
     pub fn install(&self, from: &Path) -> Result<()> {
+        let digests = self.digests(from.parent().context("no case")?);
+        let expand = |text: &str| {
+            let digests = digests.iter();
+            digests.fold(self.expand(text), |text, (name, value)| {
+                text.replace(name, value)
+            })
+        };
         for file in files(from)? {
-            let contents = fs::read_to_string(from.join(&file))?
-                .replace("$MATERIALIZE", self.world.url())
-                .replace("$TURBOPUFFER", &self.world.turbopuffer.url())
-                .replace("$OPENSEARCH", &self.opensearch.url())
-                .replace("$POSTGRES", &self.database.url())
-                .replace("$REDIS", &self.redis.url())
-                .replace("$RECEIVER", &self.receiver.url())
-                .replace("$FOLDER", &self.folder);
-            let to = Path::new(&self.folder).join(&file);
+            let bytes = fs::read(from.join(&file))?;
+            let contents = as_text(&bytes)
+                .map(expand)
+                .map_or(bytes, String::into_bytes);
+            let to = Path::new(&self.folder).join(expand(&file.to_string_lossy()));
             fs::create_dir_all(to.parent().context("no folder")?)?;
             fs::write(&to, contents)?;
             if file.ends_with("sinks/acme/auctions.toml") {
@@ -254,6 +327,7 @@ impl Deployment {
             ("MATERIALIZE_URL", self.world.url()),
             ("MATERIALIZE_PASSWORD", CANARY),
             ("RUST_LOG", log),
+            ("XDG_STATE_HOME", &self.folder),
         ];
         Host::start_program(&self.program, &arguments, &self.world.file(""), &variables)
     }

@@ -3,13 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod resources;
+mod state;
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use e2e::release::{BEFORE_UPGRADE, Deployment, fixtures};
-use e2e::{API_KEY, PATIENCE, component, edited, guest, program};
+use e2e::{API_KEY, Host, PATIENCE, component, edited, guest, program};
 use emulator::RecordedRequest;
 use serde_json::Value;
 
@@ -26,9 +27,12 @@ const AFTER_UPGRADE: &[&str] = &[
     "UPDATE market.auction_board SET item = 'new' WHERE auction_id = 2",
 ];
 
+const WITHOUT_LEDGERS: [&str; 3] = ["c238115", "74a59a7", "fee698d"];
+
 macro_rules! cases {
     ($($name:ident: $check:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
+        #[ignore = "needs PostgreSQL and Redis"]
         async fn $name() {
             $check.await;
         }
@@ -66,6 +70,32 @@ cases! {
     example_config_of_fee698d_loads: example_config("fee698d");
     plan_of_fee698d_applies: plan("fee698d");
     stream_of_fee698d_plays: stream("fee698d");
+
+    readme_config_of_71a3aa4_resumes: turbopuffer("71a3aa4", "readme", &[]);
+    turbopuffer_of_71a3aa4_resumes: turbopuffer("71a3aa4", "views", &[]);
+    tenant_of_71a3aa4_resumes: turbopuffer("71a3aa4", "serve", &[]);
+    postgres_of_71a3aa4_resumes: views("71a3aa4", "postgres");
+    opensearch_of_71a3aa4_resumes: views("71a3aa4", "opensearch");
+    redis_of_71a3aa4_resumes: redis("71a3aa4");
+    redis_stream_of_71a3aa4_resumes: redis_stream("71a3aa4");
+    webhook_of_71a3aa4_resumes: webhook("71a3aa4");
+    dead_letter_table_of_71a3aa4_replays: postgres("71a3aa4", "table");
+    derived_sink_id_of_71a3aa4_resumes: postgres("71a3aa4", "derived");
+    example_config_of_71a3aa4_loads: example_config("71a3aa4");
+    plan_of_71a3aa4_applies: plan("71a3aa4");
+    stream_of_71a3aa4_plays: stream("71a3aa4");
+    default_ledger_of_71a3aa4_resyncs: state::keyed_ledger("71a3aa4", "turbopuffer-views");
+    explicit_ledger_of_71a3aa4_resyncs: state::keyed_ledger("71a3aa4", "opensearch-views");
+    tenant_ledger_of_71a3aa4_resyncs: state::keyed_ledger("71a3aa4", "turbopuffer-serve");
+    ledger_beside_checkpoint_of_71a3aa4_resyncs: state::plain_events("71a3aa4");
+    before_after_ledger_of_71a3aa4_resyncs: state::before_after("71a3aa4");
+    debezium_ledger_in_postgres_of_71a3aa4_resyncs: state::envelope("71a3aa4", "debezium", "");
+    cloudevents_ledger_of_71a3aa4_resyncs: state::envelope("71a3aa4", "cloudevents", "/data");
+    postgres_embeddings_of_71a3aa4_are_reused: state::embeddings("71a3aa4", "postgres-views");
+    opensearch_embeddings_of_71a3aa4_are_reused: state::embeddings("71a3aa4", "opensearch-views");
+    turbopuffer_embeddings_of_71a3aa4_are_reused: state::embeddings("71a3aa4", "turbopuffer-views");
+    tables_of_71a3aa4_keep_their_owner: state::postgres_ownership("71a3aa4");
+    redis_keys_of_71a3aa4_keep_their_owner: state::redis_ownership("71a3aa4");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -109,41 +139,50 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     deployment
 }
 
+/// Advances the clock until the log has `expected`, because only a later time can end a snapshot.
+async fn await_log(deployment: &mut Deployment, host: &mut Host, expected: &str) {
+    let started = Instant::now();
+    while !host.output().contains(expected) {
+        let may_come = host.runs().unwrap() && started.elapsed() < PATIENCE;
+        assert!(may_come, "no {expected:?} in:\n{}", host.output());
+        deployment.execute(&["SELECT 1"]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// Runs the sink through more changes, checks that the target gets no snapshot, and returns its log.
-async fn resume(deployment: &mut Deployment) -> String {
+async fn resume(deployment: &mut Deployment, case: &Path) -> String {
     deployment.execute(DURING_UPGRADE).await.unwrap();
     let mut host = deployment.run().unwrap();
     deployment.caught_up(&mut host).await.unwrap();
     deployment.execute(AFTER_UPGRADE).await.unwrap();
     deployment.caught_up(&mut host).await.unwrap();
-    if host.output().contains("ledger=") {
-        // A rebuild begins after a commit, and only a later time can end its snapshots.
-        let started = Instant::now();
-        while !host.output().contains("the ledger is rebuilt") {
-            assert!(started.elapsed() < PATIENCE, "{}", host.output());
-            deployment.execute(&["SELECT 1"]).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+    let is_early = WITHOUT_LEDGERS
+        .iter()
+        .any(|it| case.starts_with(fixtures(it)));
+    let lacks_ledger = is_early && host.output().contains("ledger=");
+    if lacks_ledger {
+        await_log(deployment, &mut host, "the ledger is rebuilt").await;
     }
     host.terminate().unwrap();
     let log = host.end(PATIENCE).await.unwrap().assert_clean();
 
     assert_contains(&log, "resuming from the last commit");
     assert!(!log.contains("during the gap"), "{log}");
-    // No release kept a ledger, so each view is read once to build it.
+    // Each view is read once to build a missing ledger.
     let mut snapshots = deployment.control.statements();
     snapshots.retain(|sql| sql.contains("SUBSCRIBE [") && !sql.contains("SNAPSHOT = false"));
     let rebuilds = log.matches("rebuilding the ledger").count();
     let views = log.matches(" found ").count();
     assert_eq!(snapshots.len(), rebuilds * views, "{log}");
-    assert_eq!(rebuilds, usize::from(log.contains("ledger=")), "{log}");
+    assert_eq!(rebuilds, usize::from(lacks_ledger), "{log}");
     log
 }
 
 /// Resumes a sink, replays the release's dead letter and verifies the target. Returns the log.
 async fn upgrade(case: &Path, component: &Path) -> String {
     let mut deployment = restore(case, component).await;
-    let log = resume(&mut deployment).await;
+    let log = resume(&mut deployment, case).await;
     // These do not read the view with the key violation.
     if !case.ends_with("turbopuffer-readme") && !case.ends_with("postgres-derived") {
         let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
@@ -191,7 +230,7 @@ async fn redis_stream(commit: &str) {
     let mut deployment = restore(&case, &guest("redis-streams").unwrap()).await;
     let length = ["XLEN", "auction_board"];
     let before: usize = deployment.redis.query(&length).await.unwrap();
-    resume(&mut deployment).await;
+    resume(&mut deployment, &case).await;
     let after: usize = deployment.redis.query(&length).await.unwrap();
     // Five rows and two changes, and then only the three new changes.
     assert_eq!((before, after), (7, 10));
@@ -200,7 +239,7 @@ async fn redis_stream(commit: &str) {
 async fn webhook(commit: &str) {
     let case = fixtures(commit).join("webhook-file");
     let mut deployment = restore(&case, &guest("webhook").unwrap()).await;
-    resume(&mut deployment).await;
+    resume(&mut deployment, &case).await;
     let received = deployment.receiver.received();
     let events = received.iter().map(|request| {
         let event: Value = serde_json::from_slice(&request.body).unwrap();
@@ -214,7 +253,7 @@ async fn webhook(commit: &str) {
 async fn events(commit: &str, store: &str) {
     let case = fixtures(commit).join(format!("events-{store}"));
     let mut deployment = restore(&case, &guest("events").unwrap()).await;
-    resume(&mut deployment).await;
+    resume(&mut deployment, &case).await;
     let keys: Vec<_> = deployment
         .receiver
         .received()

@@ -61,18 +61,27 @@ fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
     found
 }
 
-#[test]
-fn resources_of_fee698d_stay_valid() {
+fn restrictions_since(commit: &str) -> Vec<String> {
     let mut found = Vec::new();
     for file in ["sinks.yaml", "sinktenants.yaml"] {
-        let old = fixtures("fee698d").join("kubernetes").join(file);
+        let old = fixtures(commit).join("kubernetes").join(file);
         let old = schema(old.to_str().unwrap());
         let new = schema(&deploy_file(&format!("chart/crds/{file}")));
         found.extend(restrictions(file, &old, &new));
     }
     found.sort();
+    found
+}
+
+#[test]
+fn resources_of_71a3aa4_stay_valid() {
+    assert_eq!(restrictions_since("71a3aa4"), [""; 0]);
+}
+
+#[test]
+fn resources_of_fee698d_stay_valid() {
     let listed: Vec<_> = NARROWED.lines().filter(|it| !it.starts_with('#')).collect();
-    assert_eq!(found, listed);
+    assert_eq!(restrictions_since("fee698d"), listed);
 }
 
 #[test]

@@ -1,0 +1,172 @@
+//! Ledgers, embeddings and ownership marks of a release are used. A sink that ignored them would
+//! still resume.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use e2e::release::{AUCTIONS, Deployment, fixtures};
+use e2e::{PATIENCE, edited, guest};
+use serde_json::{Value, json};
+
+use super::{AFTER_UPGRADE, DURING_UPGRADE, assert_contains, await_log, restore};
+
+/// What happens to the column `item` in the gap. Only the ledger has the previous values.
+const TRANSITIONS: [&str; 3] = [r#""lamp" "new""#, r#""vase" null"#, r#"null "back""#];
+
+/// The `item` of the event that the release's receiver refused.
+const REFUSED: &str = r#"café "table""#;
+
+/// Restores a case with the release's component if that is kept, and otherwise with today's.
+async fn restore_case(commit: &str, case: &str) -> Deployment {
+    let name = case.split_once('-').unwrap().0.replace('_', "-");
+    let mut component = fixtures(commit).join(&name).with_extension("wasm");
+    if !component.exists() {
+        component = guest(&name).unwrap();
+    }
+    restore(&fixtures(commit).join(case), &component).await
+}
+
+async fn run_until(deployment: &mut Deployment, expected: &str) -> String {
+    let mut host = deployment.run().unwrap();
+    await_log(deployment, &mut host, expected).await;
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap().assert_clean()
+}
+
+/// Changes rows and loses their history. The first start must close the gap with `rows` rows.
+async fn resync(deployment: &mut Deployment, rows: usize) {
+    const GAP_CLOSED: &str = "during the gap were not sent";
+    deployment.execute(DURING_UPGRADE).await.unwrap();
+    deployment.execute(AFTER_UPGRADE).await.unwrap();
+    for table in [AUCTIONS, "market.bids"] {
+        deployment.control.compact(table, u64::MAX).unwrap();
+    }
+    let log = run_until(deployment, GAP_CLOSED).await;
+    let gap = log.lines().find(|line| line.contains(GAP_CLOSED)).unwrap();
+    assert!(gap.contains("resynced"), "{log}");
+    let written = gap.split(' ').find_map(|it| it.strip_prefix("rows="));
+    assert_eq!(written, Some(rows.to_string().as_str()), "{log}");
+}
+
+/// Commands must find the dead letter before any new worker has run.
+async fn assert_dead_letter(deployment: &Deployment, key: Value) {
+    let list = deployment.sink_command(&["dlq", "list", "--json"]).await;
+    assert_contains(&list.unwrap(), &format!(r#""row_key":{key}"#));
+}
+
+fn take_events(deployment: &Deployment) -> Vec<Value> {
+    let requests = deployment.receiver.take_received();
+    let events = requests.iter().map(|it| serde_json::from_slice(&it.body));
+    events.map(Result::unwrap).collect()
+}
+
+async fn replay_event(deployment: &Deployment) -> Value {
+    let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
+    assert_contains(&replay.await.unwrap(), "1 dead letter replayed");
+    let [event] = take_events(deployment).try_into().unwrap();
+    event
+}
+
+fn sorted(lines: impl Iterator<Item = String>) -> Vec<String> {
+    let mut lines: Vec<_> = lines.collect();
+    lines.sort();
+    lines
+}
+
+pub async fn keyed_ledger(commit: &str, case: &str) {
+    let mut deployment = restore_case(commit, case).await;
+    let key = json!({ "auction_id": "4", "buyer": "duplicate" });
+    assert_dead_letter(&deployment, key).await;
+    // One row for each statement, where a snapshot has eight.
+    resync(&mut deployment, 5).await;
+    deployment.sink_command(&["verify"]).await.unwrap();
+}
+
+pub async fn plain_events(commit: &str) {
+    let mut deployment = restore_case(commit, "webhook-file").await;
+    assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
+    resync(&mut deployment, 4).await;
+    let change = |it: Value| format!("{} {}", it["op"], it["row"]["auction_id"]).replace('"', "");
+    let changes = sorted(take_events(&deployment).into_iter().map(change));
+    // The key of the dead letter is in doubt.
+    assert_eq!(changes, ["delete 4", "put 1", "put 2", "put 3"]);
+    assert_eq!(replay_event(&deployment).await["row"]["item"], REFUSED);
+}
+
+/// `pointer` leads to the object with `before` and `after` in an event of this format.
+pub async fn envelope(commit: &str, format: &str, pointer: &str) {
+    let mut deployment = restore_case(commit, &format!("webhook-{format}")).await;
+    assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
+    resync(&mut deployment, TRANSITIONS.len()).await;
+    let item = |event: &Value, side: &str| event.pointer(pointer).unwrap()[side]["item"].clone();
+    let transition = |event| format!("{} {}", item(&event, "before"), item(&event, "after"));
+    let events = take_events(&deployment).into_iter();
+    assert_eq!(sorted(events.map(transition)), TRANSITIONS);
+    assert_eq!(item(&replay_event(&deployment).await, "after"), REFUSED);
+}
+
+pub async fn before_after(commit: &str) {
+    let mut deployment = restore_case(commit, "redis_streams-events").await;
+    resync(&mut deployment, TRANSITIONS.len()).await;
+    let range = deployment
+        .redis
+        .query(&["XRANGE", "auction_board", "-", "+"]);
+    let entries: Vec<(String, BTreeMap<String, String>)> = range.await.unwrap();
+    let item = |row: &str| serde_json::from_str::<Value>(row).unwrap()["item"].clone();
+    // The release appended five rows and two changes.
+    let added = entries[7..].iter();
+    let added = added.map(|(_, it)| format!("{} {}", item(&it["before"]), item(&it["after"])));
+    assert_eq!(sorted(added), TRANSITIONS);
+}
+
+/// A new snapshot embeds only the texts that the release has not stored.
+pub async fn embeddings(commit: &str, case: &str) {
+    let component = guest(case.split_once('-').unwrap().0).unwrap();
+    let mut deployment = restore(&fixtures(commit).join(case), &component).await;
+    deployment.embeddings.start_recording();
+    deployment.execute(AFTER_UPGRADE).await.unwrap();
+    deployment
+        .sink_command(&["resnapshot", "--yes"])
+        .await
+        .unwrap();
+    let log = run_until(&mut deployment, " committed ").await;
+    assert_contains(&log, "with a snapshot");
+    let texts = deployment
+        .embeddings
+        .take_recording()
+        .into_iter()
+        .flat_map(|request| {
+            let mut body: Value = serde_json::from_str(&request.body).unwrap();
+            serde_json::from_value::<Vec<String>>(body["input"].take()).unwrap()
+        });
+    assert_eq!(sorted(texts), ["back", "new"], "{log}");
+}
+
+/// Another sink id is refused with the name of the owner, which then retires.
+async fn refuse_rival_and_retire(deployment: &Deployment, code: &str) {
+    let path = deployment.path("mz-wasm-sink.toml");
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(&path, edited(&config, "auction-search", "rival")).unwrap();
+    let refused = deployment.run().unwrap().end(PATIENCE).await.unwrap();
+    assert_contains(&refused.output, code);
+    assert_contains(refused.error(), "auction-search");
+    fs::write(&path, config).unwrap();
+    deployment.sink_command(&["retire", "--yes"]).await.unwrap();
+}
+
+pub async fn postgres_ownership(commit: &str) {
+    let deployment = restore_case(commit, "postgres-table").await;
+    refuse_rival_and_retire(&deployment, "table-taken").await;
+    // `retire` drops only a table that is marked as created by the sink.
+    let client = deployment.database.connect().await.unwrap();
+    let tables = "SELECT FROM pg_tables WHERE tablename IN ('auction_board', 'bids')";
+    assert!(client.query(tables, &[]).await.unwrap().is_empty());
+}
+
+pub async fn redis_ownership(commit: &str) {
+    let case = fixtures(commit).join("redis-views");
+    let deployment = restore(&case, &guest("redis").unwrap()).await;
+    refuse_rival_and_retire(&deployment, "keys-owned").await;
+    let left: Vec<String> = deployment.redis.query(&["KEYS", "bid:*"]).await.unwrap();
+    assert_eq!(left, [""; 0]);
+}
