@@ -74,7 +74,6 @@ pub enum GoogleIdentity {
 }
 
 #[doc(hidden)]
-#[doc(hidden)]
 impl IdentityRule {
     /// The secret that holds its key, if it has one.
     pub fn secret(&self) -> Option<&String> {

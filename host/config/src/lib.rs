@@ -142,6 +142,9 @@ pub struct Config {
     has_placeholder_secrets: bool,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
+    runner: mz_sink_core::recovery::Runner,
+    /// The patterns of a tenant's objects.
+    allowed_objects: Option<Vec<String>>,
     memory_budget: mz_sink_core::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
@@ -254,6 +257,8 @@ impl Config {
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
             source_section: file.source,
+            runner: Default::default(),
+            allowed_objects: None,
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mz_sink_core::catalog::Query;
-use mz_sink_core::evolution::OnSchemaChange;
-use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{KeyCheck, OnViewError, SourcePolicy};
+use mz_sink_core::catalog::{CatalogError, ObjectRef};
+use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_core::recovery::{Holds, Resync, Settings, SinkSpec};
+use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnViewError, SourcePolicy};
 use mz_sink_core::types::{Envelope, Guarantee};
 use schemars::JsonSchema;
 use serde::de::Error as _;
@@ -14,8 +14,6 @@ use serde::{Deserialize, Deserializer};
 use crate::Config;
 use crate::json_schema::{Columns, variants};
 use crate::values::{columns, duration};
-
-const DEFAULT_HOLD_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// What is read.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -138,9 +136,6 @@ pub(crate) struct SourceSection {
     object: Option<String>,
     /// One SELECT to read, as an alternative to `object`. It requires `name`.
     pub(crate) query: Option<String>,
-    /// The patterns of the objects that a tenant's query may read.
-    #[serde(skip)]
-    pub(crate) allowed_inputs: Option<Vec<String>>,
     /// The name that the sink sees. Default: the object's own name.
     name: Option<String>,
     #[serde(deserialize_with = "columns")]
@@ -191,10 +186,11 @@ impl SourceSection {
     pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
         let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
         let misplaced = "is a query; use source.query, or create a view of it";
-        if self.object.as_deref().is_some_and(Query::is_encoded) {
+        let is_query = |it: &str| matches!(ObjectRef::from_released(it), ObjectRef::Query(_));
+        if self.object.as_deref().is_some_and(is_query) {
             return wrong("object", misplaced);
         }
-        if self.views.iter().any(|it| Query::is_encoded(&it.object)) {
+        if self.views.iter().any(|it| is_query(&it.object)) {
             return wrong("views", misplaced);
         }
         let Some(sql) = &self.query else {
@@ -204,11 +200,8 @@ impl SourceSection {
             let message = "conflicts with source.object and source.views; keep one of them";
             return wrong("query", message);
         }
-        if sql.contains('\0') {
-            return wrong("query", "contains NUL; remove it");
-        }
-        if let Err(message) = Query::decode(&Query::encode(sql)) {
-            return wrong("query", message);
+        if let Err(CatalogError::BadQuery(message)) = ObjectRef::query(sql).parse() {
+            return wrong("query", &message);
         }
         if self.name.as_deref().is_none_or(str::is_empty) {
             return wrong("query", "has no name for the sink to use; set source.name");
@@ -219,12 +212,9 @@ impl SourceSection {
 
 impl From<SourceSection> for Source {
     fn from(section: SourceSection) -> Self {
+        let query = section.query.as_deref().map(ObjectRef::query);
         Self {
-            object: section
-                .query
-                .as_deref()
-                .map(Query::encode)
-                .or(section.object),
+            object: query.map(|it| it.to_released()).or(section.object),
             name: section.name,
             key: section.key,
             views: section.views,
@@ -249,43 +239,47 @@ impl From<SourceSection> for Source {
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
-    /// A view's `object` for a session. A tenant's query is limited to the tenant's objects. Internal.
+    /// The settings from which a [`SinkSpec`] is resolved. Internal.
     #[doc(hidden)]
-    pub fn restricted(&self, object: String) -> String {
-        match &self.source_section.allowed_inputs {
-            Some(patterns) if Query::is_encoded(&object) => Query::restrict(&object, patterns),
-            _ => object,
+    pub fn settings(&self) -> Settings {
+        let (section, views) = (&self.source_section, self.source.views());
+        let objects = views.iter().map(|it| ObjectRef::from_released(&it.object));
+        let mut schema = SchemaPolicy::default();
+        schema.on_change = section.on_schema_change;
+        Settings {
+            objects: objects.collect(),
+            allowed_objects: self.allowed_objects.clone(),
+            resync: match section.on_history_loss {
+                None => Resync::Auto,
+                Some(HistoryLossSetting::Resync) => Resync::Always,
+                Some(_) => Resync::Never,
+            },
+            on_history_loss: match self.source.on_history_loss {
+                HistoryLoss::Stall => OnHistoryLoss::Stall,
+                HistoryLoss::Resnapshot => OnHistoryLoss::Resnapshot,
+                HistoryLoss::SkipToNow => OnHistoryLoss::SkipToNow,
+            },
+            on_view_error: section.on_view_error,
+            schema,
+            holds: match (section.hold_limit, section.allow_short_retention) {
+                (Some(limit), _) => Holds::UpTo(limit),
+                (None, None) => Holds::Auto,
+                (None, Some(_)) => Holds::Never,
+            },
+            retry_attempts: self.retry.attempts,
+            key_check: section.key_check,
+            stream_above: Some(STREAM_ABOVE),
+            memory_budget: Some(self.memory_budget),
+            runner: self.runner,
         }
-    }
-
-    /// Whether `source.on_history_loss = "resync"` is written, so that any sink gets a ledger. Internal.
-    #[doc(hidden)]
-    pub fn asks_for_resync(&self) -> bool {
-        self.source_section.on_history_loss == Some(HistoryLossSetting::Resync)
     }
 
     /// How a sink with this guarantee deals with short history, keys and view errors.
     pub fn source_policy(&self, guarantee: Guarantee) -> SourcePolicy {
-        let section = &self.source_section;
-        let mut policy = SourcePolicy::default();
-        let sends_events = guarantee == Guarantee::AtLeastOnce;
-        policy.resyncs = section.on_history_loss.is_none() || self.asks_for_resync();
-        // A transactional sink replaces its rows atomically, so a snapshot is as good as a resync.
-        policy.keeps_ledger = self.asks_for_resync()
-            || (policy.resyncs && guarantee != Guarantee::Transactional)
-            || (sends_events && section.on_schema_change == OnSchemaChange::Follow);
-        // A snapshot would repeat every row to an event sink's receiver, and lose the deletes.
-        policy.resnapshots_held = policy.resyncs && !sends_events;
-        let holds_by_default = policy.resyncs && section.allow_short_retention.is_none();
-        policy.hold_limit = section
-            .hold_limit
-            .or(holds_by_default.then_some(DEFAULT_HOLD_LIMIT));
-        policy.retries_while_held = self.retry.attempts >= RetryPolicy::default().attempts;
-        policy.stream_above = Some(STREAM_ABOVE);
-        policy.schema.on_change = section.on_schema_change;
-        policy.key_check = section.key_check;
-        policy.on_view_error = section.on_view_error;
-        policy
+        let mut settings = self.settings();
+        // A driver that was written for this function makes no reservations.
+        settings.memory_budget = None;
+        SinkSpec::resolve(settings, guarantee, Vec::new()).into()
     }
 }
 

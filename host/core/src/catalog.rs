@@ -18,11 +18,9 @@ pub use error::CatalogError;
 pub use identity::{Change, IdentityPolicy, Reconciled, check_identity};
 pub(crate) use inputs::{is_computed, is_query};
 pub use look_up::{BatchLookUp, LookUp, LookUpResult};
-#[doc(hidden)]
-pub use name::is_allowed;
 pub use name::{ObjectName, split_name};
 #[doc(hidden)]
-pub use query::Query;
+pub use name::{ObjectRef, is_allowed};
 pub use resolved::{Refresh, ResolvedObject};
 
 use crate::checkpoint::ViewIdentity;

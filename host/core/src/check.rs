@@ -5,20 +5,20 @@
 
 use serde::Serialize;
 
-use crate::catalog::{Change, Object, ResolvedObject, Table};
-use crate::checkpoint::Checkpoint;
-use crate::release::resume_as_of;
-use crate::session::{
-    KeyCheck, OnHistoryLoss, SessionConfig, SessionError, SourcePolicy, ViewConfig,
-};
+use crate::catalog::{Object, ResolvedObject, Table};
+use crate::recovery::{Keyword, SinkSpec};
+use crate::session::{KeyCheck, SessionConfig, SessionError, ViewConfig};
 use crate::statements::identifier;
-use crate::types::{CLOSED, Frontier, View};
+use crate::types::View;
 
+mod compat;
 mod history;
+mod resume;
 #[cfg(test)]
 mod tests;
 
-pub use history::{RetentionSupport, resumability};
+pub use compat::{Seen, checkpoint, checkpoint_with, key_proof, resumability};
+pub use history::RetentionSupport;
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -84,17 +84,6 @@ impl Finding {
             ..Self::ok(check, subject, "")
         }
     }
-}
-
-/// What is known of one configured view.
-#[derive(Clone, Debug)]
-pub struct Seen {
-    /// The object.
-    pub object: Object,
-    /// Its kind in SQL.
-    pub kind: String,
-    /// As the sink sees it.
-    pub view: View,
 }
 
 /// Whether an object can be read as it is: index, retention, timeline.
@@ -163,16 +152,20 @@ pub fn view(
     Ok((view, finding))
 }
 
-/// Whether `key` stays unique: proved by Materialize, watched, trusted, or none of these.
-pub fn key_proof(found: &ResolvedObject, key: &[String], policy: &SourcePolicy) -> Finding {
-    let (name, columns) = (found.object.name(), key.join(", "));
-    let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
-    match policy.key_check {
-        _ if found.proves(key) => ok("proved unique by Materialize"),
-        KeyCheck::Watch if !policy.pairs_rows => ok("watched for duplicates"),
-        KeyCheck::Trust => ok("trusted to be unique"),
-        KeyCheck::Warn | KeyCheck::Watch => {
-            Finding::bad("key-proof", &name, Level::Warning, unproved_key(key))
+impl SinkSpec {
+    /// Whether `key` stays unique: proved by Materialize, watched, trusted, or none of these.
+    pub fn check_key(&self, found: &ResolvedObject, key: &[String]) -> Finding {
+        let (name, columns) = (found.object.name(), key.join(", "));
+        let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
+        match self.settings.key_check {
+            _ if found.proves(key) => ok("proved unique by Materialize"),
+            KeyCheck::Watch if !self.declares(Keyword::PreviousRows) => {
+                ok("watched for duplicates")
+            }
+            KeyCheck::Trust => ok("trusted to be unique"),
+            KeyCheck::Warn | KeyCheck::Watch => {
+                Finding::bad("key-proof", &name, Level::Warning, unproved_key(key))
+            }
         }
     }
 }
@@ -208,201 +201,6 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
             Level::Error,
             "several rows have the same key, so the target cannot hold all of them; choose \
              different columns in source.key, or make the key unique",
-        ),
-    }
-}
-
-/// What the target's checkpoint means for a run, and the frontier from which it would resume.
-pub fn checkpoint(
-    stored: Option<&str>,
-    config: &SessionConfig,
-    seen: &[Seen],
-) -> (Vec<Finding>, Option<Frontier>) {
-    checkpoint_with(stored, config, &SourcePolicy::default(), seen)
-}
-
-/// [`checkpoint`] for a session with a source policy.
-pub fn checkpoint_with(
-    stored: Option<&str>,
-    config: &SessionConfig,
-    policy: &SourcePolicy,
-    seen: &[Seen],
-) -> (Vec<Finding>, Option<Frontier>) {
-    let bad = |level, text: &dyn ToString| Finding::bad("checkpoint", "", level, text.to_string());
-    let Some(stored) = stored else {
-        let text = "none yet: a run begins with a snapshot";
-        let mut findings = vec![Finding::ok("checkpoint", "", text)];
-        findings.extend(over(config, seen));
-        return (findings, None);
-    };
-    let found = match Checkpoint::parse(stored, &config.sink_id) {
-        Ok(found) => found,
-        Err(error) => return (vec![bad(Level::Error, &error)], None),
-    };
-    let mut findings = Vec::new();
-    if found.component != config.component_digest {
-        let text = format!(
-            "a different component wrote the checkpoint ({}); pin component.digest if you did not \
-             intend to change the component",
-            found.component
-        );
-        findings.push(bad(Level::Warning, &text));
-    }
-    let names: Vec<_> = seen.iter().map(|seen| seen.view.name.as_str()).collect();
-    match policy.schema.removed(&found, &names) {
-        Ok(removed) => findings.extend(removed.into_iter().map(|view| {
-            let text = "it is no longer configured, so a run removes it from the sink";
-            Finding::bad("resume", &view.object, Level::Warning, text)
-        })),
-        Err(error) => {
-            findings.push(bad(Level::Error, &error));
-            return (findings, None);
-        }
-    }
-    let mut resumes = found.frontier;
-    for seen in seen {
-        let (finding, can_resume) = one_view(seen, &found, config, policy);
-        findings.push(finding);
-        if !can_resume {
-            resumes = None;
-        }
-    }
-    if found.frontier.is_none() {
-        findings.extend(over(config, seen));
-    }
-    findings.push(match found.frontier {
-        None => Finding::ok(
-            "checkpoint",
-            "",
-            "nothing is committed yet: a run begins with a snapshot",
-        ),
-        Some(CLOSED) => Finding::ok(
-            "checkpoint",
-            "",
-            "everything is committed, and the views can never change",
-        ),
-        Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
-            let text = format!(
-                "committed up to {frontier}, and source.up_to is before that: a run ends \
-                 immediately; choose a later time, or remove it"
-            );
-            bad(Level::Warning, &text)
-        }
-        Some(frontier) => {
-            let text = format!("committed up to {frontier}, epoch {}", found.epoch);
-            Finding::ok("checkpoint", "", text)
-        }
-    });
-    (findings, resumes.filter(|frontier| *frontier != CLOSED))
-}
-
-/// Errors for objects that have already passed `source.up_to`.
-fn over(config: &SessionConfig, seen: &[Seen]) -> Vec<Finding> {
-    let Some(up_to) = config.up_to else {
-        return Vec::new();
-    };
-    let errors = seen.iter().filter_map(|seen| {
-        let error = seen.object.check_not_over(up_to).err()?;
-        Some(Finding::bad(
-            "up-to",
-            &seen.object.name(),
-            Level::Error,
-            error,
-        ))
-    });
-    errors.collect()
-}
-
-/// Whether one view can resume from the checkpoint, and what else happens to it.
-fn one_view(
-    seen: &Seen,
-    stored: &Checkpoint,
-    config: &SessionConfig,
-    policy: &SourcePolicy,
-) -> (Finding, bool) {
-    let name = seen.object.name();
-    let told = |level, text: &dyn ToString| Finding::bad("resume", &name, level, text.to_string());
-    let view = seen.view.clone();
-    let reconciled = match policy.reconcile(stored, &seen.object, view, config) {
-        Ok(reconciled) => reconciled,
-        Err(error) => return (told(Level::Error, &error), false),
-    };
-    if reconciled.needs_snapshot() {
-        let reason = match reconciled.changes.last() {
-            Some(Change::Added) => "it was added to the sink".into(),
-            Some(Change::SnapshotAsked) => "a snapshot was requested or interrupted".into(),
-            Some(Change::Followed { difference, .. }) => format!("it has changed ({difference})"),
-            _ => "it is not the object that the checkpoint was written for".into(),
-        };
-        let text = format!("{reason}, so a run takes a new snapshot of it");
-        return (told(Level::Warning, &text), false);
-    }
-    if let Some(Change::Swapped { difference }) = reconciled.changes.last() {
-        let text = format!(
-            "it has changed ({difference}), so a run {}",
-            policy.recovery()
-        );
-        return (told(Level::Warning, &text), false);
-    }
-    let Some(frontier) = stored.frontier else {
-        return (
-            Finding::ok("resume", &name, "begins with a snapshot"),
-            false,
-        );
-    };
-    if let Err(error) = seen.object.check_reached(frontier) {
-        return (told(Level::Error, &error), false);
-    }
-    let read = seen.object.frontiers.map(|frontiers| frontiers.read);
-    let as_of = resume_as_of(frontier);
-    match read {
-        Some(read) if as_of < read && frontier != CLOSED => {
-            let found = ResolvedObject::new(seen.object.clone(), seen.kind.clone());
-            let recovers = format!("; a run {}", policy.recovery());
-            let (level, then) = match policy.on_history_loss(&found, config) {
-                _ if policy.resyncs => (Level::Warning, recovers.as_str()),
-                OnHistoryLoss::Stall => (
-                    Level::Error,
-                    "; set source.on_history_loss, or run `mz-wasm-sink resnapshot`",
-                ),
-                OnHistoryLoss::Resnapshot => (Level::Warning, "; a run takes a new snapshot of it"),
-                OnHistoryLoss::SkipToNow => (
-                    Level::Warning,
-                    "; a run continues from now, and the changes in between never reach the target",
-                ),
-            };
-            let text = format!(
-                "its history reaches back to {read}, but the last commit is before that \
-                 ({frontier}){then}"
-            );
-            (told(level, &text), false)
-        }
-        Some(read) => {
-            let margin = as_of.saturating_sub(read) / 1000;
-            let mut text =
-                format!("resumes after the last commit; history reaches {margin} s further back");
-            for change in &reconciled.changes {
-                text += match change {
-                    Change::Replaced { .. } => "; a replacement was applied to it",
-                    Change::NewColumns { .. } => "; added columns are ignored",
-                    Change::Followed { .. } => {
-                        "; it has changed, and events continue without a snapshot"
-                    }
-                    Change::Refollowed { .. }
-                    | Change::Swapped { .. }
-                    | Change::SnapshotAsked
-                    | Change::Added
-                    | Change::Removed => "",
-                };
-            }
-            (Finding::ok("resume", &name, text), true)
-        }
-        None => (
-            told(
-                Level::Warning,
-                &"cannot determine how far back its history reaches",
-            ),
-            true,
         ),
     }
 }

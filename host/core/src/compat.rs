@@ -2,8 +2,26 @@
 
 use std::time::Duration;
 
-use crate::catalog::{Frontiers, Object};
+use crate::catalog::{Frontiers, Object, ObjectRef};
 use crate::types::Frontier;
+
+/// Released structs have one string for an object, in which a query is `query SQL`. No name has a
+/// space outside quotes.
+impl ObjectRef {
+    /// Reads that string.
+    pub fn from_released(object: &str) -> Self {
+        let sql = object.strip_prefix("query ");
+        sql.map_or_else(|| Self::Named(object.into()), |sql| Self::Query(sql.into()))
+    }
+
+    /// Writes that string.
+    pub fn to_released(&self) -> String {
+        match self {
+            Self::Named(name) => name.clone(),
+            Self::Query(sql) => format!("query {sql}"),
+        }
+    }
+}
 
 impl Object {
     /// Whether the history before `committed` may be gone after a stop of `needed`, given the

@@ -48,6 +48,8 @@ pub struct Plan {
     pub mode: Mode,
     /// Views in `snapshot_of` of which the sink gets only the difference.
     pub resync_of: Vec<u32>,
+    /// Whether a row differs if it only has more columns than when it was delivered.
+    pub sends_added_columns: bool,
 }
 
 /// How a write relates to what the ledger holds.

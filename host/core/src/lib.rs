@@ -35,6 +35,8 @@ pub mod netting;
 pub mod pairing;
 pub mod planted;
 pub mod plural;
+#[doc(hidden)]
+pub mod recovery;
 pub mod release;
 pub mod replay;
 pub mod retry;

@@ -1,12 +1,16 @@
-//! Functions of the first release that have successors.
+//! Released items that have successors.
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::session::SessionError;
+use mz_sink_core::session::context::PriorRun;
+use mz_sink_core::session::{Outcome, SessionError, SourcePolicy};
 
-use crate::SpillFiles;
+use crate::budget::BudgetShare;
+use crate::ledger::LedgerOptions;
+use crate::{HoldLease, NameWatch, Options, Services, SharedCatalog, Sink, Source, SpillFiles};
 
 /// Converts an error of a sink's `open`.
 #[deprecated(note = "use `SessionError::of_sink`")]
@@ -21,4 +25,72 @@ pub fn sink_error(error: SinkError) -> SessionError {
 #[deprecated(note = "use `SpillFiles::open`")]
 pub fn check_spill_folder(folder: &Path) -> io::Result<()> {
     SpillFiles::open(folder.into()).map(drop)
+}
+
+/// The source policy of a run, and the connections that it shares with other runs.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct SourceOptions {
+    /// The settings.
+    pub policy: SourcePolicy,
+    /// Holds history. Without it, [`SourcePolicy::hold_limit`] is ignored.
+    pub lease: Option<Arc<HoldLease>>,
+    /// Reads the catalog. Without it, the run does so over its own connections.
+    pub catalog: Option<SharedCatalog>,
+    /// Notices swaps at once. Without it, the catalog poll does so within a minute. Internal.
+    #[doc(hidden)]
+    pub names: Option<NameWatch>,
+    /// Without it, [`SourcePolicy::keeps_ledger`] is ignored. Internal.
+    #[doc(hidden)]
+    pub ledger: Option<LedgerOptions>,
+    /// The tenant's share of the memory budget. By default, the run has the budget to itself.
+    /// Internal.
+    #[doc(hidden)]
+    pub budget: BudgetShare,
+}
+
+impl SourceOptions {
+    /// Options that share nothing.
+    pub fn new(policy: SourcePolicy) -> Self {
+        Self {
+            policy,
+            ..Self::default()
+        }
+    }
+}
+
+/// Runs until the stream ends, an error ends the session, or a shutdown is requested.
+///
+/// `sources` are as many connections as `SessionConfig::connections` says.
+pub async fn run<S: Source>(
+    sources: impl IntoIterator<Item = S>,
+    sink: impl Sink,
+    options: Options,
+) -> Outcome {
+    run_with(sources, sink, options, SourceOptions::default()).await
+}
+
+/// [`run`] with source options. `sources` are as many as [`SourcePolicy::peak_connections`] says.
+pub async fn run_with<S: Source>(
+    sources: impl IntoIterator<Item = S>,
+    sink: impl Sink,
+    options: Options,
+    source_options: SourceOptions,
+) -> Outcome {
+    let (sources, mut policy) = (Vec::from_iter(sources), source_options.policy);
+    let services = Services {
+        lease: source_options.lease,
+        catalog: source_options.catalog,
+        names: source_options.names,
+        ledger: source_options.ledger,
+        budget: source_options.budget,
+        prior: policy.has_connected.then_some(PriorRun::Connected),
+    };
+    policy.keeps_ledger &= services.ledger.is_some();
+    policy.hold_limit = policy.hold_limit.filter(|_| services.lease.is_some());
+    if sources.len() < policy.peak_connections(&options.session) {
+        policy.stream_above = None;
+    }
+    let spec = policy.to_spec(&options.session);
+    crate::run_spec(sources, sink, options, spec, services).await
 }

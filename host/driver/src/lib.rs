@@ -46,7 +46,7 @@ pub use checkpoint::{Checkpointed, Keeper};
 pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
-pub use compat::{check_spill_folder, sink_error};
+pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;
@@ -58,7 +58,9 @@ pub use progress::SinkEvent;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
 pub use retire::{Belongings, Retire, belongings, retire};
-pub use run::{Options, SourceOptions, run, run_with};
+pub use run::Options;
+#[doc(hidden)]
+pub use run::{Services, run_spec};
 pub use shared_catalog::SharedCatalog;
 pub use sink::{Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};

@@ -6,8 +6,9 @@ use mz_sink_core::catalog::{
 use mz_sink_core::classify::{ErrorClass, Phase, classify};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::session::SessionError;
+use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
+use mz_sink_core::types::{Envelope, View};
 
 use crate::source::Source;
 
@@ -99,7 +100,8 @@ pub async fn look_up_all(
             .iter()
             .any(|result| result.as_ref().is_err_and(CatalogError::is_temporary));
         if !is_too_new || failures == STORAGE_RETRIES {
-            return Ok(results);
+            let restrict = |result: LookUpResult| result?.restrict(source.allowed_objects());
+            return Ok(results.into_iter().map(restrict).collect());
         }
         tokio::time::sleep(RetryPolicy::default().backoff(failures, 0.5)).await;
         failures += 1;
@@ -137,4 +139,25 @@ pub async fn prove_keys(
     let plan = run(source, &found.keys_query()).await?;
     found.set_keys(&plan);
     Ok(())
+}
+
+/// Connects, and returns the objects of a session with their views. Internal.
+#[doc(hidden)]
+pub async fn views(
+    source: &mut impl Source,
+    names: &[ObjectName],
+    config: &SessionConfig,
+) -> Result<(Vec<ResolvedObject>, Vec<View>), SessionError> {
+    let cluster = connect(source, config.cluster.as_deref()).await?;
+    let results = look_up_all(source, names, &cluster).await?;
+    let (mut objects, mut views) = (Vec::new(), Vec::new());
+    for (view, result) in config.views.iter().zip(results) {
+        let mut found = result?;
+        if config.envelope == Envelope::Upsert && view.key.is_empty() {
+            prove_keys(source, &mut found).await?;
+        }
+        views.push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
+        objects.push(found);
+    }
+    Ok((objects, views))
 }

@@ -1,30 +1,32 @@
 //! The run loop: takes commands from the session, carries them out, and gives the results back to
 //! the session.
 
+mod reporter;
+mod services;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::release::Start;
+use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::session::{
     Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
-    SourceEvent, SourcePolicy,
+    SourceEvent, StreamedRows,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::batch::{Acknowledged, Prepare};
-use crate::budget::{BudgetShare, Reservations};
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
-use crate::holds::HoldLease;
-use crate::ledger::{Ledger, LedgerOptions};
-use crate::names::NameWatch;
+use crate::ledger::Ledger;
 use crate::progress::Progress;
-use crate::shared_catalog::SharedCatalog;
-use crate::sink::{self, Poll, Sink};
-use crate::source::{self, RowBlock, Source, What};
+use crate::sink::{self, Poll, Sink, SinkTask};
+use crate::source::{self, RowBlock, Source, SourceTask, What};
 use crate::spill::{Spill, SpillStore};
+use reporter::Reporter;
+pub use services::Services;
+use services::Shared;
 
 /// How long a fenced worker keeps its hold, for its successor to subscribe and reach its own.
 const HANDOVER: Duration = Duration::from_secs(5);
@@ -51,320 +53,233 @@ pub struct Options {
     pub sink_threads: Option<Handle>,
 }
 
-/// The source policy of a run, and the connections that it shares with other runs.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct SourceOptions {
-    /// The settings.
-    pub policy: SourcePolicy,
-    /// Holds history. Without it, [`SourcePolicy::hold_limit`] is ignored.
-    pub lease: Option<Arc<HoldLease>>,
-    /// Reads the catalog. Without it, the run does so over its own connections.
-    pub catalog: Option<SharedCatalog>,
-    /// Notices swaps at once. Without it, the catalog poll does so within a minute. Internal.
-    #[doc(hidden)]
-    pub names: Option<NameWatch>,
-    /// Without it, [`SourcePolicy::keeps_ledger`] is ignored. Internal.
-    #[doc(hidden)]
-    pub ledger: Option<LedgerOptions>,
-    /// The tenant's share of the memory budget. By default, the run has the budget to itself.
-    /// Internal.
-    #[doc(hidden)]
-    pub budget: BudgetShare,
-}
-
-impl SourceOptions {
-    /// Options that share nothing.
-    pub fn new(policy: SourcePolicy) -> Self {
-        Self {
-            policy,
-            ..Self::default()
-        }
-    }
-}
-
-/// Runs until the stream ends, an error ends the session, or a shutdown is requested.
-///
-/// `sources` are as many connections as [`SessionConfig::connections`] says.
-pub async fn run<S: Source>(
+/// Runs until the stream ends, an error ends the session, or a shutdown is requested. `sources` are as
+/// many as [`SinkSpec::peak_connections`] says. Internal.
+pub async fn run_spec<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,
     options: Options,
+    spec: SinkSpec,
+    services: Services,
 ) -> Outcome {
-    run_with(sources, sink, options, SourceOptions::default()).await
+    let (mut run, mut session) = Run::spawn(sources, sink, options, spec, services);
+    session.start(run.start.elapsed());
+    loop {
+        run.shared.advance(session.resume_point());
+        while let Some(command) = session.poll_command() {
+            if let Command::Stop(outcome) = command {
+                run.reporter.show(&session, run.disk.waiting());
+                return run.close(outcome).await;
+            }
+            if let Err(task) = run.execute(command, &session) {
+                return lost(task);
+            }
+        }
+        run.reporter.show(&session, run.disk.waiting());
+        if let Err(task) = run.feed(&mut session).await {
+            return lost(task);
+        }
+    }
 }
 
-/// [`run`] with source options. `sources` are as many as [`SourcePolicy::peak_connections`] says.
-pub async fn run_with<S: Source>(
-    sources: impl IntoIterator<Item = S>,
-    sink: impl Sink,
-    mut options: Options,
-    source_options: SourceOptions,
-) -> Outcome {
-    let SourceOptions {
-        mut policy,
-        lease,
-        catalog,
-        names,
-        ledger,
-        budget,
-    } = source_options;
-    policy.watches_names = names.is_some();
-    let restart = &options.progress.restart;
-    policy.expects_checkpoint = restart.expects_checkpoint(policy.is_target_volatile);
-    policy.keeps_ledger &= ledger.is_some();
-    let ledger = ledger
-        .filter(|_| policy.keeps_ledger)
-        .map(|ledger| Ledger::new(ledger, &options.session, policy.pairs_rows, options.seed));
-    policy.shares_catalog = catalog.is_some();
-    policy.hold_limit = policy.hold_limit.filter(|_| lease.is_some());
-    let hold_limit = policy.hold_limit.unwrap_or_default();
-    let pairs_rows = policy.pairs_rows;
-    let (reply_to, mut replies) = mpsc::unbounded_channel();
-    let start = Instant::now();
-    let spill = Spill::new(options.spill);
-    let stop_within = options.session.stop_within;
-    let most_waiting = options.session.memory_bytes;
-    let sink_id = options.session.sink_id.clone();
-    let sources: Vec<_> = sources.into_iter().collect();
-    if sources.len() < policy.peak_connections(&options.session) {
-        policy.stream_above = None;
+/// The tasks around a session. An error is the name of one that has panicked.
+struct Run<B> {
+    sources: Vec<SourceTask<B>>,
+    turn: usize,
+    sink: SinkTask,
+    row_requests: mpsc::UnboundedReceiver<(Event, oneshot::Sender<StreamedRows>)>,
+    rows_to: Option<oneshot::Sender<StreamedRows>>,
+    disk: Disk,
+    prepare: Prepare,
+    shared: Shared,
+    reporter: Reporter,
+    start: Instant,
+    shutdown: watch::Receiver<bool>,
+    stop_within: Duration,
+    /// After a request to stop: when to end without the sink's response.
+    ends_by: Option<Instant>,
+}
+
+impl<B: RowBlock> Run<B> {
+    fn spawn(
+        sources: impl IntoIterator<Item = impl Source<Block = B>>,
+        sink: impl Sink,
+        options: Options,
+        spec: SinkSpec,
+        mut services: Services,
+    ) -> (Self, Session) {
+        let (config, progress, seed) = (options.session, options.progress, options.seed);
+        let sink_id = || config.sink_id.clone();
+        let context = services.context(&spec, &progress);
+        let pairs_rows = spec.declares(Keyword::PreviousRows);
+        let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
+        let ledger = ledger.map(|ledger| Ledger::new(ledger, &config, pairs_rows, seed));
+        let (requests, row_requests) = mpsc::unbounded_channel();
+        let prepare = Prepare {
+            requests,
+            spill: Spill::new(options.spill),
+            acknowledged: Acknowledged::default(),
+            memory: config.memory_bytes,
+            pairs_rows,
+            dead_letters: Arc::new(Counted {
+                kept_by: options.dead_letters,
+                progress: progress.clone(),
+            }),
+        };
+        let sources = sources.into_iter().map(|it| source::spawn(it, sink_id()));
+        let run = Self {
+            sources: sources.collect(),
+            turn: 0,
+            sink: sink::spawn(
+                sink,
+                prepare.clone(),
+                ledger,
+                options.sink_threads,
+                progress.clone(),
+                sink_id(),
+            ),
+            row_requests,
+            rows_to: None,
+            disk: Disk::spawn(),
+            prepare,
+            shared: Shared::new(services, &spec, progress.clone(), sink_id()),
+            reporter: Reporter::begin(progress, options.tell, &spec, sink_id()),
+            start: Instant::now(),
+            shutdown: options.shutdown,
+            stop_within: config.stop_within,
+            ends_by: None,
+        };
+        (run, Session::with_spec(spec, config, context, seed))
     }
-    let mut reservations = Reservations::new(
-        budget,
-        policy.memory_budget.unwrap_or_default(),
-        options.progress.clone(),
-        sink_id.clone(),
-    );
-    let mut session = Session::with_policy(options.session, policy, options.seed);
-    let mut resume = session.resume_point();
-    // After a request to stop: when to end without the sink's answer.
-    let mut ends_by = None;
-    let mut sources: Vec<_> = sources
-        .into_iter()
-        .map(|source| source::spawn(source, sink_id.clone()))
-        .collect();
-    let mut turn = 0;
-    let (requests, mut row_requests) = mpsc::unbounded_channel();
-    let mut rows_to = None::<oneshot::Sender<_>>;
-    let prepare = Prepare {
-        requests,
-        spill: spill.clone(),
-        acknowledged: Acknowledged::default(),
-        memory: most_waiting,
-        pairs_rows,
-        dead_letters: Arc::new(Counted {
-            kept_by: options.dead_letters,
-            progress: options.progress.clone(),
-        }),
-    };
-    let mut sink = sink::spawn(
-        sink,
-        prepare.clone(),
-        ledger,
-        options.sink_threads,
-        options.progress.clone(),
-        sink_id.clone(),
-    );
-    // The span from the subscription to the first commit.
-    let mut snapshot = None::<tracing::Span>;
-    let mut disk = Disk::spawn();
-    let progress = options.progress.clone();
-    let show = |session: &Session, waiting: usize| {
-        progress.set_loading(session.snapshot_progress());
-        progress.set(
-            // A worker that cannot claim the sink has still read its checkpoint.
-            session.committed().or(session.resume_point().committed),
-            session.read_frontier(),
-            (session.memory_bytes() + waiting) as u64,
-            session.spilled_bytes(),
-        );
-        if let Some(frontier) = session.delivered_frontier() {
-            progress.set_delivered(frontier);
-        }
-    };
-    progress.set_closes_gaps(session.closes_gaps());
-    progress.begin();
-    let mut writing_since = start;
-    session.start(start.elapsed());
-    loop {
-        if let Some(lease) = &lease
-            && resume != session.resume_point()
-        {
-            resume = session.resume_point();
-            lease.advance(resume);
-        }
-        while let Some(command) = session.poll_command() {
-            match command {
-                Command::Stop(outcome) => {
-                    show(&session, disk.waiting());
-                    progress.end(&outcome);
-                    let until = ends_by.unwrap_or_else(|| after(stop_within));
-                    sink.close(until).await;
-                    spill.discard_all();
-                    disk.close(until).await;
-                    if let Some(lease) = &lease {
-                        hand_over(lease, &outcome, &mut options.shutdown).await;
-                    }
-                    return outcome;
+
+    /// Hands a command to the task that executes it.
+    fn execute(&mut self, command: Command, session: &Session) -> Result<(), &'static str> {
+        match command {
+            // The write may have ended meanwhile.
+            Command::Rows(rows) => drop(self.rows_to.take().map(|sink| sink.send(rows))),
+            Command::HoldHistory(targets) => self.shared.hold(targets, session.resume_point()),
+            Command::Reserve(connection, demand) => {
+                let reservations = &mut self.shared.reservations;
+                reservations.request(connection, session.environment(), demand);
+            }
+            Command::Release(connection) => self.shared.reservations.release(connection),
+            Command::Catalog { id, request } => {
+                self.shared.look_up(id, request).ok_or("catalog")?
+            }
+            Command::WatchNames(names) => self.shared.watch(names).ok_or("names")?,
+            Command::Tell(notice) => self.reporter.report(&notice),
+            Command::Spill { id, chunk } => {
+                let (spill, bytes) = (self.prepare.spill.clone(), chunk.byte_len());
+                spill.add(id, chunk);
+                self.disk.send(bytes, move || {
+                    let failed = spill.write(id).err();
+                    failed.map(|e| Event::SpillFailed(e.to_string()))
+                });
+            }
+            Command::DeadLetter(mut dead) => {
+                let (prepare, bytes) = (self.prepare.clone(), self.prepare.hold(&mut dead));
+                self.disk.send(bytes, move || {
+                    let kept = prepare.dead_letter(&dead);
+                    Some(Event::DeadLettered(kept.map_err(|e| e.to_string())))
+                });
+            }
+            Command::Forget { ids } => {
+                let spill = self.prepare.spill.clone();
+                spill.discard(&ids);
+                self.disk.send(0, move || {
+                    spill.forget(&ids);
+                    None
+                });
+            }
+            Command::Source {
+                connection,
+                command,
+            } => {
+                if matches!(command, SourceCommand::Connect) {
+                    self.reporter.progress.connects();
                 }
-                Command::Rows(rows) => {
-                    if let Some(sink) = rows_to.take() {
-                        // The write may have ended meanwhile.
-                        let _ = sink.send(rows);
-                    }
-                }
-                Command::HoldHistory(targets) => {
-                    if let Some(lease) = &lease {
-                        lease.hold(
-                            targets,
-                            hold_limit,
-                            resume,
-                            reply_to.clone(),
-                            progress.clone(),
-                        );
-                    }
-                }
-                Command::Reserve(connection, demand) => {
-                    reservations.request(connection, session.environment(), demand);
-                }
-                Command::Release(connection) => reservations.release(connection),
-                Command::Catalog { id, request } => {
-                    if !catalog
-                        .as_ref()
-                        .is_some_and(|catalog| catalog.send(id, request, reply_to.clone()))
-                    {
-                        return lost("catalog");
-                    }
-                }
-                Command::WatchNames(watched) => {
-                    if !names.as_ref().is_some_and(|names| {
-                        names.watch(watched, reply_to.clone(), progress.clone())
-                    }) {
-                        return lost("names");
-                    }
-                }
-                Command::Tell(notice) => {
-                    options.progress.told(&notice);
-                    match &notice {
-                        Notice::Subscribing {
-                            start: Start::Snapshot | Start::SnapshotAt(_),
-                            ..
-                        } => snapshot = Some(tracing::info_span!("snapshot", sink_id)),
-                        Notice::Claimed { .. } => progress.restart.set_has_checkpoint(true),
-                        Notice::Committed { .. } => drop(snapshot.take()),
-                        _ => {}
-                    }
-                    (options.tell)(&notice);
-                }
-                Command::Spill { id, chunk } => {
-                    let (spill, bytes) = (spill.clone(), chunk.byte_len());
-                    spill.add(id, chunk);
-                    disk.send(bytes, move || {
-                        let failed = spill.write(id).err();
-                        failed.map(|e| Event::SpillFailed(e.to_string()))
-                    });
-                }
-                Command::DeadLetter(mut dead) => {
-                    let (prepare, bytes) = (prepare.clone(), prepare.hold(&mut dead));
-                    disk.send(bytes, move || {
-                        let kept = prepare.dead_letter(&dead);
-                        Some(Event::DeadLettered(kept.map_err(|e| e.to_string())))
-                    });
-                }
-                Command::Forget { ids } => {
-                    let spill = spill.clone();
-                    spill.discard(&ids);
-                    disk.send(0, move || {
-                        spill.forget(&ids);
-                        None
-                    });
-                }
-                Command::Source {
-                    connection,
-                    command,
-                } => {
-                    if matches!(command, SourceCommand::Connect) {
-                        progress.connects();
-                    }
-                    if let Some(source) = sources.get_mut(connection) {
-                        source.send(command);
-                    }
-                }
-                command => {
-                    writing_since = Instant::now();
-                    sink.send(command, Poll::of(&session));
+                if let Some(source) = self.sources.get_mut(connection) {
+                    source.send(command);
                 }
             }
+            command => {
+                self.reporter.writing_since = Instant::now();
+                self.sink.send(command, Poll::of(session));
+            }
         }
-        show(&session, disk.waiting());
+        Ok(())
+    }
+
+    /// Waits for the next input, and gives it to the session.
+    async fn feed(&mut self, session: &mut Session) -> Result<(), &'static str> {
+        let (start, progress, spill) = (self.start, &self.reporter.progress, &self.prepare.spill);
         // Pausing is safe only while the sink has work whose result will wake this loop.
-        let is_reading_ahead = session.is_writing() && rows_to.is_none();
+        let is_reading_ahead = session.is_writing() && self.rows_to.is_none();
         let yields_disk = is_reading_ahead && spill.is_scarce() && session.spilled_bytes() > 0;
-        let has_room = disk.waiting() <= most_waiting && !yields_disk;
-        let wake = session.poll_timeout().map(|at| {
-            start
-                .checked_add(at)
-                .unwrap_or_else(|| after(Duration::MAX))
-        });
+        let has_room = self.disk.waiting() <= self.prepare.memory && !yields_disk;
+        let wants_rows = |connection| has_room && session.wants_rows(connection);
+        let wake = session.poll_timeout().and_then(|at| start.checked_add(at));
         // The order is fixed, so that a test in paused time always runs in the same way. The result
         // of a write comes before more rows, because it frees memory.
-        tokio::select! {
+        let event = tokio::select! {
             biased;
-            () = asked(&mut options.shutdown) => {
-                ends_by = Some(after(stop_within));
-                session.handle(start.elapsed(), Event::Shutdown);
+            () = asked(&mut self.shutdown) => {
+                self.ends_by = Some(after(self.stop_within));
+                Event::Shutdown
             }
-            connection = reservations.granted() => session.handle_reserved(start.elapsed(), connection),
-            Some((event, reply_to)) = row_requests.recv() => {
-                rows_to = Some(reply_to);
-                session.handle(start.elapsed(), event);
+            connection = self.shared.reservations.granted() => {
+                session.handle_reserved(start.elapsed(), connection);
+                return Ok(());
             }
-            event = sink.answer() => match event {
-                Some(event) => {
-                    if matches!(event, Event::Written(_)) {
-                        progress.wrote(writing_since.elapsed());
-                    }
-                    session.handle(start.elapsed(), event);
-                }
-                None => return lost("sink"),
+            Some((event, reply_to)) = self.row_requests.recv() => {
+                self.rows_to = Some(reply_to);
+                event
+            }
+            event = self.sink.answer() => event.ok_or("sink")?,
+            done = self.disk.done() => match done.ok_or("disk")? {
+                Some(event) => event,
+                None => return Ok(()),
             },
-            done = disk.done() => match done {
-                Some(Some(event)) => session.handle(start.elapsed(), event),
-                Some(None) => {}
-                None => return lost("disk"),
-            },
-            Some(event) = replies.recv() => session.handle(start.elapsed(), event),
-            () = sleep_until(wake) => session.handle(start.elapsed(), Event::Timeout),
-            report = source::next_report(&mut sources, &mut turn, |i| has_room && session.wants_rows(i)) => {
-                // A source task that is gone has panicked.
-                let Some((connection, what)) = report else { return lost("source") };
-                let now = start.elapsed();
+            Some(event) = self.shared.replies.recv() => event,
+            () = sleep_until(wake) => Event::Timeout,
+            report = source::next_report(&mut self.sources, &mut self.turn, wants_rows) => {
+                let (connection, what) = report.ok_or("source")?;
                 let event = match what {
                     What::Connected(result) => SourceEvent::Connected(result),
                     What::Ran(result) => SourceEvent::Ran(result),
                     What::Fetched(result) => SourceEvent::Fetched(result),
                     What::Rows(block) => {
-                        session.handle_rows(now, connection, block.names(), block.rows());
-                        options.progress.read_changes(session.take_changes_read());
-                        continue;
+                        session.handle_rows(start.elapsed(), connection, block.names(), block.rows());
+                        progress.read_changes(session.take_changes_read());
+                        return Ok(());
                     }
                 };
-                session.handle(now, Event::Source { connection, event });
+                Event::Source { connection, event }
             }
+        };
+        if matches!(event, Event::Written(_)) {
+            progress.wrote(self.reporter.writing_since.elapsed());
         }
+        session.handle(start.elapsed(), event);
+        Ok(())
     }
-}
 
-async fn hand_over(lease: &HoldLease, outcome: &Outcome, shutdown: &mut watch::Receiver<bool>) {
-    match outcome {
-        Outcome::Finished => lease.release(),
-        Outcome::Failed(SessionError::Fenced { .. })
-            if lease.is_holding() && !*shutdown.borrow() =>
-        {
-            let _ = tokio::time::timeout(HANDOVER, asked(shutdown)).await;
+    async fn close(mut self, outcome: Outcome) -> Outcome {
+        self.reporter.progress.end(&outcome);
+        let until = self.ends_by.unwrap_or_else(|| after(self.stop_within));
+        self.sink.close(until).await;
+        self.prepare.spill.discard_all();
+        self.disk.close(until).await;
+        match (&outcome, &self.shared.services.lease) {
+            (Outcome::Finished, Some(lease)) => lease.release(),
+            (Outcome::Failed(SessionError::Fenced { .. }), Some(lease))
+                if lease.is_holding() && !*self.shutdown.borrow() =>
+            {
+                let _ = tokio::time::timeout(HANDOVER, asked(&mut self.shutdown)).await;
+            }
+            _ => {}
         }
-        Outcome::ShutDown | Outcome::Failed(_) => {}
+        outcome
     }
 }
 

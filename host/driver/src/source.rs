@@ -71,6 +71,12 @@ pub trait Source: Send + 'static {
         None
     }
 
+    /// The patterns of the objects that a tenant's commands may query. Internal.
+    #[doc(hidden)]
+    fn allowed_objects(&self) -> Option<&[String]> {
+        None
+    }
+
     /// Closes the connection, if there is one.
     fn disconnect(&mut self) -> impl Future<Output = ()> + Send;
 }

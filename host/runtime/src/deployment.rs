@@ -1,18 +1,16 @@
 //! A sink with its configuration and its component: what commands that open both ends need.
 
 use mz_sink_checkpoints::Checkpoints;
-use mz_sink_config::{ComponentPlace, Config, HistoryLoss, KeyViolation, NewColumns, WriteFailure};
+use mz_sink_config::{ComponentPlace, Config, KeyViolation, NewColumns, WriteFailure};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{
-    OnFailure, OnHistoryLoss, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig,
-};
+use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
 use mz_sink_sandbox::{Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
-use serde_json::Value;
 
 use crate::capabilities::{self, CAPABILITIES};
 use crate::failure::Failure;
@@ -93,30 +91,35 @@ impl Deployment {
     pub fn source(&self) -> Materialize {
         let password_file = self.config.materialize.password_file.clone();
         let mut source = Materialize::new(self.connect.clone(), password_file);
+        source.allowed_objects = self.config.settings().allowed_objects;
         source.memory_budget = Some(self.config.memory_budget());
         source
     }
 
     /// How the worker deals with short history, keys and view errors.
     pub fn source_policy(&self) -> SourcePolicy {
-        let mut policy = self.config.source_policy(self.inspection.guarantee);
-        policy.memory_budget = Some(self.config.memory_budget());
-        policy.marks_violations = self.declares("mz:key-violations");
-        policy.pairs_rows = self.pairs_rows();
-        // Events that were lost with a checkpoint may have been consumed already.
-        policy.is_target_volatile =
-            self.declares("mz:volatile") && self.inspection.guarantee != Guarantee::AtLeastOnce;
-        // A cache can lose rows at any time, which only a snapshot restores.
-        policy.keeps_ledger &= !policy.is_target_volatile || self.config.asks_for_resync();
-        policy.schema = schema_policy(&self.config, &self.inspection);
-        // Under `serve`, nobody would start a finished sink again.
-        policy.outlives_objects = self.config.checkpoint.is_offered;
-        policy
+        self.spec().into()
+    }
+
+    /// Resolves the settings and the component's declarations. Internal.
+    #[doc(hidden)]
+    pub fn spec(&self) -> SinkSpec {
+        let mut settings = self.config.settings();
+        settings.schema = schema_policy(&self.config, &self.inspection);
+        let keywords = [
+            ("mz:key-violations", Keyword::KeyViolations),
+            (previous_rows::PREVIOUS_ROWS, Keyword::PreviousRows),
+            ("mz:stores-state", Keyword::StoresState),
+            ("mz:volatile", Keyword::Volatile),
+        ];
+        let declared = keywords.into_iter().filter(|it| self.declares(it.0));
+        let declared = declared.map(|it| it.1).collect();
+        SinkSpec::resolve(settings, self.inspection.guarantee, declared)
     }
 
     /// Whether the configuration schema has `keyword` set to true, or to settings that all apply.
     pub(crate) fn declares(&self, keyword: &str) -> bool {
-        declares(&self.config, &self.inspection, keyword)
+        previous_rows::declares(&self.config, &self.inspection, keyword)
     }
 
     /// Whether the sink gets each change with its previous row.
@@ -153,21 +156,9 @@ pub async fn load_component(
     Ok((component, inspection))
 }
 
-/// A setting in a keyword's object has one value, or an array of alternatives.
-pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
-    let schema = serde_json::from_str::<Value>(&inspection.config_schema);
-    match &schema.unwrap_or_default()[keyword] {
-        Value::Object(settings) => settings.iter().all(|(name, value)| {
-            let actual = &config.sink[name];
-            actual == value || value.as_array().is_some_and(|any| any.contains(actual))
-        }),
-        declared => *declared == true,
-    }
-}
-
 /// Which changes of views and settings a component follows with this configuration.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
-    let on_change = config.source_policy(inspection.guarantee).schema.on_change;
+    let on_change = config.settings().schema.on_change;
     let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
     if checkpoints::is_leased(inspection) {
         policy.settings.bind_to_target(config.target_addresses());
@@ -215,7 +206,7 @@ fn session_config(
         || envelope == Envelope::Upsert
         || inspection.guarantee == Guarantee::AtLeastOnce;
     let views = config.source.views().into_iter().map(|view| ViewConfig {
-        object: config.restricted(view.object),
+        object: view.object,
         name: view.name,
         key: if has_key { view.key } else { Vec::new() },
     });
@@ -233,11 +224,7 @@ fn session_config(
             refollow: config.source.refollow,
             ignore_new_columns: config.source.on_new_columns == NewColumns::Ignore,
         },
-        on_history_loss: match config.source.on_history_loss {
-            HistoryLoss::Stall => OnHistoryLoss::Stall,
-            HistoryLoss::Resnapshot => OnHistoryLoss::Resnapshot,
-            HistoryLoss::SkipToNow => OnHistoryLoss::SkipToNow,
-        },
+        on_history_loss: config.settings().on_history_loss,
         on_key_violation: match config.source.on_key_violation {
             KeyViolation::Reject => OnKeyViolation::Reject,
             KeyViolation::Stall => OnKeyViolation::Stall,

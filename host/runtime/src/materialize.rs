@@ -18,6 +18,7 @@ pub struct Materialize {
     password_file: Option<PathBuf>,
     session: Option<Session>,
     pub(crate) memory_budget: Option<MemoryBudget>,
+    pub(crate) allowed_objects: Option<Vec<String>>,
 }
 
 impl Materialize {
@@ -28,6 +29,7 @@ impl Materialize {
             password_file,
             session: None,
             memory_budget: None,
+            allowed_objects: None,
         }
     }
 
@@ -35,6 +37,7 @@ impl Materialize {
     pub fn unconnected(&self) -> Self {
         Self {
             memory_budget: self.memory_budget,
+            allowed_objects: self.allowed_objects.clone(),
             ..Self::new(self.options.clone(), self.password_file.clone())
         }
     }
@@ -125,6 +128,10 @@ impl mz_sink_driver::Source for Materialize {
 
     fn is_closed(&self) -> bool {
         self.session.as_ref().is_none_or(Session::is_closed)
+    }
+
+    fn allowed_objects(&self) -> Option<&[String]> {
+        self.allowed_objects.as_deref()
     }
 
     fn memory_budget(&self) -> Option<MemoryBudget> {

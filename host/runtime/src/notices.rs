@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use mz_sink_core::catalog::Change;
 use mz_sink_core::check::unproved_key;
 use mz_sink_core::ledger::Status;
+use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError, SourcePolicy};
+use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError};
 
 use crate::escape::one_line;
 use crate::ledger::Locator;
@@ -19,10 +20,10 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// Puts notices into the log.
 pub fn logger(
     sink_id: String,
-    policy: &SourcePolicy,
+    spec: &SinkSpec,
     locator: Option<Locator>,
 ) -> impl FnMut(&Notice) + Send + use<> {
-    let resyncs = policy.resyncs && policy.keeps_ledger;
+    let resyncs = spec.preferred(Cause::HistoryLost(History::Held)) == Recovery::Resync;
     let mut retries = VecDeque::new();
     let mut untold = 0_u32;
     move |notice| match notice {
@@ -40,7 +41,7 @@ pub fn logger(
             "the object retains too little history, so this process holds it while it runs; after a \
              stop, {}",
             match policy {
-                _ if resyncs => "only the difference is sent",
+                OnHistoryLoss::Stall if resyncs => "only the difference is sent",
                 OnHistoryLoss::Resnapshot => "the object is read again",
                 OnHistoryLoss::SkipToNow => "the changes in between are skipped",
                 OnHistoryLoss::Stall => "the sink may need `mz-wasm-sink resnapshot`",

@@ -5,11 +5,22 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 
-use crate::deployment::declares;
 use crate::failure::Failure;
 
 /// The schema keyword with which a sink asks for previous rows.
-const PREVIOUS_ROWS: &str = "mz:previous-rows";
+pub(crate) const PREVIOUS_ROWS: &str = "mz:previous-rows";
+
+/// A setting in a keyword's object has one value, or an array of alternatives.
+pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
+    let schema = serde_json::from_str::<Value>(&inspection.config_schema);
+    match &schema.unwrap_or_default()[keyword] {
+        Value::Object(settings) => settings.iter().all(|(name, value)| {
+            let actual = &config.sink[name];
+            actual == value || value.as_array().is_some_and(|any| any.contains(actual))
+        }),
+        declared => *declared == true,
+    }
+}
 
 /// Whether the sink asks for previous rows in this configuration.
 pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {

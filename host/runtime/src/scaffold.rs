@@ -7,7 +7,7 @@ use std::path::Path;
 use mz_sink_builtins::{Builtin, Preset};
 use mz_sink_config::Config;
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{ObjectName, Query, ResolvedObject, split_name};
+use mz_sink_core::catalog::{ObjectRef, ResolvedObject, split_name};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::{Source as _, look_up};
@@ -43,12 +43,11 @@ impl SourceObject {
     /// # Errors
     /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
     pub async fn look_up(name: &str) -> Result<Self, Failure> {
+        Self::find(ObjectRef::from_released(name), "--from").await
+    }
+
+    async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
         let url = variable(URL).ok_or_else(|| {
-            let flag = if Query::is_encoded(name) {
-                "--query"
-            } else {
-                "--from"
-            };
             let text =
                 format!("{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize");
             Failure::usage("arguments", text)
@@ -60,7 +59,7 @@ impl SourceObject {
         let options = ConnectOptions::parse(names, &url, variable(PASSWORD))
             .map_err(|error| Failure::usage("arguments", error))?;
         let mut source = Materialize::new(options, None);
-        let found = Self::query(&mut source, name).await;
+        let found = Self::query(&mut source, object).await;
         source.disconnect().await;
         found.map_err(|error| Failure::failed(error.code(), error))
     }
@@ -73,12 +72,12 @@ impl SourceObject {
     pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
         Ok(Self {
             query: Some((sql.into(), name.into())),
-            ..Self::look_up(&Query::encode(sql)).await?
+            ..Self::find(ObjectRef::query(sql), "--query").await?
         })
     }
 
-    async fn query(source: &mut Materialize, name: &str) -> Result<Self, SessionError> {
-        let names = [ObjectName::parse(name)?];
+    async fn query(source: &mut Materialize, object: ObjectRef) -> Result<Self, SessionError> {
+        let names = [object.parse()?];
         let cluster = look_up::connect(source, None).await?;
         let user = look_up::run(source, "SELECT current_user").await?;
         let role = user.rows.into_iter().flatten().flatten().collect();

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use mz_sink_driver::budget::{BudgetPools, BudgetShare};
-use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, SharedCatalog, SourceOptions};
+use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, Services, SharedCatalog, SourceOptions};
 
 use crate::deployment::Deployment;
 use crate::random::random_seed;
@@ -60,13 +60,23 @@ impl UpstreamSlot {
 
     /// The source options for the sink's next worker.
     pub fn attach(&self, deployment: &Deployment) -> SourceOptions {
+        let services = self.services(deployment);
+        let mut options = SourceOptions::new(deployment.source_policy());
+        (options.lease, options.catalog) = (services.lease, services.catalog);
+        (options.names, options.budget) = (services.names, services.budget);
+        options
+    }
+
+    pub(crate) fn services(&self, deployment: &Deployment) -> Services {
         let upstream = self.upstream(deployment);
         let lease = upstream.holds.lease();
-        let mut options = SourceOptions::new(deployment.source_policy());
-        options.lease = Some(lease.clone());
-        options.names = Some(upstream.names.clone());
-        options.budget = self.pool.budget.clone();
-        options.catalog = upstream.catalog.clone();
+        let services = Services {
+            lease: Some(lease.clone()),
+            catalog: upstream.catalog.clone(),
+            names: Some(upstream.names.clone()),
+            budget: self.pool.budget.clone(),
+            ..Services::default()
+        };
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, previous)) = current.replace((upstream, lease)) {
             tokio::spawn(async move {
@@ -74,7 +84,7 @@ impl UpstreamSlot {
                 drop(previous);
             });
         }
-        options
+        services
     }
 
     fn upstream(&self, deployment: &Deployment) -> Arc<Upstream> {

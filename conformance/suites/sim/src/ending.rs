@@ -49,7 +49,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "unknown-object" => has(Mark::SawNoObject),
         // Without a snapshot or a resync, a view that had ended cannot continue with another object.
         "object-replaced"
-            if state.profile.identity.refollow || state.profile.policy.schema.follows() =>
+            if state.profile.identity.refollow || state.profile.settings.schema.follows() =>
         {
             let reads_again = state.profile.identity.refollow || state.profile.ledgers.is_some();
             target.frontier == Some(CLOSED) && !reads_again
@@ -66,7 +66,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "canceled" => has(Mark::Canceled),
         "result-too-large" => has(Mark::TooLarge),
         "stream-poisoned" => {
-            has(Mark::Poisoned) && state.profile.policy.on_view_error == OnViewError::Stall
+            has(Mark::Poisoned) && state.profile.settings.on_view_error == OnViewError::Stall
         }
         "server-error" => has(Mark::InvalidId),
         "fenced" => target.writer.is_some_and(|writer| writer != id),

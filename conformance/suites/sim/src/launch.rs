@@ -12,8 +12,8 @@ use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, SessionConfig};
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
-    Checkpointed, DeadLetters, HistoryHolds, Keeper, SharedCatalog, SourceOptions, SpillStore,
-    replay, run_with, steer,
+    Checkpointed, DeadLetters, HistoryHolds, Keeper, Services, SharedCatalog, SpillStore, replay,
+    run_spec, steer,
 };
 use tokio::sync::watch;
 
@@ -78,9 +78,9 @@ impl Starting {
     }
 
     /// Holds and a catalog connection that end with the worker, as with its process.
-    fn source_options(&mut self, sim: &Shared) -> SourceOptions {
-        let mut options = SourceOptions::new(sim.state().profile.policy.clone());
-        if options.policy.shares_catalog {
+    fn services(&mut self, sim: &Shared) -> Services {
+        let mut options = Services::default();
+        if sim.state().profile.shares_catalog {
             options.catalog = Some(SharedCatalog::spawn(
                 self.source(sim),
                 None,
@@ -112,14 +112,15 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     let mut starting = Starting::new(sim, target);
     let id = starting.id;
     sim.note(format_args!("worker {id} starts for target {target}"));
-    let mut upstream = starting.source_options(sim);
+    let mut upstream = starting.services(sim);
     let dice = Dice::new((sim.state().profile.seed << 16) ^ id as u64);
     let pools = BudgetPools::default();
     upstream.budget = pools.share();
-    let memory = upstream.policy.memory_budget;
+    let spec = options::spec(&sim.state().profile, &starting.config);
+    let memory = spec.settings().memory_budget;
     let competitor = budget::compete(sim.clone(), pools.share(), memory, dice.clone().fork());
     upstream.ledger = ledger::options(sim, id, target, dice);
-    let connections = upstream.policy.peak_connections(&starting.config);
+    let connections = spec.peak_connections(&starting.config);
     let sources: Vec<_> = (0..connections).map(|_| starting.source(sim)).collect();
     let told = sim.clone();
     let letters = Arc::new(Letters {
@@ -140,7 +141,7 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
         let outcome = tokio::select! {
             biased;
             never = competitor => match never {},
-            outcome = run_with(sources, starting.sink, options, upstream) => outcome,
+            outcome = run_spec(sources, starting.sink, options, spec, upstream) => outcome,
         };
         match &outcome {
             Outcome::Failed(error) => {

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::recovery::{Keyword, Settings, SinkSpec};
 use mz_sink_core::session::{Notice, SessionConfig, ViewConfig};
 use mz_sink_core::types::Envelope;
 use mz_sink_core::types::Guarantee;
@@ -27,7 +29,8 @@ pub(crate) fn session(profile: &Profile, sink_id: &str) -> SessionConfig {
     SessionConfig {
         guarantee: match profile.kind {
             Kind::AtLeastOnce => Guarantee::AtLeastOnce,
-            _ => Guarantee::Convergent,
+            Kind::Convergent => Guarantee::Convergent,
+            Kind::Transactional => Guarantee::Transactional,
         },
         netted: profile.netted,
         allow_short_retention: true,
@@ -46,13 +49,26 @@ pub(crate) fn session(profile: &Profile, sink_id: &str) -> SessionConfig {
             sink_id.into(),
             "sha256:model".into(),
             views.collect(),
-            if profile.policy.pairs_rows {
+            if profile.pairs_rows {
                 Envelope::Diff
             } else {
                 profile.envelope
             },
         )
     }
+}
+
+/// Resolves the settings as the host does.
+pub(crate) fn spec(profile: &Profile, config: &SessionConfig) -> SinkSpec {
+    let objects = config.views.iter().map(|view| view.object.clone());
+    let settings = Settings {
+        objects: objects.map(ObjectRef::Named).collect(),
+        on_history_loss: config.on_history_loss,
+        retry_attempts: config.retry.attempts,
+        ..profile.settings.clone()
+    };
+    let keywords = profile.pairs_rows.then_some(Keyword::PreviousRows);
+    SinkSpec::resolve(settings, config.guarantee, Vec::from_iter(keywords))
 }
 
 pub(crate) fn options(

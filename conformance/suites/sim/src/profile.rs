@@ -5,15 +5,17 @@ use std::time::Duration;
 use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::{Holds, Resync, Settings};
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{
-    KeyCheck, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SourcePolicy,
-};
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError};
 use mz_sink_core::types::Envelope;
 
 use crate::dice::Dice;
 
+mod faults;
 mod ledger;
+
+pub(crate) use faults::{Blow, Fault, Faults, Strike};
 
 /// The kind of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,181 +35,6 @@ pub(crate) enum Ledgers {
     Shared,
     /// In a file on one of two machines.
     PerMachine,
-}
-
-macro_rules! faults {
-    ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// A kind of fault. Each can be disabled.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Fault { $($(#[$doc])* $name,)* }
-
-        impl Fault {
-            pub(crate) const ALL: &[Fault] = &[$(Fault::$name,)*];
-
-            pub(crate) fn name(self) -> &'static str {
-                match self { $(Fault::$name => $text,)* }
-            }
-        }
-    };
-}
-
-faults! {
-    /// A worker crashes before or after any command. Its requests may still be applied.
-    Kill = "kill",
-    /// A worker is paused at any point and continues later.
-    Pause = "pause",
-    /// There is more than one worker at the same time.
-    Rivals = "rivals",
-    /// An operator stops a worker normally.
-    Shutdown = "shutdown",
-    /// A request never reaches the target.
-    LostRequest = "lost-request",
-    /// A request is applied, but its response is lost.
-    LostResponse = "lost-response",
-    /// The sink gives up a request, and the target applies it much later.
-    LateWrite = "late-write",
-    /// The sink returns a retryable error.
-    Retryable = "retryable",
-    /// The sink returns an unknown error, before or after it wrote.
-    Unknown = "unknown",
-    /// The component traps, before or after it wrote.
-    Trap = "trap",
-    /// The sink returns a permanent error.
-    Permanent = "permanent",
-    /// The component exceeds a limit.
-    Limit = "limit",
-    /// The sink returns a conflict without having tried to write.
-    Conflict = "conflict",
-    /// The sink rejects rows.
-    Rejects = "rejects",
-    /// The dead-letter log cannot be written for a while.
-    LettersFull = "letters-full",
-    /// A connection closes, possibly in the middle of rows.
-    Disconnect = "disconnect",
-    /// New connections fail for a while.
-    Refused = "refused",
-    /// All connections close, and the server restarts after a while.
-    Restart = "restart",
-    /// For a while, the server accepts only new credentials.
-    Expired = "expired",
-    /// The server does not answer for a while.
-    Hang = "hang",
-    /// The server disconnects a slow reader.
-    FellBehind = "fell-behind",
-    /// Somebody cancels the session, or the dataflow fails.
-    Poisoned = "poisoned",
-    /// The server's clock jumps ahead, and old history is deleted accordingly.
-    Leap = "leap",
-    /// Objects retain only little history.
-    ShortHistory = "short-history",
-    /// The name moves to another object.
-    Swap = "swap",
-    /// The object gets a new id on the same shard, and other contents.
-    Replacement = "replacement",
-    /// The object gets an index in the session's cluster.
-    Index = "index",
-    /// The object is dropped.
-    Drop = "drop",
-    /// Several rows have the same key.
-    KeyViolation = "key-violation",
-    /// An operator's command takes the sink from its worker.
-    Command = "command",
-    /// The connection of a hold closes, and the subscriptions continue.
-    LostHold = "lost-hold",
-    /// An object computes an error for a while. No subscription can cross that time.
-    ViewError = "view-error",
-    /// The ledger is deleted.
-    LostLedger = "lost-ledger",
-    /// The ledger is restored from a backup.
-    OldLedger = "old-ledger",
-    /// The ledger is replaced by that of another checkpoint.
-    ForeignLedger = "foreign-ledger",
-    /// The target is restored from a backup, together with its checkpoint.
-    RestoredTarget = "restored-target",
-}
-
-/// A fault that is injected once, at a chosen point.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blow {
-    /// The worker crashes at this point.
-    Kill,
-    /// The worker is paused at this point. Another one takes over, and then the first one
-    /// continues.
-    Pause,
-    /// This request is lost.
-    LoseRequest,
-    /// This request is applied, but its response is lost.
-    LoseResponse,
-    /// The sink gives up this request, and the target applies it much later.
-    Delay,
-}
-
-/// A single fault, and when it happens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Strike {
-    pub(crate) blow: Blow,
-    /// The number of the point in a command, or of the request, counted over the whole run.
-    pub(crate) at: u64,
-}
-
-impl Blow {
-    pub(crate) const ALL: &[Blow] = &[
-        Blow::Kill,
-        Blow::Pause,
-        Blow::LoseRequest,
-        Blow::LoseResponse,
-        Blow::Delay,
-    ];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Blow::Kill => "kill",
-            Blow::Pause => "pause",
-            Blow::LoseRequest => "lose-request",
-            Blow::LoseResponse => "lose-response",
-            Blow::Delay => "delay",
-        }
-    }
-
-    /// Whether it is injected at a point in a command, and not into a request.
-    pub(crate) fn is_at_point(self) -> bool {
-        matches!(self, Blow::Kill | Blow::Pause)
-    }
-}
-
-impl Strike {
-    /// Parses the form `kill@17`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (name, at) = text.split_once('@')?;
-        let blow = Blow::ALL.iter().find(|blow| blow.name() == name)?;
-        Some(Self {
-            blow: *blow,
-            at: at.parse().ok()?,
-        })
-    }
-}
-
-/// A set of faults.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Faults(u64);
-
-impl Faults {
-    pub(crate) fn has(self, fault: Fault) -> bool {
-        self.0 & (1 << fault as u64) != 0
-    }
-
-    pub(crate) fn with(self, fault: Fault) -> Self {
-        Self(self.0 | 1 << fault as u64)
-    }
-
-    pub(crate) fn without(self, fault: Fault) -> Self {
-        Self(self.0 & !(1 << fault as u64))
-    }
-
-    pub(crate) fn names(self) -> Vec<&'static str> {
-        let on = Fault::ALL.iter().filter(|fault| self.has(**fault));
-        on.map(|fault| fault.name()).collect()
-    }
 }
 
 /// The parameters of a run.
@@ -254,7 +81,9 @@ pub(crate) struct Profile {
     pub(crate) on_history_loss: OnHistoryLoss,
     pub(crate) on_key_violation: OnKeyViolation,
     pub(crate) on_failure: OnFailure,
-    pub(crate) policy: SourcePolicy,
+    pub(crate) settings: Settings,
+    pub(crate) shares_catalog: bool,
+    pub(crate) pairs_rows: bool,
     /// Whether no fault can cost the first worker its holds, so that it must always resume.
     pub(crate) keeps_holds: bool,
     /// The most rows that the server sends between two progress rows.
@@ -382,51 +211,60 @@ impl Profile {
                 OnFailure::Stall
             },
             stored: kind == Kind::AtLeastOnce && dice.chance(600),
-            policy: SourcePolicy::default(),
+            settings: Settings::default(),
+            shares_catalog: false,
+            pairs_rows: false,
             keeps_holds: false,
             result_limit: None,
         }
-        .with_source_policy(&mut dice)
+        .with_settings(&mut dice)
     }
 
-    fn with_source_policy(mut self, dice: &mut Dice) -> Self {
-        self.policy.shares_catalog = dice.chance(300);
+    fn with_settings(mut self, dice: &mut Dice) -> Self {
+        self.shares_catalog = dice.chance(300);
         if dice.chance(300) {
-            self.policy.key_check = KeyCheck::Watch;
+            self.settings.key_check = KeyCheck::Watch;
         }
         if dice.chance(600) {
-            self.policy.on_view_error = OnViewError::Wait;
+            self.settings.on_view_error = OnViewError::Wait;
         }
         // A server without RETAIN HISTORY.
         if dice.chance(300) {
             self.history = 1_000;
-            self.policy.hold_limit = Some(Duration::from_secs(dice.pick(&[5, 60])));
-            self.policy.resnapshots_held = self.kind != Kind::AtLeastOnce;
-            self.policy.retries_while_held = dice.chance(500);
+            self.settings.holds = Holds::UpTo(Duration::from_secs(dice.pick(&[5, 60])));
+            match self.kind {
+                Kind::Transactional => self.settings.resync = Resync::Auto,
+                Kind::Convergent => self.on_history_loss = OnHistoryLoss::Resnapshot,
+                Kind::AtLeastOnce => {}
+            }
+            // With the default budget, outages are retried for as long as history is held.
+            if dice.chance(300) {
+                self.retry.attempts = RetryPolicy::default().attempts;
+            }
             self.keeps_holds = dice.chance(150);
         }
         if self.keeps_holds {
-            self.policy.hold_limit = Some(Duration::from_secs(150));
+            self.settings.holds = Holds::UpTo(Duration::from_secs(150));
             let faults = [Fault::FellBehind, Fault::Retryable, Fault::KeyViolation];
             self.faults = faults.into_iter().fold(Faults::default(), Faults::with);
         }
         if dice.chance(350) {
             // Pieces need history that outlasts a reconnect.
-            let has_history =
-                self.history > 20_000 || self.policy.hold_limit > Some(Duration::from_secs(5));
+            let has_history = self.history > 20_000
+                || matches!(self.settings.holds, Holds::UpTo(limit) if limit.as_secs() > 5);
             self.result_limit = dice.pick(&[None, Some(3), Some(8)]).filter(|_| has_history);
             if self.result_limit.is_some() {
                 // Each refused timestamp costs a dozen subscriptions.
                 self.steps = self.steps.min(80);
             }
-            self.policy.stream_above = dice.pick(&[None, Some(0), Some(0), Some(1 << 20)]);
+            self.settings.stream_above = dice.pick(&[None, Some(0), Some(0), Some(1 << 20)]);
             if has_history && self.seed.is_multiple_of(2) {
-                self.policy.memory_budget = Some(MemoryBudget::new(1024));
+                self.settings.memory_budget = Some(MemoryBudget::new(1024));
             }
         }
         // The judge expects a snapshot of each new object, which event sinks get only with `refollow`.
         if dice.chance(350) && (self.kind != Kind::AtLeastOnce || self.identity.refollow) {
-            self.policy.schema = SchemaPolicy::following();
+            self.settings.schema = SchemaPolicy::following();
             self.swaps_columns = true;
         }
         self
@@ -454,18 +292,22 @@ impl Profile {
         }
         // Each sliced snapshot would add thousands of points to the sweep.
         if upsert && quiet.result_limit.is_none() {
-            quiet.policy.schema = SchemaPolicy::following();
+            quiet.settings.schema = SchemaPolicy::following();
             // A deployment, its rollback, and another deployment right after that.
             quiet.swaps = &[5, 11, 12];
             quiet.swaps_columns = quiet.ledgers.is_none();
         }
-        quiet.policy.memory_budget = None;
+        quiet.settings.memory_budget = None;
         quiet.steps = 16;
         quiet.constant = 0;
         quiet.fat_value = 0;
         quiet.keeps_holds = false;
-        if !quiet.policy.resnapshots_held && quiet.ledgers.is_none() {
-            quiet.history = 3_600_000;
+        if quiet.ledgers.is_none() {
+            (quiet.settings.resync, quiet.on_history_loss) =
+                (Resync::Never, OnHistoryLoss::Resnapshot);
+            if quiet.settings.holds == Holds::Never || quiet.kind == Kind::AtLeastOnce {
+                quiet.history = 3_600_000;
+            }
         }
         quiet.faults = Faults::default().with(Fault::Rejects);
         quiet.strike = strike;
@@ -480,7 +322,7 @@ impl Profile {
             if self.stored { " with a store" } else { "" },
             self.ledgers,
             self.envelope,
-            match (self.policy.pairs_rows, self.netted) {
+            match (self.pairs_rows, self.netted) {
                 (true, _) => " paired",
                 (_, true) => " netted",
                 _ => "",

@@ -236,8 +236,6 @@ impl SinkFile {
         let folder = serve.state_dir.join(&name.tenant).join(&name.sink);
         let tenant = tenant.clone();
         let (checkpoint, letters) = (tenant.checkpoint.store, tenant.dead_letter.store);
-        let mut source = self.source;
-        source.allowed_inputs = Some(tenant.objects);
         let mut ledger = tenant.ledger;
         ledger
             .store
@@ -246,7 +244,7 @@ impl SinkFile {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
             materialize: serve.materialize.with(tenant.materialize),
-            source,
+            source: self.source,
             commit: self.commit,
             buffer: Buffer {
                 memory: tenant.buffer.memory,
@@ -286,7 +284,11 @@ impl SinkFile {
             sink: self.sink,
             test: Test::default(),
         };
-        Config::new(file, path, false, env)
+        Ok(Config {
+            runner: mz_sink_core::recovery::Runner::Supervisor,
+            allowed_objects: Some(tenant.objects),
+            ..Config::new(file, path, false, env)?
+        })
     }
 
     fn check_objects(&self, tenant: &Tenant, own: &File) -> Result<(), ConfigError> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::name::Candidate;
+use super::name::{Candidate, is_allowed};
 use super::{CatalogError, Frontiers, LookUpResult, Object, Refresh, ResolvedObject, Table};
 use crate::hold::HoldTarget;
 use crate::statements::literals;
@@ -173,9 +173,25 @@ impl Object {
     }
 }
 
+#[doc(hidden)]
 impl ResolvedObject {
-    /// The objects that a reader names, and needs privileges on: itself, or a query's inputs. Internal.
-    #[doc(hidden)]
+    /// Refuses a query that reads an object outside a tenant's `patterns`. Only the server knows what a
+    /// query reads, whereas names are checked with the configuration.
+    pub fn restrict(self, patterns: Option<&[String]>) -> LookUpResult {
+        if let Some(patterns) = patterns
+            && let mut inputs = self.named_inputs.iter()
+            && let Some(input) = inputs.find(|it| !is_allowed(patterns, Some(&it.full_name)))
+        {
+            return Err(CatalogError::BadQuery(format!(
+                "reads {}, which is not among the tenant's objects ({}); ask the operator",
+                input.name(),
+                patterns.join(", ")
+            )));
+        }
+        Ok(self)
+    }
+
+    /// The objects that a reader names, and needs privileges on: itself, or a query's inputs.
     pub fn named(&self) -> &[Object] {
         if self.object.is_query() {
             &self.named_inputs
@@ -184,21 +200,18 @@ impl ResolvedObject {
         }
     }
 
-    /// What a transaction must name to keep it readable. Internal.
-    #[doc(hidden)]
+    /// What a transaction must name to keep it readable.
     pub fn hold_targets(&self) -> Vec<HoldTarget> {
         self.named().iter().map(HoldTarget::from).collect()
     }
 
-    /// The catalog ids whose frontiers decide its own. Never empty. Internal.
-    #[doc(hidden)]
+    /// The catalog ids whose frontiers decide its own. Never empty.
     pub fn frontier_ids(&self) -> impl Iterator<Item = &str> {
         let named = self.named().iter().map(|object| &object.id);
         named.chain(&self.stored_inputs).map(String::as_str)
     }
 
-    /// Its frontiers, given those of [`Self::frontier_ids`]. Internal.
-    #[doc(hidden)]
+    /// Its frontiers, given those of [`Self::frontier_ids`].
     pub fn frontiers_in(&self, all: &BTreeMap<String, Frontiers>) -> Option<Frontiers> {
         if self.object.is_computed() {
             meet(self.stored_inputs.iter().map(|id| all.get(id).copied()))

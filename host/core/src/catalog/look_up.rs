@@ -199,7 +199,7 @@ impl BatchLookUp {
             } else if self.allows_missing_storage {
                 continue;
             } else if object.is_computed() || object.is_query() {
-                let sql = name.query.as_ref().map(|query| query.sql.as_str());
+                let sql = name.query.as_deref();
                 if let Err(error) = self.inputs.complete(found, sql) {
                     *result = Err(error);
                 }

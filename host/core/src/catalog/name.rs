@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::inputs::view_shard;
-use super::{CatalogError, LookUpResult, Query, ResolvedObject, Table};
+use super::{CatalogError, LookUpResult, ResolvedObject, Table};
 use crate::statements::literals;
 
 /// A catalog item that a name may refer to.
@@ -63,13 +63,62 @@ impl SearchPath {
     }
 }
 
+/// What a view reads, as it is configured. Internal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObjectRef {
+    /// A catalog item.
+    Named(String),
+    /// One SELECT.
+    Query(String),
+}
+
+impl ObjectRef {
+    /// A query without the whitespace around it and its final semicolon.
+    pub fn query(sql: &str) -> Self {
+        let sql = sql.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
+        Self::Query(sql.trim_start().into())
+    }
+
+    /// Its name for messages, which must not have the text of a query.
+    pub fn label(&self) -> &str {
+        match self {
+            Self::Named(name) => name,
+            Self::Query(_) => "query",
+        }
+    }
+
+    /// Refuses a malformed name, and SQL that is empty or could hold a second statement.
+    pub fn parse(&self) -> Result<ObjectName, CatalogError> {
+        let refuse = |why: &str| Err(CatalogError::BadQuery(why.into()));
+        // The wire protocol cannot carry NUL, and one such name would fail a whole batch.
+        let (parts, query) = match self {
+            Self::Named(name) => (split_name(name).filter(|_| !name.contains('\0')), None),
+            Self::Query(sql) if sql.contains('\0') => return refuse("contains NUL; remove it"),
+            Self::Query(sql) if sql.is_empty() => return refuse("is empty; write one SELECT"),
+            // Also in strings and comments, so that this does not depend on how the server reads them.
+            Self::Query(sql) if sql.contains(';') => {
+                return refuse(
+                    "has a semicolon before its end, but must be exactly one SELECT; in a string, \
+                     use chr(59)",
+                );
+            }
+            Self::Query(sql) => (Some(Vec::new()), Some(sql.clone())),
+        };
+        Ok(ObjectName {
+            configured: self.label().into(),
+            parts: parts.ok_or_else(|| CatalogError::BadName(self.label().into()))?,
+            query,
+        })
+    }
+}
+
 /// A configured name: `object`, `schema.object` or `database.schema.object`.
 #[derive(Clone, Debug)]
 pub struct ObjectName {
     configured: String,
     /// Empty for a query.
     parts: Vec<String>,
-    pub(super) query: Option<Query>,
+    pub(super) query: Option<String>,
 }
 
 impl ObjectName {
@@ -78,21 +127,7 @@ impl ObjectName {
     /// # Errors
     /// [`CatalogError::BadName`].
     pub fn parse(name: &str) -> Result<Self, CatalogError> {
-        let query = Query::decode(name).map_err(|why| CatalogError::BadQuery(why.into()))?;
-        if query.is_some() {
-            return Ok(Self {
-                configured: String::new(),
-                parts: Vec::new(),
-                query,
-            });
-        }
-        // The wire protocol cannot carry NUL, and one such name would fail a whole batch.
-        let parts = split_name(name).filter(|_| !name.contains('\0'));
-        Ok(Self {
-            configured: name.into(),
-            parts: parts.ok_or_else(|| CatalogError::BadName(name.into()))?,
-            query,
-        })
+        ObjectRef::from_released(name).parse()
     }
 
     /// A query for a superset of the items that match one of `names`.

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::look_up::{Detail, column};
-use super::name::{Candidate, is_allowed};
+use super::name::Candidate;
 use super::{CatalogError, Table};
 use crate::classify::{self, ErrorClass, Phase, classify};
 use crate::server_error::ServerError;
@@ -19,63 +19,6 @@ use crate::types::Column;
 
 #[cfg(test)]
 mod tests;
-
-/// Starts the `object` of a view that is a query. No name has a space outside quotes.
-const PREFIX: &str = "query ";
-
-/// A configured query. Internal.
-///
-/// The released configuration types cannot gain fields, so it travels in their `object`.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Query {
-    pub(super) sql: String,
-    /// The patterns of the objects that it may read; `None` for all.
-    allowed: Option<Vec<String>>,
-}
-
-#[doc(hidden)]
-impl Query {
-    /// The `object` that stands for this SQL.
-    pub fn encode(sql: &str) -> String {
-        let sql = sql.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
-        format!("{PREFIX}{}", sql.trim_start())
-    }
-
-    /// Whether `object` stands for a query.
-    pub fn is_encoded(object: &str) -> bool {
-        object.starts_with(PREFIX)
-    }
-
-    /// Limits an encoded query to the objects that match one of `patterns`.
-    pub fn restrict(object: &str, patterns: &[String]) -> String {
-        format!("{object}\0{}", serde_json::json!(patterns))
-    }
-
-    /// Returns `None` if `object` is a name.
-    ///
-    /// # Errors
-    /// Returns the problem if the SQL is empty or could hold a second statement.
-    pub fn decode(object: &str) -> Result<Option<Self>, &'static str> {
-        let Some(text) = object.strip_prefix(PREFIX) else {
-            return Ok(None);
-        };
-        let (sql, allowed) = text.split_once('\0').unwrap_or((text, "null"));
-        let allowed = serde_json::from_str(allowed).map_err(|_| "contains NUL; remove it")?;
-        if sql.is_empty() {
-            return Err("is empty; write one SELECT");
-        }
-        // Also in strings and comments, so that this does not depend on how the server reads them.
-        if sql.contains(';') {
-            return Err(
-                "has a semicolon before its end, but must be exactly one SELECT; in a string, \
-                 use chr(59)",
-            );
-        }
-        let sql = sql.into();
-        Ok(Some(Self { sql, allowed }))
-    }
-}
 
 /// What the server makes of a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,7 +47,7 @@ enum Step {
 /// Describes one query.
 #[derive(Clone, Debug)]
 pub(super) struct QueryLookUp {
-    query: Query,
+    sql: String,
     /// The catalog lists the temporary views of all sessions, so the name must be unique.
     view: String,
     /// An earlier description, which saves steps if the definition is the same.
@@ -115,9 +58,9 @@ pub(super) struct QueryLookUp {
 
 impl QueryLookUp {
     /// `number` must differ between the lookups of a connection.
-    pub(super) fn new(query: Query, number: usize, earlier: Option<Description>) -> Self {
+    pub(super) fn new(sql: String, number: usize, earlier: Option<Description>) -> Self {
         Self {
-            query,
+            sql,
             view: format!("mz_wasm_sink_query_{number}_"),
             earlier,
             found: Description::default(),
@@ -132,7 +75,7 @@ impl QueryLookUp {
             Step::Isolation => "SET transaction_isolation = 'strict serializable'".into(),
             Step::Session => "SELECT pg_backend_pid()".into(),
             // Nothing follows the query, so there is nothing for it to hide or break out of.
-            Step::Create => format!("CREATE TEMPORARY VIEW {view} AS {}", self.query.sql),
+            Step::Create => format!("CREATE TEMPORARY VIEW {view} AS {}", self.sql),
             Step::Definition => format!(
                 "SELECT id, definition FROM mz_catalog.mz_views WHERE name = {}",
                 literal(view)
@@ -227,19 +170,10 @@ impl QueryLookUp {
         }
         self.found.inputs = rows.map(|row| Candidate::parse(table, row)).collect();
         self.found.inputs.dedup();
-        for input @ Candidate { id, full_name, .. } in &self.found.inputs {
+        for input @ Candidate { id, .. } in &self.found.inputs {
             input.clone().accept()?;
             if !self.found.definition.contains(&format!("[{id} AS ")) {
                 return Err(CatalogError::Shape("the definition of a view"));
-            }
-            if let Some(allowed) = &self.query.allowed
-                && !is_allowed(allowed, Some(full_name))
-            {
-                return Err(CatalogError::BadQuery(format!(
-                    "reads {}, which is not among the tenant's objects ({}); ask the operator",
-                    full_name.join("."),
-                    allowed.join(", ")
-                )));
             }
         }
         Ok(std::mem::take(&mut self.found))

@@ -3,8 +3,8 @@
 use super::{Finding, Level, fitness};
 use crate::catalog::{Refresh, ResolvedObject, Table};
 use crate::classify::is_retention_unavailable;
+use crate::recovery::{Forecast, Recovery};
 use crate::server_error::ServerError;
-use crate::session::{OnHistoryLoss, SessionConfig, SourcePolicy};
 
 /// Whether a server accepts `RETAIN HISTORY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,40 +28,39 @@ impl RetentionSupport {
     }
 }
 
-/// [`fitness`], taking holds, the refresh schedule and the server's features into account.
-pub fn resumability(
-    found: &ResolvedObject,
-    support: RetentionSupport,
-    config: &SessionConfig,
-    policy: &SourcePolicy,
-) -> Vec<Finding> {
-    let mut findings = fitness(&found.object, &found.kind, config);
-    for finding in &mut findings {
-        match (finding.check, &found.object.index) {
-            ("index", Some(index)) if policy.holds(found, config) => {
-                let text =
-                    format!("{index} is read, and its history is held in the cluster's memory");
-                *finding = Finding::ok("index", &finding.subject, text);
+impl Forecast<'_> {
+    /// [`fitness`], taking holds, the refresh schedule and the server's features into account.
+    pub fn check_history(&self, found: &ResolvedObject, support: RetentionSupport) -> Vec<Finding> {
+        let Self { spec, config, .. } = *self;
+        let mut findings = fitness(&found.object, &found.kind, config);
+        for finding in &mut findings {
+            match (finding.check, &found.object.index) {
+                ("index", Some(index)) if spec.holds(found, config) => {
+                    let text =
+                        format!("{index} is read, and its history is held in the cluster's memory");
+                    *finding = Finding::ok("index", &finding.subject, text);
+                }
+                ("index", None) if found.object.is_computed() => {
+                    finding.message +=
+                        ", so the cluster computes it again for each resume and each slice";
+                }
+                ("retention", _) if found.resumable_for() < config.commit_lag() => {
+                    *finding = short_retention(found, support, self);
+                }
+                _ => {}
             }
-            ("index", None) if found.object.is_computed() => {
-                finding.message +=
-                    ", so the cluster computes it again for each resume and each slice";
-            }
-            ("retention", _) if found.resumable_for() < config.commit_lag() => {
-                *finding = short_retention(found, support, config, policy);
-            }
-            _ => {}
         }
+        findings
     }
-    findings
 }
 
 fn short_retention(
     found: &ResolvedObject,
     support: RetentionSupport,
-    config: &SessionConfig,
-    policy: &SourcePolicy,
+    forecast: &Forecast<'_>,
 ) -> Finding {
+    let Forecast { spec, config, .. } = *forecast;
+    let recovery = forecast.after_expiry(found);
     let (kept, mut needed) = (found.object.retention, config.commit_lag());
     let mut message =
         format!("keeps {kept:?} of history, but retries can delay a commit by up to {needed:?}");
@@ -95,25 +94,20 @@ fn short_retention(
              Then check again"
             .into(),
     };
-    let is_held = policy.holds(found, config);
+    let is_held = spec.holds(found, config);
     if is_held && found.object.check_index().is_err() {
         retain = format!("set materialize.cluster to a cluster without the index, and {retain}");
     }
     let remedy = if is_held {
         message += ". The sink holds history while it runs, and after a stop it ";
-        message += match policy.on_history_loss(found, config) {
-            _ if policy.resyncs => policy.recovery(),
-            OnHistoryLoss::Resnapshot => "takes a new snapshot",
-            OnHistoryLoss::SkipToNow => "skips the changes in between",
-            OnHistoryLoss::Stall => "may need `mz-wasm-sink resnapshot`",
-        };
+        message += recovery.effect();
         format!("to resume after a stop, {retain}")
     } else if found.object.has_own_timeline {
         retain
     } else {
         format!("set source.hold_limit = \"15m\" to hold history while the sink runs, or {retain}")
     };
-    if is_held && policy.resyncs && policy.keeps_ledger {
+    if is_held && recovery == Recovery::Resync {
         return Finding::ok("retention", &found.object.name(), message);
     }
     let starts = is_held || config.allow_short_retention || kept >= config.commit_lag();

@@ -2,8 +2,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::catalog::{Frontiers, IdentityPolicy};
-use crate::checkpoint::FORMAT;
-use crate::types::{Column, ColumnType, Envelope};
+use crate::checkpoint::{Checkpoint, FORMAT};
+use crate::session::OnHistoryLoss;
+use crate::types::{CLOSED, Column, ColumnType, Envelope, Frontier};
 
 fn object() -> Object {
     let column = |name: &str, ty, nullable| Column {

@@ -7,6 +7,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{State, Version};
 use super::page::{Corrupt, append};
+use crate::catalog::column_type;
+use crate::checkpoint::ViewIdentity;
 use crate::chunk::{Chunk, Value};
 use crate::text;
 use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
@@ -24,21 +26,31 @@ pub struct Layout {
 impl Layout {
     /// The layout of a view.
     pub fn of(view: &View, envelope: Envelope) -> Self {
-        let column = |at: usize| {
-            let column = &view.columns[at];
-            (column.name.clone(), text_form(&column.ty))
-        };
-        let all = (0..view.columns.len()).map(column).collect();
+        let columns = view
+            .columns
+            .iter()
+            .map(|it| (it.name.clone(), text_form(&it.ty)));
+        Self::new(columns.collect(), &view.key_names(), envelope)
+    }
+
+    /// The layout of a view in a checkpoint.
+    pub(crate) fn recorded(view: &ViewIdentity) -> Self {
+        let column = |(name, ty): (String, String)| (name, text_form(&column_type(&ty, -1)));
+        let columns = view.columns.iter().cloned().map(column);
+        Self::new(columns.collect(), &view.key, view.envelope)
+    }
+
+    fn new(
+        mut digested: BTreeMap<String, String>,
+        key_names: &[String],
+        envelope: Envelope,
+    ) -> Self {
+        let mut key = digested.clone();
         match envelope {
-            Envelope::Upsert => Self {
-                key: view.key.iter().copied().map(column).collect(),
-                digested: all,
-            },
-            Envelope::Diff => Self {
-                key: all,
-                digested: BTreeMap::new(),
-            },
+            Envelope::Upsert => key.retain(|name, _| key_names.contains(name)),
+            Envelope::Diff => digested.clear(),
         }
+        Self { key, digested }
     }
 
     /// The layout whose keys identify the rows of a view at a receiver: its key, or else the whole row.
@@ -65,12 +77,13 @@ impl Layout {
             .all(|(name, form)| self.key.get(name) == Some(form))
     }
 
-    /// Whether both layouts have whole rows, and write their common columns in the same way.
-    pub fn agrees_with(&self, other: &Self) -> bool {
-        let mut columns = self.key.iter();
-        self.has_whole_rows()
-            && other.has_whole_rows()
-            && columns.all(|(name, form)| other.key.get(name).is_none_or(|it| it == form))
+    /// Whether entries in this layout can be compared with `view`. Previous rows are
+    /// [converted](Self::convert) if their common columns are written in the same way.
+    pub fn can_resync(&self, view: &View, envelope: Envelope, pairs_rows: bool) -> bool {
+        let (now, mut columns) = (Self::of(view, envelope), self.key.iter());
+        let agrees = columns.all(|(name, form)| now.key.get(name).is_none_or(|it| it == form));
+        now.has_key_of(self)
+            || (pairs_rows && agrees && self.has_whole_rows() && self.identifies_rows_of(view))
     }
 
     /// Appends `key` in the layout `to`. A column that it lacks, or has in another form, is NULL.

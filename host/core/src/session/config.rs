@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::catalog::{CatalogError, IdentityPolicy, ObjectName, Query};
+use serde::Deserialize;
+
+use crate::catalog::{CatalogError, IdentityPolicy, ObjectName};
 use crate::retry::RetryPolicy;
 use crate::types::{CLOSED, Envelope, Frontier, Guarantee};
 
@@ -73,16 +75,31 @@ pub struct ViewConfig {
     pub key: Vec<String>,
 }
 
-impl ViewConfig {
-    /// The configured object for messages, without the text of a query. Internal.
-    #[doc(hidden)]
-    pub fn label(&self) -> &str {
-        if Query::is_encoded(&self.object) {
-            "query"
-        } else {
-            &self.object
-        }
-    }
+/// What to do about a key that Materialize has not proved unique.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum KeyCheck {
+    /// Report it at the start.
+    #[default]
+    Warn,
+    /// Detect duplicates with a second subscription, and restore a row whose key is unique again.
+    Watch,
+    /// Nothing.
+    Trust,
+}
+
+/// What to do when a view computes an error.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum OnViewError {
+    /// Stop.
+    #[default]
+    #[serde(rename = "stop", alias = "stall")]
+    Stall,
+    /// Wait until the view is healthy, and read it again.
+    Wait,
 }
 
 /// What to do when the history since the last commit is gone.

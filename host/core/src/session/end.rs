@@ -6,12 +6,12 @@ use super::{Session, SessionError};
 use crate::checkpoint::Checkpoint;
 use crate::evolution::Annotations;
 use crate::ledger::GapCause;
-use crate::types::Guarantee;
+use crate::recovery::{Cause, Recovery};
 
 impl Session {
     /// Everything up to the end is committed.
     pub(super) fn finish(&mut self) {
-        if self.reader.policy().awaits_replacement(&self.config) {
+        if self.reader.awaits_replacement() {
             self.reader.await_replacement(&mut self.commands);
         } else {
             self.end(Outcome::Finished);
@@ -24,7 +24,7 @@ impl Session {
         found: Option<&Checkpoint>,
     ) -> Result<bool, SessionError> {
         if self.config.up_to.is_none() {
-            let awaits = self.reader.policy().awaits_replacement(&self.config);
+            let awaits = self.reader.awaits_replacement();
             return Ok(awaits || !self.reader.expired.is_empty());
         }
         let mut views = found.iter().flat_map(|found| &found.views);
@@ -38,19 +38,17 @@ impl Session {
     /// objects that will be read are behind it. All views are then read again, because the others would
     /// repeat changes. The claim records both together.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
-        let Some(frontier) = found
-            .frontier
-            .filter(|it| self.reader.must_rewind(*it, &self.config))
-        else {
+        let Some(frontier) = found.frontier.filter(|it| self.reader.must_rewind(*it)) else {
             return;
         };
-        let sends_events = self.config.guarantee == Guarantee::AtLeastOnce;
-        let latest = self.writer.ledger_latest().filter(|_| sends_events);
+        let sends_events = self.spec.sends_events();
+        let resyncs = self.decide(Cause::Rewound, frontier) == Recovery::Resync;
+        let latest = self.writer.ledger_latest().filter(|_| resyncs);
         for index in 0..self.config.views.len() {
             let name = self.writer.identities()[index].name.clone();
             let then = found.views.iter().find(|then| then.name == name).cloned();
             self.writer.keep_identity(index, then);
-            if latest.is_some() {
+            if resyncs {
                 self.reader.expired.add_gap(index, GapCause::Swap);
                 Annotations::update(found, |it| {
                     it.resync.insert(name);

@@ -3,6 +3,7 @@
 //! one.
 
 use super::command::{Command, Notice, Outcome};
+use super::context::PriorRun;
 use super::{Session, SessionError};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
@@ -37,14 +38,14 @@ impl Session {
                 self.apply(&then, &now);
                 self.writer.identify(now);
                 // Only a claim may move the frontier back.
-                let from = self.reader.lower().max(self.writer.committed());
+                let from = self.reader.backlog.lower.max(self.writer.committed());
                 self.reopens_to_rewind = from.is_some_and(|from| {
-                    self.rewound_to != Some(from) && self.reader.must_rewind(from, &self.config)
+                    self.rewound_to != Some(from) && self.reader.must_rewind(from)
                 });
                 self.must_reopen |= self.reopens_to_rewind;
             }
             Err(error)
-                if !self.schema.follows()
+                if !self.spec.settings.schema.follows()
                     && !matches!(error, CatalogError::SchemaMismatch { .. }) =>
             {
                 return Err(error);
@@ -76,12 +77,11 @@ impl Session {
     fn reconcile(&mut self, stored: &Checkpoint) -> Result<Vec<Reconciled>, CatalogError> {
         let seen = self.first_sight()?;
         let names: Vec<_> = seen.iter().map(|seen| seen.view.name.as_str()).collect();
-        let removed = self.schema.removed(stored, &names)?;
+        let removed = self.spec.settings.schema.removed(stored, &names)?;
         let objects = self.reader.objects().iter().zip(seen);
-        let policy = self.reader.policy();
-        let now = objects
-            .map(|(found, seen)| policy.reconcile(stored, &found.object, seen.view, &self.config));
-        let now = now.collect::<Result<Vec<_>, _>>()?;
+        let forecast = self.reader.forecast();
+        let now = objects.map(|(found, seen)| Ok(forecast.reconcile(stored, found, seen.view)?.1));
+        let now = now.collect::<Result<Vec<_>, CatalogError>>()?;
         for view in removed {
             self.report(view, Change::Removed);
         }
@@ -136,7 +136,7 @@ impl Session {
                 .iter()
                 .any(|found| found.object.short_id() == id)
         };
-        if !self.schema.follows() || ids.iter().all(is_known) {
+        if !self.spec.settings.schema.follows() || ids.iter().all(is_known) {
             return false;
         }
         let read = (stored.generation, ids);
@@ -145,14 +145,15 @@ impl Session {
 
     /// The sink is open: takes over what the target holds, and claims the next epoch.
     pub(super) fn adopt(&mut self, mut found: Option<Checkpoint>) -> Result<(), SessionError> {
-        let is_expected = self.reader.policy().expects_checkpoint && !self.writer.has_epoch();
+        let is_expected =
+            self.reader.context.prior == Some(PriorRun::Checkpointed) && !self.writer.has_epoch();
         if found.is_none() && (is_expected || self.writer.is_watching()) {
             // Somebody has retired the sink. A new snapshot would bring it back.
             return Err(SessionError::CheckpointLost);
         }
         // The checkpoint does not show the gap that the rewind is for.
         if !self.reopens_to_rewind {
-            self.reader.forget_expired();
+            self.reader.expired = Default::default();
         }
         self.stored = found.as_ref().and_then(|found| found.frontier);
         if let Some(found) = &found {
@@ -176,8 +177,8 @@ impl Session {
                 self.writer.open(&mut self.commands);
                 return Ok(());
             }
-            let (config, out) = (&self.config, &mut self.commands);
-            if self.writer.stands_by(self.now, found, config, out) {
+            let out = &mut self.commands;
+            if self.writer.stands_by(self.now, found, out) {
                 return Ok(());
             }
         }
@@ -195,16 +196,15 @@ impl Session {
                 }
             }
         }
-        let (config, out) = (&self.config, &mut self.commands);
-        self.writer.adopt_ledger(config, out)?;
+        let out = &mut self.commands;
+        self.writer.adopt_ledger(out)?;
         if let Some(found) = &mut found {
             self.rewind_if_ahead(found);
         }
         self.reopens_to_rewind = false;
         self.writer.environment = self.reader.environment().map(Into::into);
         let snapshots = self.reader.expired.snapshots();
-        self.writer
-            .claim(found, snapshots, &self.config, &mut self.commands)
+        self.writer.claim(found, snapshots, &mut self.commands)
     }
 
     /// Reads the catalog again before a rewind. After a slow start, the last lookup can be older than

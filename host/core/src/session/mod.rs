@@ -20,8 +20,10 @@
 //! `Session::pump` alone.
 
 mod command;
-mod config;
+pub(crate) mod config;
 mod connection;
+#[doc(hidden)]
+pub mod context;
 mod end;
 mod error;
 mod identify;
@@ -39,31 +41,36 @@ mod tests;
 mod writer;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use command::{
     CatalogRequest, CatalogResponse, Command, DeadLetter, Event, Notice, Outcome, SourceCommand,
     SourceEvent, StreamedRows, Write,
 };
-pub use config::{Now, OnFailure, OnHistoryLoss, OnKeyViolation, SessionConfig, ViewConfig};
+pub use config::{
+    KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
+};
 pub use error::{FailedCall, SessionError};
-pub use policy::{KeyCheck, OnViewError, SourcePolicy};
+pub use policy::SourcePolicy;
 
 use crate::batch::SinkError;
 use crate::catalog::Change;
 use crate::decode::Fields;
-use crate::evolution::SchemaPolicy;
 use crate::hold::ResumePoint;
 use crate::ledger::GapCause;
 use crate::planted::{self, Planted};
-use crate::types::{Frontier, Guarantee, Timestamp};
+use crate::recovery::SinkSpec;
+use crate::types::{Frontier, Timestamp};
+use context::{PriorRun, RunContext};
 use reader::Reader;
 use writer::Writer;
 
 /// One sink on its views. See the module's documentation for how to drive it.
 #[derive(Debug)]
 pub struct Session {
-    config: SessionConfig,
+    config: Arc<SessionConfig>,
+    spec: Arc<SinkSpec>,
     reader: Reader,
     writer: Writer,
     commands: VecDeque<Command>,
@@ -71,7 +78,6 @@ pub struct Session {
     letters: usize,
     /// What was told about views, so that a look-up does not say it again.
     told: Vec<(String, Change)>,
-    schema: SchemaPolicy,
     /// Whether the views have changed, so that the sink is opened again once its write has settled.
     must_reopen: bool,
     /// Whether that is to move the frontier back.
@@ -104,22 +110,37 @@ impl Session {
     }
 
     /// The same with source-side settings.
-    pub fn with_policy(config: SessionConfig, mut policy: SourcePolicy, seed: u64) -> Self {
-        // A snapshot in place of a resync would repeat every event, and lose the deletes.
-        policy.resyncs &= policy.keeps_ledger || config.guarantee != Guarantee::AtLeastOnce;
+    pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
+        let context = RunContext {
+            shares_catalog: policy.shares_catalog,
+            watches_names: false,
+            prior: policy.has_connected.then_some(PriorRun::Connected),
+        };
+        Self::with_spec(policy.to_spec(&config), config, context, seed)
+    }
+
+    /// The constructor that the others adapt to. Internal.
+    #[doc(hidden)]
+    pub fn with_spec(
+        spec: SinkSpec,
+        mut config: SessionConfig,
+        context: RunContext,
+        seed: u64,
+    ) -> Self {
+        // Lookups use the spec, so these are only for messages.
+        for (view, object) in config.views.iter_mut().zip(&spec.settings.objects) {
+            view.object = object.label().into();
+        }
+        let (spec, config) = (Arc::new(spec), Arc::new(config));
         Self {
-            writer: Writer::new(
-                seed,
-                policy.schema.settings.clone(),
-                policy.is_target_volatile,
-            ),
-            schema: policy.schema.clone(),
+            writer: Writer::new(seed, spec.clone(), config.clone()),
             must_reopen: false,
             reopens_to_rewind: false,
             rewound_to: None,
             rewinds_from: None,
             read_before_lookup: None,
-            reader: Reader::new(seed ^ 0x5eed_5eed, config.views.len(), policy),
+            reader: Reader::new(seed ^ 0x5eed_5eed, spec.clone(), config.clone(), context),
+            spec,
             config,
             commands: VecDeque::new(),
             letters: 0,
@@ -153,7 +174,7 @@ impl Session {
     /// When to call [`Self::handle`] with [`Event::Timeout`], if nothing else comes first.
     pub fn poll_timeout(&self) -> Option<Now> {
         let commit = self.next_commit().filter(|at| *at > self.now);
-        let maintenance = self.writer.next_maintenance(&self.config);
+        let maintenance = self.writer.next_maintenance();
         let maintenance = maintenance.filter(|at| *at > self.now);
         [
             self.reader.timeout(),
@@ -170,30 +191,12 @@ impl Session {
 
     /// Whether rows of this connection may be handed over now; when not, leave them in the socket.
     pub fn wants_rows(&self, connection: usize) -> bool {
-        self.reader.wants_rows(connection, &self.config)
-    }
-
-    /// Whether a call of the sink is under way or is waiting to be retried.
-    #[doc(hidden)]
-    pub fn is_writing(&self) -> bool {
-        self.writer.is_busy()
+        self.reader.wants_rows(connection)
     }
 
     /// The committed frontier.
     pub fn committed(&self) -> Option<Frontier> {
         self.writer.committed()
-    }
-
-    /// Whether the pending [`Command::OpenSink`] ends the session if there is no checkpoint. Internal.
-    #[doc(hidden)]
-    pub fn polls_checkpoint(&self) -> bool {
-        self.writer.polls_checkpoint()
-    }
-
-    /// Whether it leads to another wait if a command holds the sink. Internal.
-    #[doc(hidden)]
-    pub fn waits_for_command(&self) -> bool {
-        self.writer.waits_for_command(self.now)
     }
 
     /// From where history must be held.
@@ -216,10 +219,8 @@ impl Session {
         if self.ending.is_some() {
             return;
         }
-        let (config, out) = (&self.config, &mut self.commands);
-        let outcome = self
-            .reader
-            .handle_rows(now, connection, names, rows, config, out);
+        let out = &mut self.commands;
+        let outcome = self.reader.handle_rows(now, connection, names, rows, out);
         self.after_reading(outcome);
         self.pump();
     }
@@ -230,20 +231,18 @@ impl Session {
         if self.stopped {
             return;
         }
-        let (config, out) = (&self.config, &mut self.commands);
+        let out = &mut self.commands;
         match event {
             Event::Source { connection, event } => {
                 let committed = self.writer.committed();
-                let outcome = self
-                    .reader
-                    .handle(now, connection, event, committed, config, out);
+                let outcome = self.reader.handle(now, connection, event, committed, out);
                 self.after_reading(outcome);
             }
             Event::Catalog { id, response } => {
                 let committed = self.writer.committed();
                 let outcome = self
                     .reader
-                    .handle_catalog(now, id, response, committed, config, out);
+                    .handle_catalog(now, id, response, committed, out);
                 self.after_reading(outcome);
             }
             Event::HistoryHeld(time) => {
@@ -256,7 +255,7 @@ impl Session {
                 self.writer.stop();
             }
             Event::SinkOpened(result) => {
-                let outcome = self.writer.handle_opened(now, result, config, out);
+                let outcome = self.writer.handle_opened(now, result, out);
                 self.after_writing(outcome);
             }
             Event::RowsWanted { row, max_bytes } => self.reader.request_rows(row, max_bytes, out),
@@ -265,16 +264,16 @@ impl Session {
                 self.after_writing(outcome);
             }
             Event::Ledger(report) => {
-                let outcome = self.writer.handle_ledger(now, report, config, out);
+                let outcome = self.writer.handle_ledger(now, report, out);
                 self.after_writing(outcome);
             }
             Event::Names(names) => self.reader.set_names(names),
             Event::Written(result) => {
-                let outcome = self.writer.handle_written(now, result, config, out);
+                let outcome = self.writer.handle_written(now, result, out);
                 self.after_writing(outcome);
             }
             Event::CheckpointRead(result) => {
-                let outcome = self.writer.handle_read(now, result, config, out);
+                let outcome = self.writer.handle_read(now, result, out);
                 self.after_writing(outcome);
             }
             Event::Maintained(result) => {
@@ -285,8 +284,8 @@ impl Session {
                 let committed = self.writer.committed();
                 let outcome = self.reader.handle_timeout(now, committed, out);
                 self.after_reading(outcome);
-                let (config, out) = (&self.config, &mut self.commands);
-                let outcome = self.writer.handle_timeout(now, config, out);
+                let out = &mut self.commands;
+                let outcome = self.writer.handle_timeout(now, out);
                 self.after_writing(outcome);
             }
             Event::SpillFailed(message) => self.fail(SessionError::Spill(message)),
@@ -403,20 +402,24 @@ impl Session {
         if self.reader.is_resolved() && !self.must_reopen {
             if self.writer.is_unopened() {
                 self.writer.open(&mut self.commands);
-            } else if self.has_claimed() {
-                self.begin();
+            } else if self.has_claimed()
+                && let Err(error) = self.begin()
+            {
+                self.fail(error);
+                self.pump();
             }
         }
         self.rebuild_if_due();
         self.maintain_if_due();
         self.write_if_due();
-        self.pump_reads();
+        self.reader
+            .pump_reads(self.now, self.held_from, &mut self.commands);
         let for_held = self
             .config
             .memory_bytes
             .saturating_sub(self.writer.memory_bytes());
         self.reader.spill(for_held, &mut self.commands);
-        if self.ending.is_none() && self.writer.is_ready() && self.reader.is_stuck(&self.config) {
+        if self.ending.is_none() && self.writer.is_ready() && self.reader.is_stuck() {
             self.fail(SessionError::TimestampTooLarge {
                 limit: self.config.spill_quota(),
             });
@@ -427,46 +430,32 @@ impl Session {
     fn has_claimed(&self) -> bool {
         // Nothing is read before the epoch is claimed, so a reader that has read something proves
         // the claim.
-        self.writer.is_ready() || self.reader.has_read()
+        self.writer.is_ready() || self.reader.backlog.has_read()
     }
 
-    fn begin(&mut self) {
+    fn begin(&mut self) -> Result<(), SessionError> {
         // The writer keeps its batch until it is committed, so reading continues after that batch.
         let forgets = planted::is(Planted::HandedOverForgotten);
-        let lower = self.reader.lower().filter(|_| !forgets);
+        let lower = self.reader.backlog.lower.filter(|_| !forgets);
         let from = lower.max(self.writer.committed());
-        match from.map_or(Ok(true), |from| self.has_reached(from)) {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(error) => {
-                self.fail(error.into());
-                self.pump();
-                return;
-            }
+        if !from.map_or(Ok(true), |from| self.has_reached(from))? {
+            return Ok(());
         }
         if self.writer.is_complete(self.config.end()) {
             self.finish();
             self.pump();
-            return;
+            return Ok(());
         }
-        if from.is_some() && !self.reader.expired.is_empty() {
-            match self.announce() {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    self.writer.stop();
-                    self.fail(error);
-                    self.pump();
-                    return;
-                }
-            }
+        if let Some(from) = from
+            && !self.recover(from).inspect_err(|_| self.writer.stop())?
+        {
+            return Ok(());
         }
-        self.reader.recorded_until = self.writer.ledger_latest();
-        let Some(views) = self.writer.views() else {
-            return;
-        };
-        let (config, out) = (&self.config, &mut self.commands);
-        self.reader.begin(self.now, from, views, config, out);
+        self.reader.expired.recorded_until = self.writer.ledger_latest();
+        if let Some(views) = self.writer.views() {
+            self.reader.begin(self.now, from, views, &mut self.commands);
+        }
+        Ok(())
     }
 }
 

@@ -1,42 +1,13 @@
-//! How a session deals with short history, unproved keys and views that compute errors.
+//! The released [`SourcePolicy`], as an adapter to and from [`SinkSpec`]. The host does not use it.
 
 use std::time::Duration;
 
-use serde::Deserialize;
-
-use super::{OnHistoryLoss, SessionConfig};
+use super::config::{KeyCheck, OnHistoryLoss, OnViewError, SessionConfig};
 use crate::budget::MemoryBudget;
-use crate::catalog::{CatalogError, Change, Object, Reconciled, ResolvedObject};
-use crate::checkpoint::Checkpoint;
-use crate::evolution::{Annotations, SchemaPolicy};
-use crate::types::{Envelope, Guarantee, View};
-
-/// What to do about a key that Materialize has not proved unique.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum KeyCheck {
-    /// Report it at the start.
-    #[default]
-    Warn,
-    /// Detect duplicates with a second subscription, and restore a row whose key is unique again.
-    Watch,
-    /// Nothing.
-    Trust,
-}
-
-/// What to do when a view computes an error.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum OnViewError {
-    /// Stop.
-    #[default]
-    #[serde(rename = "stop", alias = "stall")]
-    Stall,
-    /// Wait until the view is healthy, and read it again.
-    Wait,
-}
+use crate::catalog::{ObjectRef, ResolvedObject};
+use crate::evolution::SchemaPolicy;
+use crate::recovery::{Keyword, Settings, SinkSpec, Strategy};
+use crate::types::Guarantee;
 
 /// Source-side settings of a session. The default needs nothing from the driver beyond
 /// [`SessionConfig::connections`].
@@ -79,19 +50,6 @@ pub struct SourcePolicy {
     /// Whether the driver keeps a [ledger](crate::ledger). Internal.
     #[doc(hidden)]
     pub keeps_ledger: bool,
-    /// Whether the driver executes [`Command::WatchNames`](super::Command::WatchNames). Internal.
-    #[doc(hidden)]
-    pub watches_names: bool,
-    /// Whether the sink has read these objects before, so that a missing one is not a typo. Internal.
-    #[doc(hidden)]
-    pub has_read_objects: bool,
-    /// Whether the session keeps watching the names after its objects have ended, even if it would not
-    /// follow another object. Internal.
-    #[doc(hidden)]
-    pub outlives_objects: bool,
-    /// Whether a missing checkpoint at the start means that the sink was retired. Internal.
-    #[doc(hidden)]
-    pub expects_checkpoint: bool,
     /// Whether the driver [pairs](crate::pairing) the rows of the diff envelope. Internal.
     #[doc(hidden)]
     pub pairs_rows: bool,
@@ -99,33 +57,26 @@ pub struct SourcePolicy {
     /// [`Command::Reserve`](super::Command::Reserve). Internal.
     #[doc(hidden)]
     pub memory_budget: Option<MemoryBudget>,
+    /// What it was converted from, for everything that has no field here.
+    pub(super) origin: (Settings, Vec<Keyword>),
 }
 
 impl SourcePolicy {
     /// The number of connections of a session: [`SessionConfig::connections`], and after those two
     /// for each view whose key may be watched.
     pub fn connections(&self, config: &SessionConfig) -> usize {
-        let watches = self.key_check == KeyCheck::Watch && config.envelope == Envelope::Upsert;
-        config.connections() + usize::from(watches) * 2 * config.views.len()
+        self.to_spec(config).connections(config)
     }
 
     /// [`Self::connections`], and after those one that is open only during a streamed snapshot.
     pub fn peak_connections(&self, config: &SessionConfig) -> usize {
-        self.connections(config) + usize::from(self.stream_above.is_some())
-    }
-
-    /// Whether a duplicated key of this view could make the target wrong. Internal.
-    #[doc(hidden)]
-    pub fn relies_on_key(&self, config: &SessionConfig, view: &super::ViewConfig) -> bool {
-        config.envelope == Envelope::Upsert || (self.pairs_rows && !view.key.is_empty())
+        self.to_spec(config).peak_connections(config)
     }
 
     /// Whether holds retain this object's history, rather than its retention setting. A transaction
     /// cannot span timelines.
     pub fn holds(&self, found: &ResolvedObject, config: &SessionConfig) -> bool {
-        self.hold_limit.is_some()
-            && !found.object.has_own_timeline
-            && found.resumable_for() < config.commit_lag()
+        self.to_spec(config).holds(found, config)
     }
 
     /// What to do when this object's history is lost.
@@ -138,68 +89,60 @@ impl SourcePolicy {
         }
     }
 
-    /// Whether the session waits for other objects to take the names once its own can never change.
-    pub(crate) fn awaits_replacement(&self, config: &SessionConfig) -> bool {
-        let is_wanted = self.outlives_objects || self.schema.follows() || config.identity.refollow;
-        is_wanted && self.watches_names && config.up_to.is_none()
-    }
-
-    /// What a sink that [resyncs](Self::resyncs) does after a gap, for messages.
-    pub(crate) fn recovery(&self) -> &'static str {
-        if self.keeps_ledger {
-            "sends only the difference"
-        } else {
-            "takes a new snapshot"
+    /// The equivalent description. Internal.
+    #[doc(hidden)]
+    pub fn to_spec(&self, config: &SessionConfig) -> SinkSpec {
+        let (settings, mut keywords) = self.origin.clone();
+        keywords.retain(|it| *it == Keyword::StoresState);
+        keywords.extend(self.marks_violations.then_some(Keyword::KeyViolations));
+        keywords.extend(self.is_target_volatile.then_some(Keyword::Volatile));
+        keywords.extend(self.pairs_rows.then_some(Keyword::PreviousRows));
+        let objects = config.views.iter().map(|view| view.object.as_str());
+        SinkSpec {
+            settings: Settings {
+                objects: objects.map(ObjectRef::from_released).collect(),
+                on_history_loss: config.on_history_loss,
+                on_view_error: self.on_view_error,
+                schema: self.schema.clone(),
+                retry_attempts: if self.retries_while_held { u32::MAX } else { 0 },
+                key_check: self.key_check,
+                stream_above: self.stream_above,
+                memory_budget: self.memory_budget,
+                ..settings
+            },
+            strategy: match (self.resyncs, self.keeps_ledger) {
+                (true, true) => Strategy::Resync,
+                (false, true) => Strategy::ResyncChanges,
+                (true, false) if config.guarantee != Guarantee::AtLeastOnce => Strategy::Snapshot,
+                _ if self.resnapshots_held => Strategy::SnapshotIfHeld,
+                _ => Strategy::Configured,
+            },
+            guarantee: config.guarantee,
+            hold_limit: self.hold_limit,
+            keywords,
         }
     }
+}
 
-    /// Compares one view with `stored`. With a ledger, a swap needs no snapshot unless a keyed target
-    /// has to change its shape.
-    pub(crate) fn reconcile(
-        &self,
-        stored: &Checkpoint,
-        object: &Object,
-        view: View,
-        config: &SessionConfig,
-    ) -> Result<Reconciled, CatalogError> {
-        let mut now = self.schema.reconcile(stored, object, view, config)?;
-        let then = stored.views.iter().find(|then| then.name == now.view.name);
-        let resyncs = then.is_some_and(|then| {
-            let keeps_shape = then.columns == now.identity.columns
-                && Annotations::of(stored)
-                    .changed_settings(&self.schema.settings, then)
-                    .is_empty();
-            then.shard != now.identity.shard
-                && (keeps_shape || config.guarantee == Guarantee::AtLeastOnce)
-        });
-        if resyncs && self.keeps_ledger && stored.frontier.is_some() && !config.identity.refollow {
-            for change in &mut now.changes {
-                if let Change::Followed { difference, .. } = change {
-                    let difference = std::mem::take(difference);
-                    *change = Change::Swapped { difference };
-                }
-            }
+impl From<SinkSpec> for SourcePolicy {
+    fn from(spec: SinkSpec) -> Self {
+        let resyncs = matches!(spec.strategy, Strategy::Resync | Strategy::Snapshot);
+        Self {
+            hold_limit: spec.hold_limit,
+            resnapshots_held: resyncs && !spec.sends_events(),
+            retries_while_held: spec.retries_while_held(),
+            key_check: spec.settings.key_check,
+            marks_violations: spec.declares(Keyword::KeyViolations),
+            is_target_volatile: spec.declares(Keyword::Volatile),
+            on_view_error: spec.settings.on_view_error,
+            stream_above: spec.settings.stream_above,
+            schema: spec.settings.schema.clone(),
+            resyncs,
+            keeps_ledger: spec.keeps_ledger(),
+            pairs_rows: spec.declares(Keyword::PreviousRows),
+            memory_budget: spec.settings.memory_budget,
+            origin: (spec.settings, spec.keywords),
+            ..Self::default()
         }
-        Ok(now)
-    }
-
-    /// Refuses an object that a session could not resume.
-    pub(super) fn admit(
-        &self,
-        found: &ResolvedObject,
-        config: &SessionConfig,
-    ) -> Result<(), CatalogError> {
-        // A hold covers the object's indexes, too.
-        if self.holds(found, config) {
-            return Ok(());
-        }
-        found.object.check_index()?;
-        found.object.check_timeline(config.views.len())?;
-        if config.allow_short_retention {
-            return Ok(());
-        }
-        found
-            .object
-            .check_retention(&found.kind, config.commit_lag())
     }
 }

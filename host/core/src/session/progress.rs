@@ -1,31 +1,12 @@
-//! How far a session is, for status and metrics.
+//! How far a session is, for status, metrics and the driver.
 
-use super::{OnHistoryLoss, Session};
+use super::{Now, Session};
 use crate::types::Frontier;
 
 impl Session {
     /// The frontier below which everything of every view has been read.
     pub fn read_frontier(&self) -> Option<Frontier> {
         self.reader.closed()
-    }
-
-    /// The read frontier, if the target has every change before it. Empty buffers do not show that,
-    /// because a write that fails for good drops its rows.
-    #[doc(hidden)]
-    pub fn delivered_frontier(&self) -> Option<Frontier> {
-        let is_delivered = self.ending.is_none()
-            && self.writer.has_delivered_all()
-            && self.reader.expired.is_empty()
-            && !self.reader.has_snapshot()
-            && self.memory_bytes() == 0
-            && self.spilled_bytes() == 0;
-        self.reader.closed().filter(|_| is_delivered)
-    }
-
-    /// Whether the session continues after lost history without an operator.
-    #[doc(hidden)]
-    pub fn closes_gaps(&self) -> bool {
-        self.reader.policy().resyncs || self.config.on_history_loss != OnHistoryLoss::Stall
     }
 
     /// During a streamed snapshot: how many rows the sink has pulled, and how many there are.
@@ -35,7 +16,7 @@ impl Session {
 
     /// Changes read since the last call, without progress rows.
     pub fn take_changes_read(&mut self) -> u64 {
-        self.reader.take_changes_read()
+        std::mem::take(&mut self.reader.backlog.changes_read)
     }
 
     /// Bytes of changes in memory.
@@ -46,5 +27,49 @@ impl Session {
     /// Bytes of changes on disk.
     pub fn spilled_bytes(&self) -> u64 {
         self.reader.spilled_bytes()
+    }
+}
+
+/// For the driver of this workspace.
+#[doc(hidden)]
+impl Session {
+    /// Whether a call of the sink is under way or is waiting to be retried.
+    pub fn is_writing(&self) -> bool {
+        self.writer.is_busy()
+    }
+
+    /// Whether the pending `Command::OpenSink` ends the session if there is no checkpoint.
+    pub fn polls_checkpoint(&self) -> bool {
+        self.writer.polls_checkpoint()
+    }
+
+    /// Whether it leads to another wait if a command holds the sink.
+    pub fn waits_for_command(&self) -> bool {
+        self.writer.waits_for_command(self.now)
+    }
+
+    /// The read frontier, if the target has every change before it. Empty buffers do not show that,
+    /// because a write that fails for good drops its rows.
+    pub fn delivered_frontier(&self) -> Option<Frontier> {
+        let is_delivered = self.ending.is_none()
+            && self.writer.has_delivered_all()
+            && self.reader.expired.is_empty()
+            && !self.reader.backlog.has_snapshot()
+            && self.memory_bytes() == 0
+            && self.spilled_bytes() == 0;
+        self.reader.closed().filter(|_| is_delivered)
+    }
+
+    /// Takes the response to the latest `Command::Reserve` of a connection.
+    pub fn handle_reserved(&mut self, now: Now, connection: usize) {
+        self.now = now;
+        self.reader
+            .handle_reserved(now, connection, &mut self.commands);
+        self.pump();
+    }
+
+    /// The id of the Materialize environment, once it is known.
+    pub fn environment(&self) -> Option<&str> {
+        self.reader.environment()
     }
 }

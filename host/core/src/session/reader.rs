@@ -8,34 +8,39 @@
 //! Any view's failure ends all of them, and all start again at the common frontier.
 
 mod admission;
+mod backlog;
 mod failure;
 mod gaps;
 mod names;
 mod rebuild;
 mod resolve;
+mod retry;
 mod snapshot;
 mod start;
 mod stream;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::command::{Command, Notice, SourceEvent};
+use super::command::{Command, SourceEvent};
+use super::context::{PriorRun, RunContext};
 use super::load::Load;
 use super::side::{Side, SideResponse};
 use super::writer::Reload;
-use super::{Now, SessionConfig, SessionError, SourcePolicy};
+use super::{Now, SessionConfig, SessionError};
 use crate::catalog::ResolvedObject;
 use crate::cut::{self, Taken};
-use crate::release::{Held, STREAMED, Segment, SegmentId};
-use crate::retry::{Entropy, Retries};
+use crate::recovery::{Forecast, SinkSpec};
+use crate::release::{Held, STREAMED, Segment};
 use crate::types::{Frontier, Timestamp, View};
 use admission::Estimates;
+use backlog::Backlog;
 use gaps::Expired;
-use names::NameWatch;
 use rebuild::Rebuild;
-use resolve::Resolving;
+use resolve::{Lookups, Resolving};
+use retry::SourceRetries;
+use snapshot::Loads;
 use stream::ViewStream;
 pub(super) use stream::{key_violation, stream_error};
 
@@ -90,93 +95,47 @@ pub(super) enum Outcome {
 
 #[derive(Debug)]
 pub(super) struct Reader {
+    spec: Arc<SinkSpec>,
+    config: Arc<SessionConfig>,
+    pub(super) context: RunContext,
     phase: Phase,
-    policy: SourcePolicy,
     streams: Vec<ViewStream>,
+    side: Side,
     /// The result of the last lookup; empty before the first.
     objects: Vec<ResolvedObject>,
-    /// Whether the driver holds the history of some object.
-    is_holding: bool,
-    /// The id of the only catalog request whose response is still wanted.
-    catalog_request: u64,
-    /// Notices that a later lookup does not repeat.
-    reported: Vec<Notice>,
-    /// How often in a row a view has computed an error or was missing.
-    view_errors: u32,
-    /// Whether another object has taken a name, and has not been read yet.
-    has_new_object: bool,
-    names: NameWatch,
+    views: Arc<[View]>,
+    lookups: Lookups,
+    retries: SourceRetries,
+    pub(super) backlog: Backlog,
+    pub(super) expired: Expired,
+    loads: Loads,
     rebuild: Rebuild,
     estimates: Estimates,
-    /// If the ledger is valid, the latest time of its entries.
-    pub(super) recorded_until: Option<Timestamp>,
-    side: Side,
-    views: Arc<[View]>,
-    /// One for each view, once there is a stream.
-    held: Vec<Held>,
-    retries: Retries,
-    entropy: Entropy,
-    was_connected: bool,
-    renewed_credentials: bool,
-    looked_up_again: bool,
-    pub(super) expired: Expired,
-    /// Views that continue from now, because their history is gone.
-    skipping: BTreeSet<usize>,
-    /// The first time that was held readable since the epoch was claimed, if a snapshot of events has
-    /// to be later.
-    first_held: Option<Timestamp>,
-    /// Upper frontier of the last batch that the writer got, or of what was committed before.
-    lower: Option<Frontier>,
-    spilled: BTreeMap<SegmentId, (usize, u64)>,
-    next_poll: Option<Now>,
-    changes_read: u64,
-    /// The streamed snapshot. It and its hold outlast failures of the subscriptions.
-    load: Option<Load>,
-    /// Whether the writer has a batch whose rows come from a load.
-    is_writing_load: bool,
-    /// How many loads were started, and how many in a row have failed.
-    loads: u16,
-    load_failures: u32,
-    /// Whether a load has met duplicate keys.
-    has_duplicates: bool,
 }
 
 impl Reader {
-    pub(super) fn new(seed: u64, views: usize, policy: SourcePolicy) -> Self {
+    pub(super) fn new(
+        seed: u64,
+        spec: Arc<SinkSpec>,
+        config: Arc<SessionConfig>,
+        context: RunContext,
+    ) -> Self {
         Self {
             phase: Phase::Resolving(Resolving::Connecting),
-            was_connected: policy.has_connected,
-            policy,
-            streams: (0..views).map(ViewStream::new).collect(),
+            streams: (0..config.views.len()).map(ViewStream::new).collect(),
+            side: Side::new(config.views.len()),
             objects: Vec::new(),
-            is_holding: false,
-            catalog_request: 0,
-            reported: Vec::new(),
-            view_errors: 0,
-            has_new_object: false,
-            names: NameWatch::default(),
+            views: Arc::from([]),
+            lookups: Lookups::default(),
+            retries: SourceRetries::new(seed, context.prior >= Some(PriorRun::Connected)),
+            backlog: Backlog::default(),
+            expired: Expired::default(),
+            loads: Loads::default(),
             rebuild: Rebuild::default(),
             estimates: Estimates::default(),
-            recorded_until: None,
-            side: Side::new(views),
-            views: Arc::from([]),
-            held: Vec::new(),
-            retries: Retries::default(),
-            entropy: Entropy::new(seed),
-            renewed_credentials: false,
-            looked_up_again: false,
-            expired: Expired::default(),
-            skipping: BTreeSet::new(),
-            first_held: None,
-            lower: None,
-            spilled: BTreeMap::new(),
-            next_poll: None,
-            changes_read: 0,
-            load: None,
-            is_writing_load: false,
-            loads: 0,
-            load_failures: 0,
-            has_duplicates: false,
+            spec,
+            config,
+            context,
         }
     }
 
@@ -205,11 +164,6 @@ impl Reader {
         self.objects.first()?.environment.as_deref()
     }
 
-    /// Whether anything was subscribed to yet.
-    pub(super) fn has_read(&self) -> bool {
-        !self.held.is_empty()
-    }
-
     /// What the catalog said, of every view.
     pub(super) fn objects(&self) -> &[ResolvedObject] {
         &self.objects
@@ -217,14 +171,14 @@ impl Reader {
 
     /// Whether rows of a snapshot are arriving, or a read waits for the memory budget.
     pub(super) fn is_loading(&self) -> bool {
-        self.load.is_some()
+        self.loads.current.is_some()
             || self.has_reservation()
             || matches!(self.phase, Phase::Streaming { loading: Some(view), .. } if !self.streams[view].is_quiet)
     }
 
     /// Whether everything up to the next scheduled refresh has been handed to the writer.
     pub(super) fn awaits_refresh(&self) -> bool {
-        self.is_scheduled() && !self.has_snapshot() && self.closed() == self.lower
+        self.is_scheduled() && !self.backlog.has_snapshot() && self.closed() == self.backlog.lower
     }
 
     /// Whether the frontier advances only at scheduled refreshes.
@@ -234,17 +188,14 @@ impl Reader {
 
     /// How long a target outage is worth waiting out for the sake of the holds.
     pub(super) fn outage_limit(&self) -> Duration {
-        let applies = self.is_holding && self.policy.retries_while_held;
-        self.policy
-            .hold_limit
-            .filter(|_| applies)
-            .unwrap_or_default()
+        let applies = self.lookups.is_holding && self.spec.retries_while_held();
+        self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
     }
 
     pub(super) fn timeout(&self) -> Option<Now> {
         match self.phase {
             Phase::Waiting { until } | Phase::Resolving(Resolving::Hold { until }) => Some(until),
-            Phase::Streaming { .. } => self.next_poll,
+            Phase::Streaming { .. } => self.lookups.next_poll,
             _ => None,
         }
     }
@@ -281,88 +232,68 @@ impl Reader {
         for stream in &mut self.streams {
             stream.disconnect(out);
         }
-        if self.load.is_none() || !self.side.is_holding() {
+        if self.loads.current.is_none() || !self.side.is_holding() {
             self.side.disconnect(out);
         }
-        self.catalog_request += 1;
+        self.lookups.request += 1;
         self.rebuild.held = None;
     }
 
-    pub(super) fn policy(&self) -> &SourcePolicy {
-        &self.policy
-    }
-
-    pub(super) fn lower(&self) -> Option<Frontier> {
-        self.lower
+    /// Assumes a valid ledger, because only the writer knows.
+    pub(super) fn forecast(&self) -> Forecast<'_> {
+        Forecast::new(&self.spec, &self.config, &self.objects)
     }
 
     /// The frontier below which everything is closed in every view.
     pub(super) fn closed(&self) -> Option<Frontier> {
-        if self.held.is_empty() || self.load.as_ref().is_some_and(Load::delays_write) {
+        if self.backlog.held.is_empty()
+            || self.loads.current.as_ref().is_some_and(Load::delays_write)
+        {
             return None;
         }
-        cut::closed(&self.held)
-    }
-
-    pub(super) fn has_snapshot(&self) -> bool {
-        self.held.iter().any(|held| held.snapshot_at().is_some())
-    }
-
-    pub(super) fn has_closed_rows(&self) -> bool {
-        cut::has_closed_rows(&self.held)
-    }
-
-    pub(super) fn take_changes_read(&mut self) -> u64 {
-        std::mem::take(&mut self.changes_read)
+        cut::closed(&self.backlog.held)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let held: usize = self.held.iter().map(Held::memory_bytes).sum();
-        held + self.load.as_ref().map_or(0, Load::memory_bytes)
+        self.backlog.memory_bytes() + self.loads.current.as_ref().map_or(0, Load::memory_bytes)
     }
 
     pub(super) fn spilled_bytes(&self) -> u64 {
-        let held: u64 = self.spilled.values().map(|(_, bytes)| bytes).sum();
-        held + self.load.as_ref().map_or(0, Load::spilled_bytes)
-    }
-
-    fn spilled_bytes_of(&self, view: usize) -> u64 {
-        let of_view = self.spilled.values().filter(|(of, _)| *of == view);
-        of_view.map(|(_, bytes)| bytes).sum()
+        self.backlog.spilled_bytes() + self.loads.current.as_ref().map_or(0, Load::spilled_bytes)
     }
 
     /// Whether rows of this connection can be taken now.
-    pub(super) fn wants_rows(&self, connection: usize, config: &SessionConfig) -> bool {
-        if connection == self.policy.connections(config) {
-            return self.load.as_ref().is_none_or(Load::has_room);
+    pub(super) fn wants_rows(&self, connection: usize) -> bool {
+        if connection == self.spec.connections(&self.config) {
+            return self.loads.current.as_ref().is_none_or(Load::has_room);
         }
         let is_blocked = self
             .streams
             .get(connection)
             .is_some_and(ViewStream::is_blocked);
-        !is_blocked && self.has_room(connection, config)
+        !is_blocked && self.has_room(connection)
     }
 
-    fn has_room(&self, view: usize, config: &SessionConfig) -> bool {
+    fn has_room(&self, view: usize) -> bool {
         // A load has half of the disk.
-        let shares = 1 + u64::from(self.load.is_some());
-        self.spilled_bytes_of(view) * shares < config.spill_quota()
+        let shares = 1 + u64::from(self.loads.current.is_some());
+        self.backlog.spilled_bytes_of(view) * shares < self.config.spill_quota()
     }
 
     /// Whether some view has no more room.
-    pub(super) fn is_full(&self, config: &SessionConfig) -> bool {
-        (0..self.streams.len()).any(|view| !self.has_room(view, config))
+    pub(super) fn is_full(&self) -> bool {
+        (0..self.streams.len()).any(|view| !self.has_room(view))
     }
 
     /// Whether a view has no more room although no other view delays it. Then the changes that
     /// belong together are too large.
-    pub(super) fn is_stuck(&self, config: &SessionConfig) -> bool {
+    pub(super) fn is_stuck(&self) -> bool {
         let joint = self.closed();
         let holds_back = |held: &Held| held.closed() == joint;
-        let views = self.held.iter().enumerate();
+        let views = self.backlog.held.iter().enumerate();
         views
             .filter(|(_, held)| holds_back(held))
-            .any(|(view, _)| !self.has_room(view, config))
+            .any(|(view, _)| !self.has_room(view))
     }
 
     /// Takes a batch, with its lower bound.
@@ -372,75 +303,52 @@ impl Reader {
         out: &mut VecDeque<Command>,
     ) -> Option<(Taken, Frontier, Reload)> {
         self.closed()?;
-        let mut taken = cut::take(&mut self.held, self.lower, max_bytes)?;
-        if let Some(load) = &self.load {
+        let mut taken = cut::take(&mut self.backlog.held, self.backlog.lower, max_bytes)?;
+        if let Some(load) = &self.loads.current {
             taken.segments.extend(load.placeholders());
             taken.segments.sort_by_key(|segment| segment.view);
-            self.is_writing_load = load.placeholders().next().is_some();
-            if !self.is_writing_load {
+            self.loads.is_writing = load.placeholders().next().is_some();
+            if !self.loads.is_writing {
                 self.end_load(out);
             }
         }
         let lower = match taken.snapshot_at {
-            Some(as_of) if taken.snapshot_of.len() == self.held.len() => as_of,
-            Some(as_of) => self.lower.unwrap_or(0).min(as_of),
-            None => self.lower.unwrap_or(0),
+            Some(as_of) if taken.snapshot_of.len() == self.backlog.held.len() => as_of,
+            Some(as_of) => self.backlog.lower.unwrap_or(0).min(as_of),
+            None => self.backlog.lower.unwrap_or(0),
         };
-        self.lower = Some(taken.upper);
-        let reload = if std::mem::take(&mut self.rebuild.is_reading) {
-            Reload {
-                is_rebuild: true,
-                ..Reload::default()
-            }
-        } else {
-            self.expired.take(&taken.snapshot_of)
+        self.backlog.lower = Some(taken.upper);
+        let mut reload = Reload {
+            is_rebuild: std::mem::take(&mut self.rebuild.is_reading),
+            ..Reload::default()
         };
+        if !reload.is_rebuild {
+            self.expired.take(&taken.snapshot_of, &mut reload);
+        }
         Some((taken, lower, reload))
-    }
-
-    /// Forgets the expired views, because the session continues from another checkpoint.
-    pub(super) fn forget_expired(&mut self) {
-        self.expired = Expired::default();
-        self.first_held = None;
     }
 
     /// Segments are committed or given up.
     pub(super) fn release(&mut self, segments: &[Segment], out: &mut VecDeque<Command>) {
         if segments.iter().any(|segment| segment.id == STREAMED) {
             if !self.is_load_lost() {
-                self.load_failures = 0;
+                self.loads.failures = 0;
             }
-            self.is_writing_load = false;
+            self.loads.is_writing = false;
             self.end_load(out);
         }
         let spilled = segments
             .iter()
             .filter(|s| s.chunk.is_none() && s.id != STREAMED);
-        self.forget(spilled.map(|s| s.id).collect(), out);
+        self.backlog.forget(spilled.map(|s| s.id).collect(), out);
     }
 
-    fn forget(&mut self, ids: Vec<SegmentId>, out: &mut VecDeque<Command>) {
-        for id in &ids {
-            self.spilled.remove(id);
-        }
-        if !ids.is_empty() {
-            out.push_back(Command::Forget { ids });
-        }
-    }
-
-    /// Spills changes until at most `memory` bytes are left, first from the view that holds most.
+    /// Spills changes until at most `memory` bytes are left.
     pub(super) fn spill(&mut self, memory: usize, out: &mut VecDeque<Command>) {
-        while self.memory_bytes() > memory {
-            let mut views: Vec<_> = (0..self.held.len()).collect();
-            views.sort_by_key(|view| std::cmp::Reverse(self.held[*view].memory_bytes()));
-            let spilled = views
-                .into_iter()
-                .find_map(|view| Some((view, self.held[view].spill_newest()?)));
-            let Some((view, (id, chunk, bytes))) = spilled else {
-                break;
-            };
-            self.spilled.insert(id, (view, bytes as u64));
-            out.push_back(Command::Spill { id, chunk });
+        while self.memory_bytes() > memory
+            && let Some(spill) = self.backlog.spill_largest()
+        {
+            out.push_back(spill);
         }
     }
 
@@ -450,17 +358,13 @@ impl Reader {
         connection: usize,
         event: SourceEvent,
         committed: Option<Frontier>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        if connection == self.policy.connections(config) {
-            let jitter = self.entropy.unit();
-            return match self
-                .load
-                .as_mut()
-                .map(|load| load.handle(now, event, jitter, config, out))
-            {
-                Some(Err(error)) => self.load_failed(now, error, config, out),
+        if connection == self.spec.connections(&self.config) {
+            let jitter = self.retries.entropy.unit();
+            let load = self.loads.current.as_mut();
+            return match load.map(|load| load.handle(now, event, jitter, &self.config, out)) {
+                Some(Err(error)) => self.load_failed(now, error, out),
                 _ => Outcome::Nothing,
             };
         }
@@ -468,21 +372,21 @@ impl Reader {
             return Outcome::Nothing;
         }
         if let Some(view) = self.view_of(connection) {
-            let outcome = self.handle_view_event(now, view, connection, event, config, out);
-            return outcome.unwrap_or_else(|error| self.failed(now, view, error, config, out));
+            let outcome = self.handle_view_event(now, view, connection, event, out);
+            return outcome.unwrap_or_else(|error| self.failed(now, view, error, out));
         }
-        match self.side.handle(now, event, config, out) {
+        match self.side.handle(now, event, &self.config, out) {
             Ok(SideResponse::Pending) => Outcome::Nothing,
             Ok(SideResponse::Held(time)) if matches!(self.phase, Phase::Streaming { .. }) => {
                 self.rebuild.held = Some(time);
                 Outcome::Nothing
             }
-            Ok(SideResponse::Held(as_of)) => self.held_at(now, as_of, config, out),
+            Ok(SideResponse::Held(as_of)) => self.held_at(now, as_of, out),
             Ok(SideResponse::Polled(frontiers, names)) => {
-                self.polled(&frontiers, &names, committed, config, out);
+                self.polled(&frontiers, &names, committed, out);
                 Outcome::Nothing
             }
-            Err(error) => self.side_failed(now, error, config, out),
+            Err(error) => self.side_failed(now, error, out),
         }
     }
 }

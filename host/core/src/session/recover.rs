@@ -1,57 +1,66 @@
-//! Decides how views continue that must be read whole, and records that before their first row.
-
-use std::collections::BTreeSet;
+//! Carries out the [recovery decision](crate::recovery), and records it before its first row.
 
 use super::command::{Command, Notice};
 use super::{OnHistoryLoss, Session, SessionError};
 use crate::ledger::GapCause;
-use crate::types::Guarantee;
+use crate::recovery::{Cause, LedgerState, Recovery};
+use crate::types::{Envelope, Frontier};
 
 impl Session {
-    /// Returns whether the stored checkpoint is ready for the expired views. Otherwise it starts the
-    /// write that makes it so.
-    pub(super) fn announce(&mut self) -> Result<bool, SessionError> {
+    /// The decision with the ledger as it is.
+    pub(super) fn decide(&self, cause: Cause, from: Frontier) -> Recovery {
+        let mut forecast = self.reader.forecast();
+        if self.writer.ledger_latest().is_none() {
+            forecast.ledger = LedgerState::Invalid;
+        }
+        forecast.decide(cause, from)
+    }
+
+    /// Returns whether the stored checkpoint is ready for the views that cannot resume. Otherwise it
+    /// starts the write that makes it so.
+    pub(super) fn recover(&mut self, from: Frontier) -> Result<bool, SessionError> {
+        let mut skips = self.reader.expired.has_skips();
+        if self.reader.expired.is_empty() && !skips {
+            return Ok(true);
+        }
         if !self.writer.is_ready() {
             return Ok(false);
         }
-        self.fall_back()?;
-        let expired = &self.reader.expired;
-        let resyncs: BTreeSet<_> = expired.resyncs().into_keys().collect();
-        let (config, out) = (&self.config, &mut self.commands);
-        self.writer
-            .announce(expired.snapshots(), &resyncs, config, out)
-    }
-
-    /// Replaces the resyncs that are impossible.
-    fn fall_back(&mut self) -> Result<(), SessionError> {
-        let sends_events = self.config.guarantee == Guarantee::AtLeastOnce;
-        let has_ledger = self.writer.ledger_latest().is_some();
-        // A scheduled view has no readable time after its frontier until the next refresh. For
-        // events, the frontier was moved back.
-        if has_ledger && (sends_events || !self.reader.is_scheduled()) {
-            return Ok(());
-        }
         for (view, cause) in self.reader.expired.resyncs() {
-            let object = self.reader.objects()[view].object.name();
-            match self.config.on_history_loss {
-                OnHistoryLoss::Stall if sends_events => {
-                    return Err(SessionError::NoLedger { object, cause });
+            let found = &self.reader.objects()[view];
+            let object = found.object.name();
+            let situation = match cause {
+                GapCause::HistoryLost => self.reader.forecast().expiry(found),
+                GapCause::Swap => Cause::Swapped,
+                GapCause::ViewError => Cause::ViewError,
+                GapCause::Interrupted => Cause::Interrupted,
+            };
+            let notice = match self.decide(situation, from) {
+                Recovery::Resync => continue,
+                Recovery::Stop => return Err(SessionError::NoLedger { object, cause }),
+                Recovery::Snapshot => {
+                    self.reader.expired.add_snapshot(view);
+                    Notice::SnapshotInstead { object }
                 }
-                OnHistoryLoss::SkipToNow if sends_events && cause != GapCause::ViewError => {
+                Recovery::Skip | Recovery::Resume => {
+                    skips = true;
                     self.reader.expired.remove(view);
                     self.writer.forget_resync(view);
                     let policy = OnHistoryLoss::SkipToNow;
-                    self.commands
-                        .push_back(Command::Tell(Notice::HistoryLost { object, policy }));
+                    Notice::HistoryLost { object, policy }
                 }
-                _ => {
-                    self.reader.expired.add_snapshot(view);
-                    self.commands
-                        .push_back(Command::Tell(Notice::SnapshotInstead { object }));
-                }
-            }
+            };
+            self.commands.push_back(Command::Tell(notice));
         }
-        Ok(())
+        let (config, out) = (&self.config, &mut self.commands);
+        // Digests still describe what was delivered after a skip. Counts do not: later changes retract
+        // rows that were never added, and those in flight are never repeated.
+        if skips && config.envelope == Envelope::Diff && self.writer.discard_ledger() {
+            return self.writer.heartbeat(out).map(|()| false);
+        }
+        let expired = &self.reader.expired;
+        let resyncs = expired.resyncs().into_keys().collect();
+        self.writer.announce(expired.snapshots(), &resyncs, out)
     }
 
     pub(super) fn rebuild_if_due(&mut self) {
@@ -59,8 +68,8 @@ impl Session {
             && self.writer.is_ready()
             && self.writer.lacks_ledger()
         {
-            let (config, out) = (&self.config, &mut self.commands);
-            self.reader.rebuild_ledger(self.now, committed, config, out);
+            self.reader
+                .rebuild_ledger(self.now, committed, &mut self.commands);
         }
     }
 }

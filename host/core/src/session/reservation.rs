@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Command, Notice, Now, Session};
+use super::{Command, Notice, Now};
 use crate::budget::{self, Demand};
 
 /// A read may keep its reservation this long, besides the time to compute and transfer its result.
@@ -116,30 +116,5 @@ impl Reservation {
         }));
         self.release(out);
         was_queued
-    }
-}
-
-impl Session {
-    /// Takes the response to the latest [`Command::Reserve`] of a connection. Internal.
-    #[doc(hidden)]
-    pub fn handle_reserved(&mut self, now: Now, connection: usize) {
-        self.now = now;
-        let (config, out) = (&self.config, &mut self.commands);
-        self.reader.handle_reserved(now, connection, config, out);
-        self.pump();
-    }
-
-    /// The id of the Materialize environment, once it is known. Internal.
-    #[doc(hidden)]
-    pub fn environment(&self) -> Option<&str> {
-        self.reader.environment()
-    }
-
-    /// Starts the reads that are due.
-    pub(super) fn pump_reads(&mut self) {
-        let (config, out) = (&self.config, &mut self.commands);
-        self.reader
-            .pump_pieces(self.now, self.held_from, config, out);
-        self.reader.pump_load(self.now, config, out);
     }
 }

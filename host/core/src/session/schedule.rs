@@ -24,23 +24,29 @@ impl Session {
         }
         let closed = self.reader.closed()?;
         // A snapshot replaces rows even if it does not advance the frontier.
-        let has_snapshot = self.reader.has_snapshot();
-        if !has_snapshot && self.reader.lower().is_some_and(|lower| closed <= lower) {
+        let has_snapshot = self.reader.backlog.has_snapshot();
+        if !has_snapshot
+            && self
+                .reader
+                .backlog
+                .lower
+                .is_some_and(|lower| closed <= lower)
+        {
             // Between refreshes nothing advances, so a heartbeat takes the place of idle commits.
             return self.reader.awaits_refresh().then_some(heartbeat);
         }
         // Three commits do not wait: a snapshot, the last one, and one with full buffers.
-        let at_once = has_snapshot || self.reader.is_ended() || self.reader.is_full(&self.config);
+        let at_once = has_snapshot || self.reader.is_ended() || self.reader.is_full();
         // Until the frontier passes the hold, a reconnect would need a snapshot.
-        let reaches_hold = self
-            .held_from
-            .zip(self.reader.lower())
-            .is_some_and(|(time, lower)| {
-                !hold::protects(time, lower) && hold::protects(time, closed)
-            });
+        let reaches_hold =
+            self.held_from
+                .zip(self.reader.backlog.lower)
+                .is_some_and(|(time, lower)| {
+                    !hold::protects(time, lower) && hold::protects(time, closed)
+                });
         let interval = if at_once {
             Duration::ZERO
-        } else if self.reader.has_closed_rows()
+        } else if self.reader.backlog.has_closed_rows()
             || reaches_hold
             || self.reader.unblocks_rebuild(closed)
             || self.reader.is_scheduled()
@@ -54,15 +60,13 @@ impl Session {
 
     /// When a deferred batch gets the rows that have arrived since, and how many bytes of them.
     fn next_extension(&self) -> Option<(Now, usize)> {
-        let extension = self
-            .writer
-            .next_extension(self.reader.lower()?, &self.config)?;
+        let extension = self.writer.next_extension(self.reader.backlog.lower?)?;
         let is_ordinary = !self.must_reopen
-            && !self.reader.has_snapshot()
+            && !self.reader.backlog.has_snapshot()
             && !self.reader.is_loading()
             && !self.reader.is_rebuilding()
             && self.reader.expired.is_empty();
-        (is_ordinary && self.reader.has_closed_rows()).then_some(extension)
+        (is_ordinary && self.reader.backlog.has_closed_rows()).then_some(extension)
     }
 
     /// Whether the end of the session waits for the sink. A shutdown completes a deferred write if it has
@@ -76,7 +80,7 @@ impl Session {
     /// Maintenance comes before the next write, because under a steady load the sink would never be
     /// idle.
     pub(super) fn maintain_if_due(&mut self) {
-        let due = self.writer.next_maintenance(&self.config);
+        let due = self.writer.next_maintenance();
         if self.ending.is_none() && due.is_some_and(|at| at <= self.now) {
             self.writer.maintain(&mut self.commands);
         }
@@ -88,23 +92,26 @@ impl Session {
         }
         let extension = self.next_extension();
         let (config, out) = (&self.config, &mut self.commands);
-        let has_effects = (self.reader.has_closed_rows() || self.reader.has_snapshot())
+        let has_effects = (self.reader.backlog.has_closed_rows()
+            || self.reader.backlog.has_snapshot())
             && !self.reader.is_rebuilding();
         let written = if let Some((_, max_bytes)) = extension {
             match self.reader.take(max_bytes, out) {
-                Some((taken, ..)) => self.writer.extend(taken, config, out),
+                Some((taken, ..)) => self.writer.extend(taken, out),
                 None => return,
             }
         } else if has_effects && self.writer.has_foreign_tag() {
-            self.writer.drop_tag(config, out)
+            // Its ledger will not record these effects.
+            self.writer.discard_ledger();
+            self.writer.heartbeat(out)
         } else if let Some((taken, lower, reload)) = self.reader.take(config.max_commit_bytes, out)
         {
-            self.writer.write(taken, lower, reload, config, out)
+            self.writer.write(taken, lower, reload, out)
         } else if self.reader.awaits_refresh()
             || self.reader.is_awaiting_replacement()
             || self.writer.has_unrecorded_gap()
         {
-            self.writer.heartbeat(config, out)
+            self.writer.heartbeat(out)
         } else {
             return;
         };

@@ -20,8 +20,9 @@ use super::{Now, SessionConfig, SessionError};
 use crate::batch::{BatchInfo, Failure};
 use crate::catalog::Reconciled;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::evolution::{Annotations, StoredSettings};
+use crate::evolution::Annotations;
 use crate::ledger::{Gap, Plan};
+use crate::recovery::SinkSpec;
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
 use crate::types::{Frontier, View};
@@ -128,7 +129,6 @@ pub(super) struct Writer {
     former: BTreeMap<u32, Option<ViewIdentity>>,
     /// Views whose snapshot may have begun. A sink that replaces rows in place needs it completed.
     announced: BTreeSet<usize>,
-    settings: StoredSettings,
     annotations: Annotations,
     /// The environment that this worker has claimed the sink for.
     pub(super) environment: Option<String>,
@@ -154,12 +154,12 @@ pub(super) struct Writer {
     done_segments: Vec<Segment>,
     /// How long after a commit an unavailable target is retried, even beyond the retry budget.
     pub(super) outage_limit: Duration,
-    /// See [`SourcePolicy::is_target_volatile`](super::SourcePolicy::is_target_volatile).
-    is_volatile: bool,
+    spec: Arc<SinkSpec>,
+    config: Arc<SessionConfig>,
 }
 
 impl Writer {
-    pub(super) fn new(seed: u64, settings: StoredSettings, is_volatile: bool) -> Self {
+    pub(super) fn new(seed: u64, spec: Arc<SinkSpec>, config: Arc<SessionConfig>) -> Self {
         let mut entropy = Entropy::new(seed);
         Self {
             state: State::Unopened,
@@ -171,7 +171,6 @@ impl Writer {
             identities: Vec::new(),
             former: BTreeMap::new(),
             announced: BTreeSet::new(),
-            settings,
             annotations: Annotations::default(),
             environment: None,
             ledger: LedgerState::default(),
@@ -188,7 +187,8 @@ impl Writer {
             last_maintenance: None,
             done_segments: Vec::new(),
             outage_limit: Duration::ZERO,
-            is_volatile,
+            spec,
+            config,
         }
     }
 
@@ -345,12 +345,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn handle_timeout(
-        &mut self,
-        now: Now,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
+    pub(super) fn handle_timeout(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         if self.timeout().is_none_or(|until| now < until) {
             return Outcome::Nothing;
         }
@@ -362,7 +357,7 @@ impl Writer {
             // This reads the checkpoint that the other worker has written.
             Then::Claim => self.reopen(None, out),
             Then::Write(in_flight) | Then::Deferred(in_flight) => {
-                return self.send_again(in_flight, config, out);
+                return self.send_again(in_flight, out);
             }
             Then::ReadBack(in_flight) => {
                 out.push_back(Command::ReadCheckpoint);

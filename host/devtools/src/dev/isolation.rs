@@ -57,15 +57,8 @@ pub fn has_real_target(config: &Config) -> bool {
 /// The views as the sink gets them.
 pub async fn views(deployment: &Deployment) -> Result<Vec<View>, SessionError> {
     let (mut source, session) = (deployment.source(), deployment.session());
-    let cluster = look_up::connect(&mut source, None).await?;
-    let mut views = Vec::new();
-    let results = look_up::look_up_all(&mut source, &session.object_names()?, &cluster).await?;
-    for (view, found) in session.views.iter().zip(results) {
-        let mut found = found?;
-        look_up::prove_keys(&mut source, &mut found).await?;
-        views.push(found.view(view.name.as_deref(), &view.key, session.envelope)?);
-    }
-    Ok(views)
+    let names = deployment.spec().object_names()?;
+    Ok(look_up::views(&mut source, &names, &session).await?.1)
 }
 
 /// Runs `test.prepare`, and refuses a target that has a checkpoint or rows.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{Access, BatchRows};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{Fingerprints, Layout, RowCodec, Run, State, Table, Version};
+use mz_sink_core::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
 use mz_sink_core::release::CHUNK_BYTES;
 use mz_sink_core::types::{Frontier, Timestamp, View};
 
@@ -102,11 +102,13 @@ impl ViewRows<'_> {
     pub(super) async fn resync_by_key(
         &mut self,
         table: &Table,
+        plan: &Plan,
         time: Timestamp,
         spool: &mut Spool,
     ) -> Result<(Vec<Run>, Option<Vec<Run>>), Error> {
         // If a column is gone or has another text form, no digest matches and every row is sent.
-        let mut old_codec = (table.layout != self.layout && self.layout.extends(&table.layout))
+        let is_extended = table.layout != self.layout && self.layout.extends(&table.layout);
+        let mut old_codec = (is_extended && !plan.sends_added_columns)
             .then(|| RowCodec::new(self.view, &table.layout, self.log.manifest.seed));
         let mut all = (table.layout != self.layout).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());

@@ -258,10 +258,10 @@ impl Ledger {
             (Table::new(layout, Vec::new()), runs)
         } else if plan.resync_of.contains(&index) {
             let committed = write.info.committed.unwrap_or_default();
-            let table = match (comparable, convertible) {
+            let table = match (comparable, stored) {
                 (Some(table), _) => table,
-                (None, Some(table)) if self.pairs_rows && table.layout.agrees_with(&layout) => {
-                    rows.convert(&table, committed).await?
+                (_, Some(old)) if old.layout.can_resync(view, self.envelope, self.pairs_rows) => {
+                    rows.convert(&old, committed).await?
                 }
                 _ => {
                     let columns = if layout.has_whole_rows() {
@@ -276,7 +276,7 @@ impl Ledger {
                 }
             };
             let marks = if self.envelope == Envelope::Upsert {
-                let (marks, all) = rows.resync_by_key(&table, time, spool).await?;
+                let (marks, all) = rows.resync_by_key(&table, plan, time, spool).await?;
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
                 pending.replacements.extend(replacement);
                 marks

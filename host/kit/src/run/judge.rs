@@ -212,18 +212,10 @@ impl<T: Target> Run<'_, T> {
 
     /// The views as the sink gets them.
     pub(super) async fn views(&self) -> Result<Vec<View>, Problem> {
-        let mut feed = self.world.feed();
-        let mut views = Vec::new();
-        let cluster = mz_sink_driver::look_up::connect(&mut feed, None).await;
-        let cluster = cluster.map_err(Problem::Ended)?;
-        for view in &self.config.views {
-            let found = mz_sink_driver::look_up::look_up(&mut feed, &view.object, &cluster).await;
-            let (object, _) = found.map_err(Problem::Ended)?;
-            let name = view.name.as_deref().unwrap_or(&view.object);
-            let view = object.view(name, &view.key, self.config.envelope);
-            views.push(view.map_err(|error| Problem::Ended(error.into()))?);
-        }
-        Ok(views)
+        let (mut feed, names) = (self.world.feed(), self.spec().object_names());
+        let names = names.map_err(|error| Problem::Ended(error.into()))?;
+        let found = mz_sink_driver::look_up::views(&mut feed, &names, &self.config).await;
+        Ok(found.map_err(Problem::Ended)?.1)
     }
 
     /// The checkpoint in the target.

@@ -11,11 +11,12 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::catalog::{IdentityPolicy, ObjectRef};
 use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::plural::counted;
+use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, SourcePolicy, ViewConfig};
+use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::ledger::MemoryLedger;
@@ -303,22 +304,29 @@ impl<'a, T: Target> Run<'a, T> {
         tap.note("starts");
         let config = self.config.clone();
         let letters = self.letters.clone();
-        let mut policy = SourcePolicy::default();
-        policy.pairs_rows = self.target.pairs_rows();
-        if self.scenario.changes_schema() {
-            policy.schema = self.target.schema_policy();
-            policy.schema.on_change = OnSchemaChange::Follow;
-        }
-        self.worker = Some(Worker::start(
-            &self.world,
-            sink,
-            config,
-            policy,
-            self.scenario.resyncs().then(|| self.ledger.clone()),
-            tap,
-            letters,
-        ));
+        let (spec, ledger) = (self.spec(), self.ledger.clone());
+        let worker = Worker::start(&self.world, sink, config, spec, ledger, tap, letters);
+        self.worker = Some(worker);
         Ok(())
+    }
+
+    fn spec(&self) -> SinkSpec {
+        let objects = self.config.views.iter().map(|view| view.object.clone());
+        let mut settings = Settings {
+            objects: objects.map(ObjectRef::Named).collect(),
+            on_history_loss: self.config.on_history_loss,
+            ..Settings::default()
+        };
+        if self.scenario.changes_schema() {
+            settings.schema = self.target.schema_policy();
+            settings.schema.on_change = OnSchemaChange::Follow;
+        }
+        if self.scenario.resyncs() {
+            settings.resync = Resync::Always;
+            settings.schema.on_change = OnSchemaChange::Follow;
+        }
+        let keywords = self.target.pairs_rows().then_some(Keyword::PreviousRows);
+        SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
     }
 
     /// Lets workers work until everything is committed.

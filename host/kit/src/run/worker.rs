@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::catalog::CatalogError;
-use mz_sink_core::evolution::OnSchemaChange;
-use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError, SourcePolicy};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
-use mz_sink_driver::{Options, Sink, SourceOptions};
+use mz_sink_driver::{Options, Services, Sink, run_spec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -40,8 +40,8 @@ impl Worker {
         world: &World,
         sink: impl Sink,
         config: SessionConfig,
-        mut policy: SourcePolicy,
-        ledger: Option<MemoryLedger>,
+        spec: SinkSpec,
+        ledger: MemoryLedger,
         tap: Arc<Tap>,
         letters: Arc<HostLetters>,
     ) -> Self {
@@ -71,19 +71,12 @@ impl Worker {
             shutdown: asked,
             sink_threads: None,
         };
-        if ledger.is_some() {
-            (policy.resyncs, policy.keeps_ledger) = (true, true);
-            policy.schema.on_change = OnSchemaChange::Follow;
-        }
-        let mut source_options = SourceOptions::new(policy);
-        source_options.ledger = ledger.map(LedgerOptions::new);
+        let services = Services {
+            ledger: Some(LedgerOptions::new(ledger)),
+            ..Services::default()
+        };
         Self {
-            task: tokio::spawn(mz_sink_driver::run_with(
-                feeds,
-                sink,
-                options,
-                source_options,
-            )),
+            task: tokio::spawn(run_spec(feeds, sink, options, spec, services)),
             tap,
             shutdown,
             news,

@@ -6,7 +6,10 @@ mod report;
 mod source;
 mod target;
 
-use mz_sink_driver::look_up;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::recovery::{Forecast, LedgerState, Recovery};
+use mz_sink_core::session::SessionError;
+use mz_sink_driver::{Source as _, look_up};
 
 use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;
@@ -33,7 +36,8 @@ pub async fn run(
     report: &mut Report,
 ) -> Result<(), Failure> {
     local::check(deployment, report)?;
-    if deployment.source_policy().keeps_ledger {
+    let spec = deployment.spec();
+    if spec.keeps_ledger() {
         report.add(local::ledger(deployment).await?)?;
     }
     for finding in CAPABILITIES.preflight(&deployment.config).await {
@@ -41,35 +45,43 @@ pub async fn run(
     }
     let session = deployment.session();
     let mut source = deployment.source();
-    let policy = deployment.source_policy();
-    let seen = source::check(&mut source, &session, &policy, options.skip_data, report).await?;
-    for seen in seen.iter().flatten() {
-        report.add(plan::check(&mut source, &session, &policy, seen, options.skip_data).await)?;
+    let seen = source::check(&mut source, &session, &spec, options.skip_data, report).await?;
+    let (objects, views) = seen.unwrap_or_default();
+    let mut forecast = Forecast::new(&spec, &session, &objects);
+    for found in &objects {
+        report.add(plan::check(&mut source, forecast, &found.object, options.skip_data).await)?;
     }
-    let resumes = match (&seen, options.skip_target) {
-        (_, true) => {
-            report.skipped(
-                &["target", "checkpoint"],
-                "disabled by a command-line option",
-            )?;
-            None
-        }
-        (None, _) => {
-            report.skipped(&["target", "checkpoint"], "the views could not be resolved")?;
-            None
-        }
-        (Some(seen), false) => {
-            let table = look_up::run(&mut source, "SELECT mz_environment_id()").await;
-            let environment = table
-                .ok()
-                .and_then(|it| it.rows.into_iter().flatten().next()?);
-            target::check(deployment, &session, seen, environment.as_deref(), report).await?
-        }
-    };
-    match &seen {
-        Some(seen) => {
-            source::probe_subscriptions(&mut source, &session, &policy, seen, resumes, report).await
-        }
-        None => report.skipped(&["subscribe"], "the views could not be resolved"),
+    let (of_target, unresolved) = (["target", "checkpoint"], "the views could not be resolved");
+    let mut resumes = None;
+    if options.skip_target {
+        report.skipped(&of_target, "disabled by a command-line option")?;
+    } else if views.is_empty() {
+        report.skipped(&of_target, unresolved)?;
+    } else {
+        resumes = target::check(deployment, &mut forecast, &views, report).await?;
     }
+    if views.is_empty() {
+        return report.skipped(&["subscribe"], unresolved);
+    }
+    source::probe_subscriptions(&mut source, forecast, &views, resumes, report).await
+}
+
+/// The most severe recovery that a start from `stored` would choose for any view. Internal.
+#[doc(hidden)]
+pub async fn next_start(
+    deployment: &Deployment,
+    stored: &Checkpoint,
+    is_ledger_valid: bool,
+) -> Result<Recovery, SessionError> {
+    let (mut source, session, spec) =
+        (deployment.source(), deployment.session(), deployment.spec());
+    let (objects, views) = look_up::views(&mut source, &spec.object_names()?, &session).await?;
+    source.disconnect().await;
+    let mut forecast = Forecast::new(&spec, &session, &objects);
+    if !is_ledger_valid {
+        forecast.ledger = LedgerState::Invalid;
+    }
+    let predicted = forecast.next_start(stored, &views).into_iter();
+    let recoveries = predicted.map(|it| it.map_or(Recovery::Stop, |(_, recovery, _)| recovery));
+    Ok(recoveries.fold(Recovery::Resume, Recovery::max))
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use mz_sink_core::budget::{MemoryBudget, SnapshotPlan};
 use mz_sink_core::catalog::{CatalogError, Object};
-use mz_sink_core::check::{Finding, Level, Seen};
+use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::plural::counted;
-use mz_sink_core::session::{SessionConfig, SessionError, SourcePolicy};
+use mz_sink_core::recovery::Forecast;
+use mz_sink_core::session::SessionError;
 use mz_sink_core::slice::{self, Size};
 use mz_sink_core::statements;
 use mz_sink_driver::look_up;
@@ -24,20 +25,19 @@ const MANY_SLICES: u64 = 64;
 
 pub(super) async fn check(
     source: &mut Materialize,
-    session: &SessionConfig,
-    policy: &SourcePolicy,
-    seen: &Seen,
+    forecast: Forecast<'_>,
+    object: &Object,
     no_data: bool,
 ) -> Finding {
-    let name = seen.object.name();
+    let (name, session) = (object.name(), forecast.config);
     if no_data {
         return Finding::skipped(CHECK, &name, "disabled by a command-line option");
     }
-    let budget = policy.memory_budget.unwrap_or_default();
-    let unknown = match tokio::time::timeout(SIZE_LIMIT, measure(source, &seen.object)).await {
+    let budget = forecast.spec.settings().memory_budget.unwrap_or_default();
+    let unknown = match tokio::time::timeout(SIZE_LIMIT, measure(source, object)).await {
         Ok(Ok((size, result_limit))) => {
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
-            return finding(&name, size, plan, budget, seen.object.has_own_timeline);
+            return finding(&name, size, plan, budget, object.has_own_timeline);
         }
         Ok(Err(error)) => error.cause(),
         Err(_) => {

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use mz_sink_core::catalog::ResolvedObject;
-use mz_sink_core::check::{self, Finding, Level, RetentionSupport, Seen};
+use mz_sink_core::check::{self, Finding, Level, RetentionSupport};
 use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::plural::counted;
+use mz_sink_core::recovery::{Forecast, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{OnHistoryLoss, SessionConfig, SessionError, SourcePolicy};
+use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements::{self, LiveSubscribe, by_id};
-use mz_sink_core::types::{Envelope, Frontier};
+use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_driver::{Source, look_up};
 
 use super::report::Report;
@@ -26,10 +27,10 @@ const FIRST_ROW: Duration = Duration::from_secs(10);
 pub(super) async fn check(
     source: &mut Materialize,
     session: &SessionConfig,
-    policy: &SourcePolicy,
+    spec: &SinkSpec,
     no_data: bool,
     report: &mut Report,
-) -> Result<Option<Vec<Seen>>, Failure> {
+) -> Result<Option<(Vec<ResolvedObject>, Vec<View>)>, Failure> {
     let cluster = match look_up::connect(source, session.cluster.as_deref()).await {
         Ok(cluster) => cluster,
         Err(error) => {
@@ -51,7 +52,7 @@ pub(super) async fn check(
             "the server is not Materialize; check materialize.url",
         ),
     })?;
-    let results = async { look_up::look_up_all(source, &session.object_names()?, &cluster).await };
+    let results = async { look_up::look_up_all(source, &spec.object_names()?, &cluster).await };
     let results = match results.await {
         Ok(results) => results,
         Err(error) => {
@@ -60,12 +61,15 @@ pub(super) async fn check(
         }
     };
     let mut support = RetentionSupport::Unknown;
-    let mut seen = Vec::new();
-    for (mut configured, result) in session.views.iter().cloned().zip(results) {
+    let objects: Vec<_> = results.iter().flatten().cloned().collect();
+    let mut views = Vec::new();
+    for (at, result) in results.into_iter().enumerate() {
+        let mut configured = session.views[at].clone();
         let mut found = match result {
             Ok(found) => found,
             Err(error) => {
-                report.add(check::failed("object", configured.label(), &error.into()))?;
+                let label = spec.settings().objects[at].label();
+                report.add(check::failed("object", label, &error.into()))?;
                 continue;
             }
         };
@@ -80,10 +84,10 @@ pub(super) async fn check(
             let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
-        for finding in check::resumability(&found, support, session, policy) {
+        for finding in Forecast::new(spec, session, &objects).check_history(&found, support) {
             report.add(finding)?;
         }
-        let relies_on_key = policy.relies_on_key(session, &configured);
+        let relies_on_key = spec.relies_on_key(session, &configured);
         if relies_on_key {
             // A configured key works without its proof.
             let proved = look_up::prove_keys(source, &mut found).await;
@@ -111,16 +115,16 @@ pub(super) async fn check(
                         .await
                     };
                     report.add(key)?;
-                    report.add(check::key_proof(&found, &configured.key, policy))?;
+                    report.add(spec.check_key(&found, &configured.key))?;
                 }
                 if let Some(finding) = finding {
                     report.add(finding)?;
                 }
-                seen.push(Seen { object, kind, view });
+                views.push(view);
             }
         }
     }
-    Ok((seen.len() == session.views.len()).then_some(seen))
+    Ok((views.len() == session.views.len()).then_some((objects, views)))
 }
 
 /// Whether a key is unique now.
@@ -158,16 +162,15 @@ async fn key(
 /// the cluster and the history only when rows are requested.
 pub(super) async fn probe_subscriptions(
     source: &mut Materialize,
-    session: &SessionConfig,
-    policy: &SourcePolicy,
-    seen: &[Seen],
+    forecast: Forecast<'_>,
+    views: &[View],
     resumes: Option<Frontier>,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for seen in seen {
-        let object = &seen.object;
+    for (found, view) in forecast.objects.iter().zip(views) {
+        let (object, session) = (&found.object, forecast.config);
         let key: &[String] = match session.envelope {
-            Envelope::Upsert => &seen.view.key_names(),
+            Envelope::Upsert => &view.key_names(),
             Envelope::Diff => &[],
         };
         let statements = match resumes {
@@ -191,13 +194,17 @@ pub(super) async fn probe_subscriptions(
         // A failed transaction has to be rolled back, too.
         let _ = look_up::run(source, "ROLLBACK").await;
         let name = object.name();
-        let found = ResolvedObject::new(object.clone(), seen.kind.clone());
+        let recovers = forecast.after_expiry(found) != Recovery::Stop;
         report.add(match tried {
-// Without retention, the history can expire between two checks.
-Err(SessionError::Server { class: ErrorClass::HistoryLost, .. }) if policy.resyncs || policy.on_history_loss(&found, session) != OnHistoryLoss::Stall => {
-let text = "the history since the last commit has just expired, so a run cannot resume from it";
-Finding::bad("subscribe", &name, Level::Warning, text)
-}
+            // Without retention, the history can expire between two checks.
+            Err(SessionError::Server {
+                class: ErrorClass::HistoryLost,
+                ..
+            }) if recovers => {
+                let text = "the history since the last commit has just expired, so a run cannot \
+                            resume from it";
+                Finding::bad("subscribe", &name, Level::Warning, text)
+            }
             Ok(true) => {
                 let text = match resumes {
                     Some(_) => "is readable from the last commit",

@@ -1,8 +1,9 @@
 //! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
 
-use mz_sink_core::check::{self, Finding, Level, Seen};
+use mz_sink_core::check::{self, Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::recovery::{Forecast, LedgerState};
+use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Frontier, Guarantee, View};
 use mz_sink_driver::{Sink, open_to_write};
 
@@ -14,9 +15,8 @@ use crate::ledger::SinkLedger;
 /// Opens the sink and reads its checkpoint; gives the frontier from which a run would resume.
 pub(super) async fn check(
     deployment: &Deployment,
-    session: &SessionConfig,
-    seen: &[Seen],
-    environment: Option<&str>,
+    forecast: &mut Forecast<'_>,
+    views: &[View],
     report: &mut Report,
 ) -> Result<Option<Frontier>, Failure> {
     let mut sink = match deployment.sink() {
@@ -27,8 +27,7 @@ pub(super) async fn check(
             return Ok(None);
         }
     };
-    let views: Vec<View> = seen.iter().map(|seen| seen.view.clone()).collect();
-    let opened = open_to_write(&mut sink, &views).await;
+    let opened = open_to_write(&mut sink, views).await;
     let diagnosed = match &opened {
         Ok(_) => sink.sink.0.diagnose().await,
         Err(_) => Ok(Vec::new()),
@@ -67,26 +66,24 @@ pub(super) async fn check(
                     reports that, set checkpoint.store";
         report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
     }
-    if let Some(Ok(found)) = stored
-        .as_ref()
-        .map(|it| Checkpoint::parse(it, &session.sink_id))
-        && let Err(error) = found.check_environment(environment)
+    let stored = stored.as_deref();
+    let found = stored.and_then(|it| Checkpoint::parse(it, &forecast.config.sink_id).ok());
+    if let Some(found) = &found
+        && let Err(error) = found.check_environment(forecast.objects[0].environment.as_deref())
     {
         report.add(check::failed("checkpoint", "", &error.into()))?;
         return Ok(None);
     }
-    let mut policy = deployment.source_policy();
-    if let Some(stored) = stored.as_deref().filter(|_| policy.keeps_ledger)
-        && Checkpoint::parse(stored, &session.sink_id).is_ok_and(|it| it.frontier.is_some())
+    if let Some(stored) = stored.filter(|_| forecast.spec.keeps_ledger())
+        && found.is_some_and(|it| it.frontier.is_some())
         && !SinkLedger::locate(deployment)?.matches(stored).await
     {
         let text = "it is missing or does not match the checkpoint, so a gap cannot be resynced \
                     until a run has rebuilt it";
         report.add(Finding::bad("ledger", "", Level::Warning, text))?;
-        policy.keeps_ledger = false;
-        policy.resyncs &= !sends_events;
+        forecast.ledger = LedgerState::Invalid;
     }
-    let (findings, resumes) = check::checkpoint_with(stored.as_deref(), session, &policy, seen);
+    let (findings, resumes) = forecast.check_checkpoint(stored, views);
     for finding in findings {
         report.add(finding)?;
     }

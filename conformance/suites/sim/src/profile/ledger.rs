@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError, SourcePolicy};
+use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
 use mz_sink_core::types::Envelope;
 
 use super::{Fault, Faults, Kind, Ledgers, Profile};
@@ -55,10 +56,11 @@ impl Profile {
 
     pub(super) fn enable_ledger(&mut self, ledgers: Ledgers) {
         self.ledgers = Some(ledgers);
-        self.policy.resyncs = true;
-        self.policy.keeps_ledger = true;
-        self.policy.resnapshots_held = self.kind != Kind::AtLeastOnce;
-        self.policy.schema = SchemaPolicy::following();
+        self.settings.resync = match self.kind {
+            Kind::Transactional => Resync::Always,
+            _ => Resync::Auto,
+        };
+        self.settings.schema = SchemaPolicy::following();
         self.on_history_loss = OnHistoryLoss::Stall;
         self.identity.refollow = false;
         self.keeps_holds = false;
@@ -68,7 +70,7 @@ impl Profile {
 
     /// Gives an event sink previous rows. The judge still expects the states of the upsert envelope.
     pub(super) fn pair_rows(&mut self) {
-        self.policy.pairs_rows = true;
+        self.pairs_rows = true;
         self.netted = false;
         // Dead letters count as delivered, and a duplicated key is no violation.
         self.on_failure = OnFailure::Stall;
@@ -85,7 +87,7 @@ impl Profile {
         run.kind = dice.pick(&[Kind::Convergent, Kind::Convergent, Kind::AtLeastOnce]);
         run.stored = run.kind == Kind::AtLeastOnce;
         (run.envelope, run.netted) = (Envelope::Upsert, !run.stored);
-        (run.policy, run.result_limit) = (SourcePolicy::default(), None);
+        (run.settings, run.shares_catalog, run.result_limit) = (Settings::default(), false, None);
         // An event sink would mostly stop on the other machine.
         run.enable_ledger(match run.stored {
             true => Ledgers::Shared,
@@ -116,9 +118,9 @@ impl Profile {
         self.constant = 0;
         if self.result_limit.is_none() && dice.chance(700) {
             self.history = dice.pick(&[1_000, 3_000]);
-            self.policy.hold_limit = dice.pick(&[None, Some(60)]).map(Duration::from_secs);
+            self.settings.holds = dice.pick(&[Holds::Never, Holds::UpTo(Duration::from_secs(60))]);
         }
-        self.policy.on_view_error = OnViewError::Wait;
+        self.settings.on_view_error = OnViewError::Wait;
         if dice.chance(400) {
             let faults = FOCUSED.into_iter().filter(|_| dice.chance(850));
             self.faults = faults.fold(Faults::default(), Faults::with);
@@ -130,7 +132,7 @@ impl Profile {
         }
         if self.faults.has(Fault::KeyViolation) {
             // Unwatched duplicates make the target differ from the view, which a rebuild cannot know.
-            self.policy.key_check = KeyCheck::Watch;
+            self.settings.key_check = KeyCheck::Watch;
         }
         if !by_key {
             // Dead letters count as delivered, and the judge would expect their rows.

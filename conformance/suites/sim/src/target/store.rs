@@ -87,7 +87,7 @@ impl Target {
             backup: None,
             has_ledger: profile.ledgers.is_some(),
             upsert,
-            is_watched: profile.policy.key_check == KeyCheck::Watch,
+            is_watched: profile.settings.key_check == KeyCheck::Watch,
         }
     }
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use crate::catalog::{BatchLookUp, LookUpResult, ObjectName, Query, Refresh, Table};
+use crate::catalog::{BatchLookUp, LookUpResult, ObjectName, ObjectRef, Refresh, Table};
 use crate::server_error::{ErrorKind, ServerError};
 use crate::statements::{self, Isolation};
 
@@ -140,7 +140,10 @@ fn the_identity_of_a_query_changes_with_its_text_and_with_the_history_behind_eac
     let stored = both().shard(QUERY);
     // Checkpoints have it.
     assert_eq!(stored, "query:f35c54ea3962dc49ff33978bf937d5a9");
-    assert_eq!(both().shard(&Query::encode(" SELECT 1;\n")), stored);
+    assert_eq!(
+        both().shard(&ObjectRef::query(" SELECT 1;\n").to_released()),
+        stored
+    );
     assert_ne!(both().shard("query SELECT 2"), stored);
 
     let mut swapped = both();
@@ -163,11 +166,15 @@ fn a_swap_during_the_lookup_starts_it_again() {
 
 #[test]
 fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
-    let restricted = Query::restrict(QUERY, &["db.blue.*".into()]);
-    Catalog::new(&["u1"]).shard(&restricted);
-    let error = Catalog::new(&["u1", "u2"]).error(&restricted);
+    let restricted = |reads: &[&'static str], patterns: &[String]| {
+        let found = Catalog::new(reads).look_up(&[QUERY]).remove(0).unwrap();
+        found.restrict(Some(patterns)).map_err(|it| it.to_string())
+    };
+    let blue = ["db.blue.*".into()];
+    restricted(&["u1"], &blue).unwrap();
+    let error = restricted(&["u1", "u2"], &blue).unwrap_err();
     assert!(error.contains("reads db.green.t, which is not"), "{error}");
-    let error = Catalog::new(&["u1"]).error(&Query::restrict(QUERY, &[]));
+    let error = restricted(&["u1"], &[]).unwrap_err();
     assert!(error.contains("not among"), "{error}");
     assert!(Catalog::new(&[]).error(QUERY).contains("reads no object"));
     assert!(Catalog::new(&["u1", "u7"]).error(QUERY).contains("yet"));
@@ -181,7 +188,7 @@ fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
         catalog.more_in_plan = more;
         assert!(catalog.error(QUERY).contains(expected), "{more}");
     }
-    let forged = Query::restrict(&Query::restrict(QUERY, &["*".into()]), &[]);
+    let forged = format!("{QUERY}\0[\"*\"]");
     for object in [&forged, "query SELECT 1; DROP TABLE t", "query "] {
         assert!(ObjectName::parse(object).is_err(), "{object}");
     }

@@ -57,7 +57,7 @@ impl Load {
                 let letter =
                     key_violation(Arc::new(open.slice(at..at + 1)), &self.plan.views, config)?;
                 if !self.plan.counts_first {
-                    let object = config.views[index].label().into();
+                    let object = config.views[index].object.clone();
                     return Err(SourceError::Temporary(SessionError::Recount(object)));
                 }
                 // These are durable before the write begins.

@@ -7,7 +7,7 @@ use super::stream::ViewStream;
 use super::{Phase, Reader};
 use crate::scan::Scan;
 use crate::session::reservation::Read;
-use crate::session::{Command, Now, SessionConfig};
+use crate::session::{Command, Now};
 use crate::types::Timestamp;
 
 /// What the estimates of reads are based on.
@@ -72,24 +72,30 @@ impl Reader {
     pub(super) fn open_piece(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let stream = &mut self.streams[view];
         stream.reservation.release(out);
-        if self.policy.memory_budget.is_some() {
+        if self.spec.settings.memory_budget.is_some() {
             stream.is_due = true;
         } else {
             stream.open(Now::ZERO, out);
         }
     }
 
-    /// Requests and releases reservations. `held_from` is the time of the driver's holds.
-    pub(in crate::session) fn pump_pieces(
+    /// Starts the reads that are due. `held_from` is the time of the driver's holds.
+    pub(in crate::session) fn pump_reads(
         &mut self,
         now: Now,
         held_from: Option<Timestamp>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        if self.policy.memory_budget.is_none() {
-            return;
+        if self.spec.settings.memory_budget.is_some() {
+            self.pump_pieces(now, held_from, out);
         }
+        if let Some(load) = &mut self.loads.current {
+            load.pump(now, &self.config, out);
+        }
+    }
+
+    /// Requests and releases reservations.
+    fn pump_pieces(&mut self, now: Now, held_from: Option<Timestamp>, out: &mut VecDeque<Command>) {
         for view in 0..self.streams.len() {
             let stream = &mut self.streams[view];
             if stream.reservation.is_held() && stream.scan.as_ref().is_some_and(Scan::has_caught_up)
@@ -100,7 +106,7 @@ impl Reader {
                 stream.open(now, out);
             }
             if std::mem::take(&mut stream.is_due) {
-                let readable = self.readable(now, view, held_from, config);
+                let readable = self.readable(now, view, held_from);
                 let stream = &mut self.streams[view];
                 stream.readable = readable;
                 match stream.next_read(now, self.estimates.scan_time) {
@@ -112,19 +118,13 @@ impl Reader {
         self.release_common_time(out);
     }
 
-    fn readable(
-        &self,
-        now: Now,
-        view: usize,
-        held_from: Option<Timestamp>,
-        config: &SessionConfig,
-    ) -> Readable {
+    fn readable(&self, now: Now, view: usize, held_from: Option<Timestamp>) -> Readable {
         // A snapshot at a time of the server's choice needs no history.
         let Some(as_of) = self.streams[view].scan.as_ref().and_then(Scan::as_of) else {
             return Readable::Held;
         };
         let found = &self.objects[view];
-        let by_driver = held_from.filter(|_| self.policy.holds(found, config));
+        let by_driver = held_from.filter(|_| self.spec.holds(found, &self.config));
         let by_side = match self.phase {
             Phase::Streaming { as_of, .. } if self.side.is_holding() => {
                 self.rebuild.held.or(Some(as_of))
@@ -150,11 +150,10 @@ impl Reader {
         &mut self,
         now: Now,
         connection: usize,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
-        if connection == self.policy.connections(config) {
-            if let Some(load) = &mut self.load {
+        if connection == self.spec.connections(&self.config) {
+            if let Some(load) = &mut self.loads.current {
                 load.handle_reserved(now, out);
             }
         } else if let Some(stream) = self.streams.get_mut(connection)
@@ -173,7 +172,7 @@ impl Reader {
     /// When a reservation or the load needs attention.
     pub(in crate::session) fn read_timeout(&self) -> Option<Now> {
         let reservations = self.streams.iter().map(|it| it.reservation.timeout());
-        let load = self.load.as_ref().map(|load| load.timeout());
+        let load = self.loads.current.as_ref().map(|load| load.timeout());
         reservations.chain(load).flatten().min()
     }
 
@@ -182,7 +181,7 @@ impl Reader {
         if !self.side.is_holding() || !matches!(self.phase, Phase::Streaming { .. }) {
             return;
         }
-        let is_needed = self.load.is_some()
+        let is_needed = self.loads.current.is_some()
             || self.rebuild.held.is_some()
             || self.streams.iter().any(ViewStream::needs_history);
         if !is_needed && self.closed().is_some() {

@@ -5,42 +5,34 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
 use crate::catalog::CatalogError;
-use crate::classify::{self, ErrorClass, classify, is_login_rejected};
+use crate::classify::{ErrorClass, classify};
 use crate::ledger::GapCause;
+use crate::recovery::{Cause, Recovery, Strategy};
 use crate::server_error::ServerError;
 use crate::session::command::{Command, Notice};
 use crate::session::connection::SourceError;
-use crate::session::{Now, OnHistoryLoss, OnViewError, SessionConfig, SessionError};
+use crate::session::{Now, OnHistoryLoss, SessionError};
 
 /// The longest wait between two lookups of a dropped view. A name watch ends it earlier.
 const MAX_AWAIT: Duration = Duration::from_secs(10);
 
 impl Reader {
-    /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
-    pub(super) fn recovered(&mut self) {
-        self.retries.reset();
-        self.renewed_credentials = false;
-        self.looked_up_again = false;
-        self.view_errors = 0;
-        self.has_new_object = false;
-    }
-
     pub(super) fn failed(
         &mut self,
         now: Now,
         view: usize,
         failure: SourceError,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let (phase, mut error) = match failure {
             SourceError::Server(phase, error) => (phase, error),
             SourceError::Temporary(error @ SessionError::Catalog(CatalogError::Awaited(_))) => {
-                let wait = self.backoff(config).min(MAX_AWAIT);
+                self.retries.has_new_object = true;
+                let wait = self.retries.backoff(&self.config.retry).min(MAX_AWAIT);
                 self.wait(now, wait, error, out);
                 return Outcome::Nothing;
             }
-            SourceError::Temporary(error) => return self.again(now, true, error, config, out),
+            SourceError::Temporary(error) => return self.again(now, true, error, out),
             SourceError::Final(error) => return Outcome::Failed(error),
         };
         let class = classify(phase, error.code.as_deref(), &error.message);
@@ -52,33 +44,41 @@ impl Reader {
         {
             error.message += &format!(" (in {})", found.object.name());
         }
+        let after_error = self.spec.preferred(Cause::ViewError);
         let again = match class {
-            ErrorClass::StreamPoisoned if self.policy.on_view_error == OnViewError::Wait => {
-                if view < self.objects.len() && self.expire(view, GapCause::ViewError) {
+            ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {
+                if view < self.objects.len() && self.expire(view, GapCause::ViewError, after_error)
+                {
                     let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
                 }
-                return self.wait_until_healthy(now, error, config, out);
+                return self.wait_until_healthy(now, error, out);
             }
-            ErrorClass::HistoryLost if self.resnapshots_held(view, config) => {
-                if self.expire_held(config, out) {
+            ErrorClass::HistoryLost if self.rereads_held(view) => {
+                // Held views lose their history together, so all are read again at once.
+                let before = self.expired.all();
+                for view in 0..self.objects.len() {
+                    if self.rereads_held(view) {
+                        self.history_lost(view, out);
+                    }
+                }
+                if self.expired.all() != before {
                     self.look_up_again(out);
                     return Outcome::Nothing;
                 }
                 true
             }
-            ErrorClass::HistoryLost if self.looked_up_again && self.policy.resyncs => {
-                self.expire_history(view, out);
-                self.lower.is_some()
-            }
-            ErrorClass::HistoryLost if self.looked_up_again => self.history_lost(view, config, out),
-            class => self.may_pass(class, phase, &error),
+            ErrorClass::HistoryLost if self.retries.looked_up_again => self.history_lost(view, out),
+            ErrorClass::ObjectDropped if self.spec.follows(&self.config) => true,
+            class => self.retries.may_pass(class, phase, &error),
         };
         let failure = match class {
-            ErrorClass::Transient if !self.was_connected => SessionError::Unreachable(error),
+            ErrorClass::Transient if !self.retries.was_connected => {
+                SessionError::Unreachable(error)
+            }
             class => SessionError::Server { class, error },
         };
-        self.again(now, again, failure, config, out)
+        self.again(now, again, failure, out)
     }
 
     /// Starts over after a backoff that does not count against the retry budget.
@@ -86,120 +86,57 @@ impl Reader {
         &mut self,
         now: Now,
         error: ServerError,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let wait = self.backoff(config);
+        let wait = self.retries.backoff(&self.config.retry);
         let class = ErrorClass::StreamPoisoned;
         self.wait(now, wait, SessionError::Server { class, error }, out);
         Outcome::Nothing
     }
 
-    fn backoff(&mut self, config: &SessionConfig) -> Duration {
-        let wait = config.retry.backoff(self.view_errors, self.entropy.unit());
-        self.view_errors = self.view_errors.saturating_add(1);
-        // The server has responded, so earlier connection failures are over.
-        self.retries.reset();
-        wait
+    fn after_history_loss(&self, view: usize) -> Recovery {
+        let cause = self.objects.get(view).map(|it| self.forecast().expiry(it));
+        cause.map_or(Recovery::Stop, |cause| self.spec.preferred(cause))
     }
 
-    fn resnapshots_held(&self, view: usize, config: &SessionConfig) -> bool {
-        self.objects.get(view).is_some_and(|found| {
-            self.policy.holds(found, config)
-                && (self.policy.resyncs
-                    || self.policy.on_history_loss(found, config) == OnHistoryLoss::Resnapshot)
-        })
+    fn rereads_held(&self, view: usize) -> bool {
+        let recovery = self.after_history_loss(view);
+        matches!(recovery, Recovery::Resync | Recovery::Snapshot)
+            && self.spec.holds(&self.objects[view], &self.config)
     }
 
-    /// Held views lose their history together, so all are read again at once. Returns false if they
-    /// were already going to be.
-    fn expire_held(&mut self, config: &SessionConfig, out: &mut VecDeque<Command>) -> bool {
-        let mut is_new = false;
-        for view in 0..self.objects.len() {
-            is_new |= self.resnapshots_held(view, config) && self.expire_history(view, out);
+    /// Schedules the recovery of a view. Returns whether the session continues.
+    fn history_lost(&mut self, view: usize, out: &mut VecDeque<Command>) -> bool {
+        let recovery = self.after_history_loss(view);
+        // Without a commit there is no history to lose, and nothing to skip.
+        if recovery == Recovery::Stop || self.backlog.lower.is_none() {
+            return false;
         }
-        is_new
+        let (is_new, policy) = if recovery == Recovery::Skip {
+            (self.expired.skips.insert(view), OnHistoryLoss::SkipToNow)
+        } else {
+            let is_new = self.expire(view, GapCause::HistoryLost, recovery);
+            (is_new, OnHistoryLoss::Resnapshot)
+        };
+        let object = self.objects[view].object.name();
+        out.extend(is_new.then_some(Command::Tell(match recovery {
+            Recovery::Resync => Notice::Resyncing { object },
+            _ => Notice::HistoryLost { object, policy },
+        })));
+        true
     }
 
-    /// Returns whether the view was not expired before.
-    fn expire_history(&mut self, view: usize, out: &mut VecDeque<Command>) -> bool {
-        let is_new = self.lower.is_some() && self.expire(view, GapCause::HistoryLost);
-        if is_new {
-            let object = self.objects[view].object.name();
-            out.push_back(Command::Tell(if self.expired.snapshots().contains(&view) {
-                let policy = OnHistoryLoss::Resnapshot;
-                Notice::HistoryLost { object, policy }
-            } else {
-                Notice::Resyncing { object }
-            }));
-        }
-        is_new
-    }
-
-    /// Schedules a resync of a view, or a snapshot if the settings ask for one. Returns whether the view
-    /// was not expired before.
-    fn expire(&mut self, view: usize, cause: GapCause) -> bool {
+    /// Schedules a resync or a snapshot. Returns whether the view was not expired before.
+    fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
-        let resyncs = self.policy.resyncs || cause == GapCause::ViewError;
-        if self.policy.resyncs || self.policy.keeps_ledger {
+        if self.spec.keeps_ledger() || self.spec.strategy == Strategy::Snapshot {
             self.expired.add_gap(view, cause);
         }
         // Before the first commit, there is nothing to compare with.
-        if !(resyncs && self.policy.keeps_ledger) || self.lower.is_none() {
+        if recovery == Recovery::Snapshot || self.backlog.lower.is_none() {
             self.expired.add_snapshot(view);
         }
         is_new
-    }
-
-    /// Whether a new start from the beginning may succeed.
-    fn may_pass(&mut self, class: ErrorClass, phase: classify::Phase, error: &ServerError) -> bool {
-        match class {
-            // Before the first connection nothing is retried, so that a wrong URL is reported at
-            // once. A supervisor can restart the process.
-            ErrorClass::Transient => self.was_connected,
-            ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
-            // A deployment may grant privileges a moment after it has created the object.
-            ErrorClass::Fatal if self.has_new_object && classify::is_denied(error) => true,
-            ErrorClass::ObjectDropped if self.policy.schema.follows() => true,
-            ErrorClass::FellBehind => true,
-            ErrorClass::CredentialsExpired => {
-                !std::mem::replace(&mut self.renewed_credentials, true)
-            }
-            // A new look-up may find the real cause: a new index, or an object that was dropped or
-            // replaced.
-            ErrorClass::HistoryLost | ErrorClass::ObjectDropped => {
-                !std::mem::replace(&mut self.looked_up_again, true)
-            }
-            // An unknown error may be temporary: a newer server can have codes for temporary errors
-            // that are not known here. So it is retried once.
-            ErrorClass::Fatal if phase != classify::Phase::SetUp => {
-                !std::mem::replace(&mut self.looked_up_again, true)
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether the policy allows the session to continue.
-    fn history_lost(
-        &mut self,
-        view: usize,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> bool {
-        // Without a commit there is no history to lose, and nothing to skip.
-        if config.on_history_loss == OnHistoryLoss::Stall || self.lower.is_none() {
-            return false;
-        }
-        match config.on_history_loss {
-            OnHistoryLoss::SkipToNow => self.skipping.insert(view),
-            _ => self.expire(view, GapCause::HistoryLost),
-        };
-        let object = self.objects.get(view).map(|found| found.object.name());
-        out.push_back(Command::Tell(Notice::HistoryLost {
-            object: object.unwrap_or_default(),
-            policy: config.on_history_loss,
-        }));
-        true
     }
 
     /// The side connection failed.
@@ -207,7 +144,6 @@ impl Reader {
         &mut self,
         now: Now,
         failure: SourceError,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let is_needless = !matches!(self.phase, Phase::Holding(_));
@@ -224,27 +160,22 @@ impl Reader {
                 Outcome::Nothing
             }
             SourceError::Final(error) => Outcome::Failed(error),
-            SourceError::Temporary(error) => self.again(now, true, error, config, out),
+            SourceError::Temporary(error) => self.again(now, true, error, out),
             SourceError::Server(phase, error) => {
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
                     // The transaction waited until its own time was over. The next one gets a new
                     // time. The streams say whether the history since the last commit is there.
                     ErrorClass::HistoryLost => ErrorClass::Transient,
                     ErrorClass::StreamPoisoned
-                        if self.policy.on_view_error == OnViewError::Wait =>
+                        if self.spec.preferred(Cause::ViewError) != Recovery::Stop =>
                     {
-                        return self.wait_until_healthy(now, error, config, out);
+                        return self.wait_until_healthy(now, error, out);
                     }
                     class => class,
                 };
-                let again = self.may_pass(class, phase, &error);
-                self.again(
-                    now,
-                    again,
-                    SessionError::Server { class, error },
-                    config,
-                    out,
-                )
+                let again = (class == ErrorClass::ObjectDropped && self.spec.follows(&self.config))
+                    || self.retries.may_pass(class, phase, &error);
+                self.again(now, again, SessionError::Server { class, error }, out)
             }
         }
     }
@@ -256,21 +187,21 @@ impl Reader {
         now: Now,
         again: bool,
         failure: SessionError,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         self.disconnect(out);
-        let jitter = self.entropy.unit();
+        let jitter = self.retries.entropy.unit();
         if !again {
             self.phase = Phase::Stopped;
             return Outcome::Failed(failure);
         }
-        let Some(wait) = self.retries.next_wait(&config.retry, now, None, jitter) else {
+        let budget = &mut self.retries.budget;
+        let Some(wait) = budget.next_wait(&self.config.retry, now, None, jitter) else {
             self.phase = Phase::Stopped;
             return Outcome::Failed(SessionError::RetriesSpent {
                 last: Box::new(failure),
-                tries: config.retry.attempts,
-                committed: self.lower,
+                tries: self.config.retry.attempts,
+                committed: self.backlog.lower,
             });
         };
         self.wait(now, wait, failure, out);
@@ -289,7 +220,7 @@ impl Reader {
         out.push_back(Command::Tell(Notice::Retrying {
             error: why,
             wait,
-            failures: self.retries.failures(),
+            failures: self.retries.budget.failures(),
             is_first: false,
         }));
         self.phase = Phase::Waiting {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ledger::GapCause;
 use crate::session::writer::Reload;
+use crate::types::Timestamp;
 
 /// Views whose contents must be read again although there is a checkpoint.
 #[derive(Debug, Default)]
@@ -12,6 +13,12 @@ pub(in crate::session) struct Expired {
     gaps: BTreeMap<usize, GapCause>,
     /// Views whose rows the sink must get whole.
     snapshots: BTreeSet<usize>,
+    /// Views that continue from now instead, unless they are read whole anyway.
+    pub(super) skips: BTreeSet<usize>,
+    /// If the ledger is valid, the latest time of its entries.
+    pub(in crate::session) recorded_until: Option<Timestamp>,
+    /// The first time that was held since the claim, if a snapshot of events has to be later.
+    pub(super) first_held: Option<Timestamp>,
 }
 
 impl Expired {
@@ -38,18 +45,16 @@ impl Expired {
         gaps
     }
 
-    /// Returns whether the view was not expired before.
-    pub(in crate::session) fn add_snapshot(&mut self, view: usize) -> bool {
-        let is_new = !self.contains(view);
-        self.snapshots.insert(view);
-        is_new
+    pub(in crate::session) fn has_skips(&self) -> bool {
+        self.skips.iter().any(|view| !self.contains(*view))
     }
 
-    /// Returns whether the view was not expired before.
-    pub(in crate::session) fn add_gap(&mut self, view: usize, cause: GapCause) -> bool {
-        let is_new = !self.contains(view);
+    pub(in crate::session) fn add_snapshot(&mut self, view: usize) {
+        self.snapshots.insert(view);
+    }
+
+    pub(in crate::session) fn add_gap(&mut self, view: usize, cause: GapCause) {
         self.gaps.entry(view).or_insert(cause);
-        is_new
     }
 
     pub(in crate::session) fn remove(&mut self, view: usize) {
@@ -57,9 +62,8 @@ impl Expired {
         self.snapshots.remove(&view);
     }
 
-    /// Removes the views of a batch, and returns why it has them whole.
-    pub(super) fn take(&mut self, views: &[u32]) -> Reload {
-        let mut reload = Reload::default();
+    /// Removes the views of a batch, and notes why it has them whole.
+    pub(super) fn take(&mut self, views: &[u32], reload: &mut Reload) {
         for view in views {
             let cause = self.gaps.remove(&(*view as usize));
             if !self.snapshots.remove(&(*view as usize)) && cause.is_some() {
@@ -67,6 +71,5 @@ impl Expired {
             }
             reload.cause = reload.cause.or(cause);
         }
-        reload
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Phase, Reader};
 use crate::catalog::{Names, ResolvedObject};
+use crate::recovery::Runner;
 use crate::session::command::{Command, Notice};
 
 #[derive(Debug, Default)]
@@ -19,8 +20,8 @@ impl Reader {
     pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
         let objects = self.objects.iter().flat_map(ResolvedObject::named);
         let names: Vec<_> = objects.map(|it| it.full_name.clone()).collect();
-        if self.policy.watches_names && names != self.names.watched {
-            self.names = NameWatch {
+        if self.context.watches_names && names != self.lookups.names.watched {
+            self.lookups.names = NameWatch {
                 watched: names.clone(),
                 unchecked: None,
             };
@@ -29,7 +30,7 @@ impl Reader {
     }
 
     pub(in crate::session) fn set_names(&mut self, names: Arc<Names>) {
-        self.names.unchecked = Some(names);
+        self.lookups.names.unchecked = Some(names);
     }
 
     /// Starts over if an object has lost its name.
@@ -37,18 +38,25 @@ impl Reader {
         if matches!(self.phase, Phase::Resolving(_) | Phase::Stopped) {
             return;
         }
-        if let Some(names) = self.names.unchecked.take()
+        if let Some(names) = self.lookups.names.unchecked.take()
             && self.is_renamed(&names)
         {
             self.look_up_again(out);
         }
     }
 
+    /// Whether the session waits for other objects to take the names once its own can never change.
+    pub(in crate::session) fn awaits_replacement(&self) -> bool {
+        let is_wanted =
+            self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
+        is_wanted && self.context.watches_names && self.config.up_to.is_none()
+    }
+
     /// Releases everything but the name watch.
     pub(in crate::session) fn await_replacement(&mut self, out: &mut VecDeque<Command>) {
         self.disconnect(out);
-        self.recovered();
-        if std::mem::take(&mut self.is_holding) {
+        self.retries.recovered();
+        if std::mem::take(&mut self.lookups.is_holding) {
             out.push_back(Command::HoldHistory(Vec::new()));
         }
         out.push_back(Command::Tell(Notice::AwaitingReplacement));

@@ -13,8 +13,8 @@ use std::time::Duration;
 use super::{Phase, Plan, Reader};
 use crate::ledger::{LedgerBug, has_ledger_bug};
 use crate::release::resume_as_of;
+use crate::session::Now;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig};
 use crate::types::{Frontier, Timestamp};
 
 /// The wait after the first failed attempt. It doubles, because each attempt reads whole views.
@@ -37,14 +37,13 @@ impl Reader {
         &mut self,
         now: Now,
         committed: Frontier,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
         let is_following = matches!(self.phase, Phase::Streaming { .. })
             && self.closed().is_some()
             && self.expired.is_empty()
-            && !self.has_snapshot();
-        if !is_following || committed >= config.end() {
+            && !self.backlog.has_snapshot();
+        if !is_following || committed >= self.config.end() {
             return;
         }
         match self.rebuild.held.filter(|_| self.side.is_holding()) {
@@ -69,7 +68,7 @@ impl Reader {
                     read_at: Some(read_at),
                     ..Plan::default()
                 };
-                self.size_or_start(now, plan, config, out);
+                self.size_or_start(now, plan, out);
             }
             None if self.side.is_idle() && self.rebuild.not_before <= now => {
                 self.rebuild.not_before = now.saturating_add(BACKOFF);

@@ -7,14 +7,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use super::names::NameWatch;
 use super::{Outcome, Phase, Reader};
 use crate::catalog::{
     BatchLookUp, CatalogError, Frontiers, LookUpResult, Names, ResolvedObject, Table,
 };
 use crate::classify::{self, ErrorClass, classify};
+use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{SourceError, Step};
-use crate::session::{KeyCheck, Now, SessionConfig};
+use crate::session::{KeyCheck, Now, OnHistoryLoss};
 use crate::types::Frontier;
 
 /// Time between two checks of how far the history reaches back and which objects have the names.
@@ -38,6 +40,19 @@ pub(super) enum Resolving {
     },
 }
 
+/// What outlasts one lookup.
+#[derive(Debug, Default)]
+pub(super) struct Lookups {
+    /// The id of the only catalog request whose response is still wanted.
+    pub(super) request: u64,
+    pub(super) next_poll: Option<Now>,
+    pub(super) names: NameWatch,
+    /// Whether the driver holds the history of some object.
+    pub(super) is_holding: bool,
+    /// Notices that a later lookup does not repeat.
+    reported: Vec<Notice>,
+}
+
 impl Reader {
     /// Takes a step of a view's connection while the objects are resolved.
     pub(super) fn resolve(
@@ -45,7 +60,6 @@ impl Reader {
         now: Now,
         view: usize,
         step: Result<Step, SourceError>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<Outcome, SourceError> {
         let Phase::Resolving(state) = &mut self.phase else {
@@ -55,7 +69,7 @@ impl Reader {
             // A configured key works without its proof.
             Err(SourceError::Server(phase, error))
                 if matches!(state, Resolving::Keys)
-                    && !config.views[view].key.is_empty()
+                    && !self.config.views[view].key.is_empty()
                     && classify(phase, error.code.as_deref(), &error.message)
                         == ErrorClass::Fatal =>
             {
@@ -79,9 +93,9 @@ impl Reader {
             .all(|stream| stream.connection.is_idle());
         let first = &mut self.streams[0].connection;
         match (&mut *state, step) {
-            (Resolving::Connecting, Step::Idle) if all_idle && self.policy.shares_catalog => {
+            (Resolving::Connecting, Step::Idle) if all_idle && self.context.shares_catalog => {
                 *state = Resolving::SharedLookUp;
-                self.request(CatalogRequest::LookUp(config.object_names()?), out);
+                self.request(CatalogRequest::LookUp(self.spec.object_names()?), out);
             }
             (Resolving::Connecting, Step::Idle) if all_idle => {
                 first.query("SHOW cluster".into(), classify::Phase::SetUp, out);
@@ -89,73 +103,78 @@ impl Reader {
             }
             (Resolving::Cluster, Step::Response(table)) => {
                 let cluster = table.text(0, 0).unwrap_or_default().into();
-                let look_up = Box::new(BatchLookUp::new(config.object_names()?));
+                let look_up = Box::new(BatchLookUp::new(self.spec.object_names()?));
                 first.query(look_up.query(), classify::Phase::SetUp, out);
                 *state = Resolving::Objects { cluster, look_up };
             }
             (Resolving::Objects { cluster, look_up }, Step::Response(table)) => {
                 match look_up.handle(&table, cluster) {
                     None => first.query(look_up.query(), classify::Phase::SetUp, out),
-                    Some(results) => return self.looked_up(now, results, config, out),
+                    Some(results) => return self.looked_up(now, results, out),
                 }
             }
             (Resolving::Keys, Step::Response(plan)) => {
                 self.objects[view].set_keys(&plan);
-                return Ok(self.hold_if_keys_known(now, config, out));
+                return Ok(self.hold_if_keys_known(now, out));
             }
             _ => {}
         }
         Ok(Outcome::Nothing)
     }
 
+    /// Refuses an object that the session must not read or could not resume. A sink that follows its
+    /// objects and has read them before waits for a missing one.
+    fn admit(&self, view: usize, result: LookUpResult) -> Result<ResolvedObject, SourceError> {
+        use CatalogError::{Ambiguous, Awaited, Dropped, QueryRefused, Unknown, UnknownInput};
+        let known = self.objects.get(view).map(|known| known.object.name());
+        let has_read = known.is_some() || self.context.prior.is_some();
+        let waits = has_read && self.spec.follows(&self.config);
+        let retry = |error: CatalogError| Err(SourceError::Temporary(error.into()));
+        let found = match (result, known) {
+            // A short name may now match the object of the same name in a deployment's other schema.
+            (Ok(found), Some(known)) if waits && found.object.name() != known => {
+                retry(Awaited(known))
+            }
+            (Err(Unknown(name) | Ambiguous { name, .. }), known) if waits => {
+                retry(Awaited(known.unwrap_or(name)))
+            }
+            (Err(UnknownInput(input)), _) if waits => retry(Awaited(input)),
+            (Err(Unknown(_)), Some(name)) | (Err(UnknownInput(name)), Some(_)) => {
+                Err(Dropped(name).into())
+            }
+            // A deployment may grant privileges a moment after it has created an input.
+            (Err(QueryRefused(error)), known)
+                if (waits || known.is_some()) && classify::is_denied(&error) =>
+            {
+                retry(QueryRefused(error))
+            }
+            (Err(error), _) if error.is_temporary() => retry(error),
+            (result, _) => Ok(result?.restrict(self.spec.settings.allowed_objects.as_deref())?),
+        }?;
+        // A hold covers the object's indexes, too.
+        if !self.spec.holds(&found, &self.config) {
+            let object = &found.object;
+            object.check_index()?;
+            object.check_timeline(self.config.views.len())?;
+            if !self.config.allow_short_retention {
+                object.check_retention(&found.kind, self.config.commit_lag())?;
+            }
+        }
+        Ok(found)
+    }
+
     fn looked_up(
         &mut self,
         now: Now,
         results: Vec<LookUpResult>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<Outcome, SourceError> {
         let mut objects = Vec::new();
         for (view, result) in results.into_iter().enumerate() {
-            let known = self.objects.get(view).map(|known| &known.object);
-            // A short name may now match the object of the same name in a deployment's other schema.
-            let is_missing = match (&result, known) {
-                (Ok(found), Some(known)) => found.object.full_name != known.full_name,
-                (Err(CatalogError::Unknown(_) | CatalogError::UnknownInput(_)), _)
-                | (Err(CatalogError::Ambiguous { .. }), _) => true,
-                _ => false,
-            };
-            let name = match (&result, known) {
-                (Err(CatalogError::UnknownInput(input)), _) => {
-                    (known.is_some() || self.policy.has_read_objects).then(|| input.clone())
-                }
-                (_, Some(known)) => Some(known.name()),
-                (Err(CatalogError::Unknown(_)), None) if self.policy.has_read_objects => {
-                    config.views.get(view).map(|view| view.object.clone())
-                }
-                _ => None,
-            };
-            if let Some(name) = name
-                && is_missing
-                && (self.policy.schema.follows() || config.identity.refollow)
-            {
-                let error = CatalogError::Awaited(name);
-                return Err(SourceError::Temporary(error.into()));
-            }
-            let found = result.map_err(|error| match (error, self.objects.get(view)) {
-                (CatalogError::Unknown(_), Some(known)) => {
-                    CatalogError::Dropped(known.object.name()).into()
-                }
-                (CatalogError::UnknownInput(input), Some(_)) => CatalogError::Dropped(input).into(),
-                // A deployment may grant privileges a moment after it has created an input.
-                (CatalogError::QueryRefused(error), Some(_)) if classify::is_denied(&error) => {
-                    SourceError::Temporary(CatalogError::QueryRefused(error).into())
-                }
-                (error, _) if error.is_temporary() => SourceError::Temporary(error.into()),
-                (error, _) => error.into(),
-            })?;
-            self.policy.admit(&found, config)?;
-            self.has_new_object |= known.is_some_and(|known| known.id != found.object.id);
+            let found = self.admit(view, result)?;
+            let known = self.objects.get(view);
+            self.retries.has_new_object |=
+                known.is_some_and(|known| known.object.id != found.object.id);
             out.push_back(Command::Tell(Notice::Resolved {
                 object: found.object.name(),
                 id: found.object.short_id().into(),
@@ -167,24 +186,23 @@ impl Reader {
         self.watch_names(out);
         self.phase = Phase::Resolving(Resolving::Keys);
         for (view, found) in self.objects.iter().enumerate() {
-            let is_trusted =
-                self.policy.key_check == KeyCheck::Trust && !config.views[view].key.is_empty();
-            if self.policy.relies_on_key(config, &config.views[view]) && !is_trusted {
+            let is_trusted = self.spec.settings.key_check == KeyCheck::Trust
+                && !self.config.views[view].key.is_empty();
+            if self
+                .spec
+                .relies_on_key(&self.config, &self.config.views[view])
+                && !is_trusted
+            {
                 // It names the object, so it fails in the same way as a DECLARE.
                 let connection = &mut self.streams[view].connection;
                 connection.query(found.keys_query(), classify::Phase::Declare, out);
             }
         }
-        Ok(self.hold_if_keys_known(now, config, out))
+        Ok(self.hold_if_keys_known(now, out))
     }
 
     /// The hold comes before the epoch is claimed, so that it overlaps that of a predecessor.
-    fn hold_if_keys_known(
-        &mut self,
-        now: Now,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Outcome {
+    fn hold_if_keys_known(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         if !self
             .streams
             .iter()
@@ -192,17 +210,17 @@ impl Reader {
         {
             return Outcome::Nothing;
         }
-        self.report_once(config, out);
+        self.report_once(out);
         let held = self
             .objects
             .iter()
-            .filter(|found| self.policy.holds(found, config));
+            .filter(|found| self.spec.holds(found, &self.config));
         let targets: Vec<_> = held.flat_map(ResolvedObject::hold_targets).collect();
-        let was_holding = std::mem::replace(&mut self.is_holding, !targets.is_empty());
-        if was_holding || self.is_holding {
+        let was_holding = std::mem::replace(&mut self.lookups.is_holding, !targets.is_empty());
+        if was_holding || self.lookups.is_holding {
             out.push_back(Command::HoldHistory(targets));
         }
-        if self.is_holding {
+        if self.lookups.is_holding {
             let until = now.saturating_add(HOLD_TIMEOUT);
             self.phase = Phase::Resolving(Resolving::Hold { until });
             return Outcome::Nothing;
@@ -221,27 +239,30 @@ impl Reader {
     }
 
     /// Reports how keys and history are handled, unless an earlier lookup has.
-    fn report_once(&mut self, config: &SessionConfig, out: &mut VecDeque<Command>) {
-        for (found, view) in self.objects.iter().zip(&config.views) {
+    fn report_once(&mut self, out: &mut VecDeque<Command>) {
+        for (found, view) in self.objects.iter().zip(&self.config.views) {
             let object = found.object.name();
             let held = self
-                .policy
-                .holds(found, config)
+                .spec
+                .holds(found, &self.config)
                 .then(|| Notice::HoldingHistory {
                     object: object.clone(),
-                    policy: self.policy.on_history_loss(found, config),
+                    policy: match self.forecast().after_expiry(found) {
+                        Recovery::Snapshot => OnHistoryLoss::Resnapshot,
+                        _ => self.spec.settings.on_history_loss,
+                    },
                 });
-            let key = if !self.policy.relies_on_key(config, view) {
+            let key = if !self.spec.relies_on_key(&self.config, view) {
                 None
             } else if view.key.is_empty() {
                 found
                     .proved_key()
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
-                let is_valid = found.view(None, &view.key, config.envelope).is_ok();
-                let is_unchecked = match self.policy.key_check {
+                let is_valid = found.view(None, &view.key, self.config.envelope).is_ok();
+                let is_unchecked = match self.spec.settings.key_check {
                     KeyCheck::Warn => true,
-                    KeyCheck::Watch => self.policy.pairs_rows,
+                    KeyCheck::Watch => !self.spec.watches_keys(&self.config),
                     KeyCheck::Trust => false,
                 };
                 let warns = is_valid && is_unchecked && !found.proves(&view.key);
@@ -251,8 +272,8 @@ impl Reader {
                 })
             };
             for notice in held.into_iter().chain(key) {
-                if !self.reported.contains(&notice) {
-                    self.reported.push(notice.clone());
+                if !self.lookups.reported.contains(&notice) {
+                    self.lookups.reported.push(notice.clone());
                     out.push_back(Command::Tell(notice));
                 }
             }
@@ -260,8 +281,8 @@ impl Reader {
     }
 
     fn request(&mut self, request: CatalogRequest, out: &mut VecDeque<Command>) {
-        self.catalog_request += 1;
-        let id = self.catalog_request;
+        self.lookups.request += 1;
+        let id = self.lookups.request;
         out.push_back(Command::Catalog { id, request });
     }
 
@@ -272,21 +293,20 @@ impl Reader {
         id: u64,
         response: CatalogResponse,
         committed: Option<Frontier>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        if id != self.catalog_request {
+        if id != self.lookups.request {
             return Outcome::Nothing;
         }
         match response {
             CatalogResponse::LookedUp(results) => results
                 .map_err(|error| SourceError::Server(classify::Phase::SetUp, error))
-                .and_then(|results| self.looked_up(now, results, config, out))
-                .unwrap_or_else(|error| self.failed(now, 0, error, config, out)),
+                .and_then(|results| self.looked_up(now, results, out))
+                .unwrap_or_else(|error| self.failed(now, 0, error, out)),
             CatalogResponse::Polled(frontiers, names) => {
                 self.schedule_poll(now, out);
                 if committed.is_some() && self.side.is_idle() {
-                    self.polled(&frontiers, &names, committed, config, out);
+                    self.polled(&frontiers, &names, committed, out);
                 }
                 Outcome::Nothing
             }
@@ -299,10 +319,10 @@ impl Reader {
     }
 
     pub(super) fn schedule_poll(&mut self, now: Now, out: &mut VecDeque<Command>) {
-        if self.policy.shares_catalog {
+        if self.context.shares_catalog {
             self.request(CatalogRequest::Poll(self.object_ids()), out);
         } else {
-            self.next_poll = Some(now.saturating_add(POLL_INTERVAL));
+            self.lookups.next_poll = Some(now.saturating_add(POLL_INTERVAL));
         }
     }
 
@@ -311,7 +331,6 @@ impl Reader {
         frontiers: &BTreeMap<String, Frontiers>,
         names: &Names,
         committed: Option<Frontier>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
         if self.is_renamed(names) {
@@ -320,7 +339,7 @@ impl Reader {
         }
         for found in &self.objects {
             let frontiers = found.frontiers_in(frontiers);
-            self.report_margin(found, frontiers, committed, config, out);
+            self.report_margin(found, frontiers, committed, out);
         }
     }
 
@@ -329,18 +348,17 @@ impl Reader {
         found: &ResolvedObject,
         frontiers: Option<Frontiers>,
         committed: Option<Frontier>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
         // The margin says how long the sink could stop, and a hold does not outlast a stop.
         if let Some((frontiers, committed)) = frontiers.zip(committed)
-            && !self.policy.holds(found, config)
+            && !self.spec.holds(found, &self.config)
         {
             let left = found.object.history_left(frontiers, committed);
             out.push_back(Command::Tell(Notice::Margin {
                 object: found.object.name(),
                 margin_ms: left.clamp(i64::MIN.into(), i64::MAX.into()) as i64,
-                is_low: left < config.commit_lag().as_millis() as i128,
+                is_low: left < self.config.commit_lag().as_millis() as i128,
             }));
         }
     }

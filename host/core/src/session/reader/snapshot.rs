@@ -10,12 +10,27 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Plan, Reader};
 use crate::classify::{self, ErrorClass, classify};
+use crate::recovery::Keyword;
 use crate::session::connection::{SourceError, Step};
 use crate::session::load::{Load, LoadPlan};
-use crate::session::{Command, Notice, Now, SessionConfig, SessionError};
+use crate::session::{Command, Notice, Now, SessionError};
 use crate::slice::{self, Relation, Size};
 use crate::statements;
 use crate::types::{Envelope, Guarantee, Timestamp};
+
+/// The streamed snapshots of a session.
+#[derive(Debug, Default)]
+pub(super) struct Loads {
+    /// It and its hold outlast failures of the subscriptions.
+    pub(super) current: Option<Load>,
+    /// Whether the writer has a batch whose rows come from a load.
+    pub(super) is_writing: bool,
+    /// How many in a row have failed.
+    pub(super) failures: u32,
+    started: u16,
+    /// Whether one has met duplicate keys.
+    has_duplicates: bool,
+}
 
 /// The sizes of the views that need a snapshot.
 #[derive(Debug, Default)]
@@ -56,7 +71,6 @@ impl Reader {
         now: Now,
         view: usize,
         step: Result<Step, SourceError>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         let Phase::Sizing(plan, as_of) = &mut self.phase else {
@@ -98,7 +112,7 @@ impl Reader {
         self.estimates.scan_time = now.saturating_sub(plan.sizes.asked);
         let (mut plan, as_of) = (std::mem::take(plan), *as_of);
         if as_of.is_some() {
-            self.start(now, &plan, as_of, config, out);
+            self.start(now, &plan, as_of, out);
         } else {
             let bytes = plan
                 .sizes
@@ -108,29 +122,24 @@ impl Reader {
                 .map(|size| size.bytes)
                 .fold(0, u64::saturating_add);
             // Rows can be several times larger here than in the server's encoding.
-            let limit = (plan.sizes.result_limit / 2).min(config.spill_quota() / 8);
-            let budget = self.policy.memory_budget;
+            let limit = (plan.sizes.result_limit / 2).min(self.config.spill_quota() / 8);
+            let budget = self.spec.settings.memory_budget;
             let limit = budget.map_or(limit, |budget| limit.min(budget.max_result()));
             plan.is_streamed = self
-                .policy
+                .spec
+                .settings
                 .stream_above
                 .is_some_and(|above| bytes > above.min(limit));
-            self.hold_or_start(now, plan, config, out);
+            self.hold_or_start(now, plan, out);
         }
         Ok(())
     }
 
-    pub(super) fn start_load(
-        &mut self,
-        sizes: &Sizes,
-        read_at: Timestamp,
-        as_of: Timestamp,
-        config: &SessionConfig,
-    ) {
+    pub(super) fn start_load(&mut self, sizes: &Sizes, read_at: Timestamp, as_of: Timestamp) {
         let relation = |view| {
             let size = sizes.of(view).unwrap_or_default();
             (
-                Relation::new(&self.objects[view].object, &self.views[view], config),
+                Relation::new(&self.objects[view].object, &self.views[view], &self.config),
                 size,
             )
         };
@@ -140,28 +149,28 @@ impl Reader {
             read_at,
             as_of,
             result_limit: sizes.result_limit,
-            budget: self.policy.memory_budget,
+            budget: self.spec.settings.memory_budget,
             scan_time: self.estimates.scan_time,
-            marks_violations: self.policy.marks_violations,
+            marks_violations: self.spec.declares(Keyword::KeyViolations),
             // Duplicates are normal without a key, and events cannot be taken back.
-            counts_first: self.has_duplicates
-                || config.envelope == Envelope::Diff
-                || config.guarantee == Guarantee::AtLeastOnce,
+            counts_first: self.loads.has_duplicates
+                || self.config.envelope == Envelope::Diff
+                || self.config.guarantee == Guarantee::AtLeastOnce,
         };
         // Apart from the ids of held segments, and of loads that the disk may not have forgotten yet.
-        self.loads = self.loads.wrapping_add(1);
-        let first_id = (1 << 63) | (u64::from(self.loads) << 40);
-        self.load = Some(Load::new(
+        self.loads.started = self.loads.started.wrapping_add(1);
+        let first_id = (1 << 63) | (u64::from(self.loads.started) << 40);
+        self.loads.current = Some(Load::new(
             plan,
-            self.policy.connections(config),
+            self.spec.connections(&self.config),
             first_id,
-            config,
+            &self.config,
         ));
     }
 
     /// Ends the load, and the hold of its time.
     pub(super) fn end_load(&mut self, out: &mut VecDeque<Command>) {
-        if let Some(load) = self.load.take() {
+        if let Some(load) = self.loads.current.take() {
             load.close(INTERRUPTED, out);
             if self.side.is_holding() {
                 self.side.disconnect(out);
@@ -171,11 +180,11 @@ impl Reader {
 
     /// Whether the write in flight can no longer get its rows.
     pub(in crate::session) fn is_load_lost(&self) -> bool {
-        self.is_writing_load && self.load.is_none()
+        self.loads.is_writing && self.loads.current.is_none()
     }
 
     pub(in crate::session) fn load_progress(&self) -> Option<(u64, u64)> {
-        self.load.as_ref().map(Load::progress)
+        self.loads.current.as_ref().map(Load::progress)
     }
 
     pub(in crate::session) fn request_rows(
@@ -184,20 +193,9 @@ impl Reader {
         max_bytes: usize,
         out: &mut VecDeque<Command>,
     ) {
-        match &mut self.load {
+        match &mut self.loads.current {
             Some(load) => load.request(row, max_bytes, out),
             None => out.push_back(Command::Rows(Err(INTERRUPTED.into()))),
-        }
-    }
-
-    pub(in crate::session) fn pump_load(
-        &mut self,
-        now: Now,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
-        if let Some(load) = &mut self.load {
-            load.pump(now, config, out);
         }
     }
 
@@ -206,28 +204,27 @@ impl Reader {
         &mut self,
         now: Now,
         failure: SourceError,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         self.end_load(out);
         let error = match failure {
             SourceError::Temporary(error) => error,
-            other => return self.failed(now, 0, other, config, out),
+            other => return self.failed(now, 0, other, out),
         };
         if matches!(error, SessionError::Recount(_)) {
-            self.has_duplicates = true;
-        } else if self.load_failures == config.retry.attempts {
+            self.loads.has_duplicates = true;
+        } else if self.loads.failures == self.config.retry.attempts {
             return Outcome::Failed(error);
         } else {
-            self.load_failures += 1;
+            self.loads.failures += 1;
         }
         out.push_back(Command::Tell(Notice::Retrying {
             error,
             wait: Duration::ZERO,
-            failures: self.load_failures,
+            failures: self.loads.failures,
             is_first: false,
         }));
-        if !self.is_writing_load {
+        if !self.loads.is_writing {
             self.drop_held(out);
             self.look_up_again(out);
         }

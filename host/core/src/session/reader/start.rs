@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Outcome, Phase, Plan, Reader};
-use crate::catalog::{CatalogError, ResolvedObject};
-use crate::chunk::Chunk;
+use crate::catalog::CatalogError;
 use crate::planted::{self, Planted};
-use crate::release::{Held, Start, resume_as_of};
+use crate::release::{Start, resume_as_of};
 use crate::scan::Scan;
+use crate::session::Now;
 use crate::session::command::{Command, Notice};
 use crate::session::key_watch::KeyWatch;
-use crate::session::{KeyCheck, Now, SessionConfig};
 use crate::slice::Relation;
-use crate::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
+use crate::types::{CLOSED, Frontier, Timestamp, View};
 
 /// How often the times of a source advance by default.
 const TICK: Duration = Duration::from_secs(1);
@@ -27,7 +26,6 @@ impl Reader {
         now: Now,
         from: Option<Frontier>,
         views: Arc<[View]>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
         for (view, found) in self.objects.iter().enumerate() {
@@ -35,10 +33,10 @@ impl Reader {
             let frontiers = found.object.frontiers;
             let present = frontiers.map(|frontiers| frontiers.write);
             let committed = from.filter(|_| !self.expired.contains(view)).or(present);
-            self.report_margin(found, frontiers, committed, config, out);
+            self.report_margin(found, frontiers, committed, out);
         }
         self.views = views;
-        self.lower = from;
+        self.backlog.lower = from;
         let all = 0..self.streams.len();
         let plan = Plan {
             from,
@@ -48,49 +46,37 @@ impl Reader {
             },
             skips: match from {
                 None => BTreeSet::new(),
-                Some(_) => std::mem::take(&mut self.skipping),
+                Some(_) => std::mem::take(&mut self.expired.skips),
             },
             ..Plan::default()
         };
-        self.size_or_start(now, plan, config, out);
+        self.size_or_start(now, plan, out);
     }
 
-    pub(super) fn size_or_start(
-        &mut self,
-        now: Now,
-        plan: Plan,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
+    pub(super) fn size_or_start(&mut self, now: Now, plan: Plan, out: &mut VecDeque<Command>) {
         let can_hold = self
             .objects
             .iter()
             .all(|found| !found.object.has_own_timeline);
-        if self.policy.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
+        if self.spec.settings.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
             self.drop_held(out);
             self.size(plan, None, out);
         } else {
-            self.hold_or_start(now, plan, config, out);
+            self.hold_or_start(now, plan, out);
         }
     }
 
-    pub(super) fn hold_or_start(
-        &mut self,
-        now: Now,
-        plan: Plan,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
+    pub(super) fn hold_or_start(&mut self, now: Now, plan: Plan, out: &mut VecDeque<Command>) {
         // The server may choose the time if no other stream has to start at the same time.
         let is_one_snapshot = self.streams.len() == 1
             && plan.from.is_none()
             && !plan.is_streamed
-            && !self.watches_key(0, config);
-        let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan, config);
+            && !self.watches_key(0);
+        let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan);
         if let Some(read_at) = plan.read_at {
-            self.start_at(now, plan, read_at, config, out);
+            self.start_at(now, plan, read_at, out);
         } else if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
-            self.start(now, &plan, None, config, out);
+            self.start(now, &plan, None, out);
         } else {
             // Changes from the earlier streams must not be committed any more, because the new
             // streams begin at `from` and send them again.
@@ -109,21 +95,9 @@ impl Reader {
     }
 
     /// Whether an object must be read whole, and the committed frontier may be too late for that.
-    pub(in crate::session) fn must_rewind(&self, from: Frontier, config: &SessionConfig) -> bool {
-        let has_ended =
-            |found: &ResolvedObject| found.object.frontiers.is_some_and(|it| it.write == CLOSED);
-        // These may have reached the frontier, but they are read at the present. Rows of scheduled views
-        // can be dated forward instead, but events cannot, and would wait for the next refresh.
-        let resyncs_events = config.guarantee == Guarantee::AtLeastOnce && self.policy.keeps_ledger;
-        let mut objects = self.objects.iter();
-        let is_present_unknown = objects.all(|it| has_ended(it) || it.is_scheduled())
-            && (resyncs_events || !self.is_scheduled());
-        let objects = self.objects.iter().enumerate();
-        objects
-            .filter(|(view, _)| self.expired.contains(*view))
-            .any(|(_, found)| {
-                from == CLOSED || is_present_unknown || found.object.check_reached(from).is_err()
-            })
+    pub(in crate::session) fn must_rewind(&self, from: Frontier) -> bool {
+        let mut expired = self.expired.all().into_iter();
+        expired.any(|view| self.forecast().must_rewind(view, from))
     }
 
     /// A recent time that is not in the future; 0 if all objects are constant.
@@ -149,7 +123,6 @@ impl Reader {
         &mut self,
         now: Now,
         as_of: Timestamp,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let Phase::Holding(plan) = std::mem::replace(&mut self.phase, Phase::Stopped) else {
@@ -162,7 +135,7 @@ impl Reader {
             // A new object may need a moment to reach the time of the others, or the next refresh of
             // its predecessor. A frontier that is far ahead was refused or moved back.
             let error = CatalogError::CheckpointAhead {
-                object: config.views[0].label().into(),
+                object: self.config.views[0].object.clone(),
                 frontier: from,
                 write: as_of.saturating_add(1),
             };
@@ -170,49 +143,43 @@ impl Reader {
             self.wait(now, wait, error.into(), out);
             return Outcome::Nothing;
         }
-        if self.is_second_snapshot_of_events(&plan, config) || !self.expired.resyncs().is_empty() {
+        if self.is_second_snapshot_of_events(&plan) || !self.expired.resyncs().is_empty() {
             // The new rows must win over those that any worker may have sent. Without a ledger, all that
             // is known is that earlier workers have read at the first held time or before.
-            let recorded = plan.from.and(self.recorded_until);
-            let sent_until = recorded.unwrap_or_else(|| *self.first_held.get_or_insert(as_of));
+            let recorded = plan.from.and(self.expired.recorded_until);
+            let sent_until =
+                recorded.unwrap_or_else(|| *self.expired.first_held.get_or_insert(as_of));
             let earliest = plan.from.unwrap_or(0).max(sent_until.saturating_add(1));
             if as_of < earliest {
                 let error = CatalogError::StandsStill {
-                    object: config.views[0].label().into(),
+                    object: self.config.views[0].object.clone(),
                     frontier: earliest,
                 };
                 // This is no failure, and ends when the source goes on.
-                let shortest = config.retry.min_backoff.min(TICK);
+                let shortest = self.config.retry.min_backoff.min(TICK);
                 let wait = Duration::from_millis(earliest - as_of).clamp(shortest, 60 * TICK);
                 self.wait(now, wait, error.into(), out);
                 return Outcome::Nothing;
             }
-            self.first_held = None;
+            self.expired.first_held = None;
         }
-        self.start_at(now, plan, as_of, config, out);
+        self.start_at(now, plan, as_of, out);
         Outcome::Nothing
     }
 
-    fn start_at(
-        &mut self,
-        now: Now,
-        plan: Plan,
-        as_of: Timestamp,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
+    fn start_at(&mut self, now: Now, plan: Plan, as_of: Timestamp, out: &mut VecDeque<Command>) {
         if plan.is_streamed {
             self.size(plan, Some(as_of), out);
         } else {
-            self.start(now, &plan, Some(as_of), config, out);
+            self.start(now, &plan, Some(as_of), out);
         }
     }
 
     /// Whether events of another snapshot may have been sent. If the object is another one now, its
     /// events would have the same idempotency keys at the same time.
-    fn is_second_snapshot_of_events(&self, plan: &Plan, config: &SessionConfig) -> bool {
+    fn is_second_snapshot_of_events(&self, plan: &Plan) -> bool {
         let may_be_second = plan.from.is_some() || !self.expired.is_empty();
-        config.guarantee == Guarantee::AtLeastOnce && !plan.snapshots.is_empty() && may_be_second
+        self.spec.sends_events() && !plan.snapshots.is_empty() && may_be_second
     }
 
     /// Subscribes. Views that resume start at once, and snapshots start one after another.
@@ -221,7 +188,6 @@ impl Reader {
         now: Now,
         plan: &Plan,
         read_at: Option<Timestamp>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) {
         // The committed frontier of scheduled views is their next refresh. Their present contents
@@ -243,21 +209,22 @@ impl Reader {
             })
             .collect();
         let snapshot_at = as_of.filter(|_| !plan.snapshots.is_empty());
-        self.restart(&starts, snapshot_at, config.end(), out);
+        self.backlog
+            .restart(&self.views, &starts, snapshot_at, self.config.end(), out);
         if let Some(read_at) = read_at.filter(|time| *time < earliest) {
             for view in &plan.snapshots {
-                self.held[*view].read_early(read_at, earliest);
+                self.backlog.held[*view].read_early(read_at, earliest);
             }
         }
         if let Some((read_at, as_of)) = read_at.zip(as_of).filter(|_| plan.is_streamed) {
-            self.start_load(&plan.sizes, read_at, as_of, config);
+            self.start_load(&plan.sizes, read_at, as_of);
         }
         let sizes = (0..starts.len()).map(|view| plan.sizes.of(view).map(|size| size.bytes));
         self.estimates.snapshot_bytes = sizes.collect();
         let mut waiting = VecDeque::new();
         for (view, start) in starts.into_iter().enumerate() {
             match start {
-                Start::Resume(_) => self.subscribe(view, start, config, out),
+                Start::Resume(_) => self.subscribe(view, start, out),
                 Start::Snapshot | Start::SnapshotAt(_) => waiting.push_back(view),
             }
         }
@@ -265,7 +232,7 @@ impl Reader {
         if let Some(view) = loading {
             let as_of = read_at.filter(|_| !planted::is(Planted::SnapshotsApart));
             let start = as_of.map_or(Start::Snapshot, Start::SnapshotAt);
-            self.subscribe(view, start, config, out);
+            self.subscribe(view, start, out);
         }
         self.phase = Phase::Streaming {
             loading,
@@ -275,13 +242,7 @@ impl Reader {
         self.schedule_poll(now, out);
     }
 
-    fn subscribe(
-        &mut self,
-        view: usize,
-        start: Start,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
+    fn subscribe(&mut self, view: usize, start: Start, out: &mut VecDeque<Command>) {
         let object = &self.objects[view].object;
         if !self.rebuild.is_reading {
             out.push_back(Command::Tell(Notice::Subscribing {
@@ -292,22 +253,22 @@ impl Reader {
         let key = self.views[view].key_names();
         let rows_from = match start {
             // The load reads the snapshot, which looks empty in this stream.
-            Start::SnapshotAt(as_of) if self.load.is_some() => {
+            Start::SnapshotAt(as_of) if self.loads.current.is_some() => {
                 Start::Resume(as_of.saturating_add(1))
             }
             start => start,
         };
         let mut scan = Scan::new(
-            Relation::new(object, &self.views[view], config),
+            Relation::new(object, &self.views[view], &self.config),
             rows_from,
-            config.up_to,
+            self.config.up_to,
         );
-        if let Some(budget) = self.policy.memory_budget {
+        if let Some(budget) = self.spec.settings.memory_budget {
             let bytes = self.estimates.snapshot_bytes[view];
             scan.pace(budget, &self.objects[view], self.estimates.looked_up, bytes);
         }
         self.streams[view].scan = Some(scan);
-        let watch_from = start.as_of().filter(|_| self.watches_key(view, config));
+        let watch_from = start.as_of().filter(|_| self.watches_key(view));
         let connection = self.watch_connection(view);
         let stream = &mut self.streams[view];
         stream.watch = watch_from.map(|as_of| KeyWatch::start(object, key, as_of, connection, out));
@@ -317,19 +278,13 @@ impl Reader {
         }
     }
 
-    fn watches_key(&self, view: usize, config: &SessionConfig) -> bool {
-        self.policy.key_check == KeyCheck::Watch
-            && config.envelope == Envelope::Upsert
+    fn watches_key(&self, view: usize) -> bool {
+        self.spec.watches_keys(&self.config)
             && !self.objects[view].proves(&self.views[view].key_names())
     }
 
     /// A view's frontier has advanced. If its snapshot is now whole, the next one may begin.
-    pub(super) fn has_advanced(
-        &mut self,
-        view: usize,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) {
+    pub(super) fn has_advanced(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let Phase::Streaming {
             loading,
             waiting,
@@ -339,49 +294,18 @@ impl Reader {
             return;
         };
         let as_of = *as_of;
-        if *loading == Some(view) && self.held[view].closed().is_some() {
+        if *loading == Some(view) && self.backlog.held[view].closed().is_some() {
             *loading = waiting.pop_front();
             if let Some(next) = *loading {
-                self.subscribe(next, Start::SnapshotAt(as_of), config, out);
+                self.subscribe(next, Start::SnapshotAt(as_of), out);
             }
         }
         self.release_common_time(out);
     }
 
-    /// Forgets what is held, and expects new streams.
-    fn restart(
-        &mut self,
-        starts: &[Start],
-        snapshot_at: Option<Timestamp>,
-        end: Frontier,
-        out: &mut VecDeque<Command>,
-    ) {
-        let is_new = self.held.len() != starts.len();
-        if is_new {
-            self.held = self
-                .views
-                .iter()
-                .zip(0..)
-                .map(|(view, index)| {
-                    let empty = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
-                    Held::new(empty, Start::Snapshot)
-                })
-                .collect();
-        }
-        let mut dropped = Vec::new();
-        for (held, start) in self.held.iter_mut().zip(starts) {
-            dropped.extend(held.restart(*start));
-            held.set_end(end);
-            if let Some(as_of) = snapshot_at {
-                held.set_boundary(as_of.saturating_add(1));
-            }
-        }
-        self.forget(dropped, out);
-    }
-
     /// Reads everything again from the committed frontier, because the held changes cannot be used.
     pub(in crate::session) fn reconnect(&mut self, out: &mut VecDeque<Command>) {
-        self.lower = None;
+        self.backlog.lower = None;
         self.drop_held(out);
         self.look_up_again(out);
     }
@@ -389,18 +313,14 @@ impl Reader {
     /// Forgets everything that was read, as if nothing had been.
     pub(in crate::session) fn begin_again(&mut self, out: &mut VecDeque<Command>) {
         self.reconnect(out);
-        self.held.clear();
+        self.backlog.held.clear();
     }
 
     pub(super) fn drop_held(&mut self, out: &mut VecDeque<Command>) {
-        if !self.is_writing_load {
+        if !self.loads.is_writing {
             self.end_load(out);
         }
-        let held = self.held.iter_mut();
-        let dropped = held
-            .flat_map(|held| held.restart(Start::Snapshot))
-            .collect();
-        self.forget(dropped, out);
+        self.backlog.clear(out);
     }
 
     /// Starts over from the look-up.

@@ -8,6 +8,7 @@ use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, classify};
 use crate::decode::{Decoder, Fields};
+use crate::recovery::Keyword;
 use crate::release::{Accepted, Segment, StreamError};
 use crate::scan::{NarrowError, Scan};
 use crate::session::command::{Command, DeadLetter, Notice, SourceEvent};
@@ -85,24 +86,23 @@ impl Reader {
         view: usize,
         connection: usize,
         event: SourceEvent,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<Outcome, SourceError> {
         let stream = &mut self.streams[view];
         if connection != view {
             if let Some(watch) = &mut stream.watch {
-                watch.handle(now, connection, event, config, out)?;
+                watch.handle(now, connection, event, &self.config, out)?;
             }
-            self.drain_watch(view, config, out)?;
+            self.drain_watch(view, out)?;
             return Ok(Outcome::Nothing);
         }
-        self.was_connected |= matches!(event, SourceEvent::Connected(Ok(())));
-        let step = stream.connection.handle(now, event, config, out);
+        self.retries.was_connected |= matches!(event, SourceEvent::Connected(Ok(())));
+        let step = stream.connection.handle(now, event, &self.config, out);
         if matches!(self.phase, Phase::Resolving(_)) {
-            return self.resolve(now, view, step, config, out);
+            return self.resolve(now, view, step, out);
         }
         if matches!(self.phase, Phase::Sizing(..)) {
-            self.sizing_step(now, view, step, config, out)?;
+            self.sizing_step(now, view, step, out)?;
             return Ok(Outcome::Nothing);
         }
         match (step, &mut stream.scan) {
@@ -127,12 +127,12 @@ impl Reader {
                 stream.connection.disconnect(out);
                 self.open_piece(view, out);
                 if let Some(row) = progress {
-                    self.watch_or_accept(view, &row, config, out)?;
+                    self.watch_or_accept(view, &row, out)?;
                 }
             }
             (Ok(Step::Ended), _) => {
                 stream.reservation.release(out);
-                self.end_if_drained(view, config, out)?;
+                self.end_if_drained(view, out)?;
             }
             (Ok(Step::Quiet), _) => self.quiet(view, out),
             (Ok(_), _) => {}
@@ -148,17 +148,15 @@ impl Reader {
         connection: usize,
         names: &[String],
         rows: impl IntoIterator<Item = R>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        if connection == self.policy.connections(config) {
-            match self
-                .load
-                .as_mut()
-                .map_or(Ok(0), |load| load.handle_rows(names, rows, config, out))
-            {
-                Ok(changes) => self.changes_read += changes,
-                Err(error) => return self.load_failed(now, error, config, out),
+        if connection == self.spec.connections(&self.config) {
+            let load = self.loads.current.as_mut();
+            match load.map_or(Ok(0), |load| {
+                load.handle_rows(names, rows, &self.config, out)
+            }) {
+                Ok(changes) => self.backlog.changes_read += changes,
+                Err(error) => return self.load_failed(now, error, out),
             }
             return Outcome::Nothing;
         }
@@ -187,16 +185,16 @@ impl Reader {
                     .as_mut()
                     .is_some_and(|scan| scan.accepts(&row))
                 {
-                    self.watch_or_accept(view, &row, config, out)?;
+                    self.watch_or_accept(view, &row, out)?;
                 }
                 Ok(())
             })
         } else {
             Ok(())
         };
-        match handled.and_then(|()| self.drain_watch(view, config, out)) {
+        match handled.and_then(|()| self.drain_watch(view, out)) {
             Ok(()) => Outcome::Nothing,
-            Err(error) => self.failed(now, view, error, config, out),
+            Err(error) => self.failed(now, view, error, out),
         }
     }
 
@@ -204,23 +202,17 @@ impl Reader {
         &mut self,
         view: usize,
         row: &impl Fields,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         let watch = self.streams[view].watch.as_mut();
         if watch.map_or(Ok(true), |watch| watch.passes(row))? {
-            self.accept(view, row, config, out)?;
+            self.accept(view, row, out)?;
         }
         Ok(())
     }
 
     /// Accepts the rows that no longer wait for the key watch.
-    fn drain_watch(
-        &mut self,
-        view: usize,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Result<(), SourceError> {
+    fn drain_watch(&mut self, view: usize, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
         loop {
             let stream = &mut self.streams[view];
             let Some(watch) = &mut stream.watch else {
@@ -231,8 +223,8 @@ impl Reader {
                 continue;
             }
             match watch.pop(&stream.names, out) {
-                Some(row) => self.accept(view, &row, config, out)?,
-                None => return self.end_if_drained(view, config, out),
+                Some(row) => self.accept(view, &row, out)?,
+                None => return self.end_if_drained(view, out),
             }
         }
     }
@@ -241,31 +233,30 @@ impl Reader {
         &mut self,
         view: usize,
         row: &(impl Fields + ?Sized),
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         let stream = &mut self.streams[view];
-        let broken = |error| stream_error(view, error, config);
+        let broken = |error| stream_error(view, error, &self.config);
         let decoder = match &stream.decoder {
             Some(decoder) => decoder,
             None => {
-                let decoder = Decoder::new(&self.views[view], config.envelope, &stream.names);
+                let decoder = Decoder::new(&self.views[view], self.config.envelope, &stream.names);
                 let mut decoder = decoder.map_err(|error| broken(error.into()))?;
-                decoder.marks_violations = self.policy.marks_violations;
+                decoder.marks_violations = self.spec.declares(Keyword::KeyViolations);
                 stream.decoder.insert(decoder)
             }
         };
-        let accepted = self.held[view].accept(decoder, row);
+        let accepted = self.backlog.held[view].accept(decoder, row);
         match accepted.map_err(|error| broken(error.at(decoder, row)))? {
             Accepted::Nothing => {}
-            Accepted::Held => self.changes_read += 1,
+            Accepted::Held => self.backlog.changes_read += 1,
             Accepted::Advanced(_) => {
-                self.recovered();
-                self.has_advanced(view, config, out);
+                self.retries.recovered();
+                self.has_advanced(view, out);
             }
             Accepted::KeyViolation(chunk) => {
-                out.push_back(key_violation(chunk, &self.views, config)?);
-                self.changes_read += 1;
+                out.push_back(key_violation(chunk, &self.views, &self.config)?);
+                self.backlog.changes_read += 1;
             }
         }
         Ok(())
@@ -276,9 +267,9 @@ impl Reader {
         self.streams[view].is_quiet = true;
         if let Some(frontier) = self.closed()
             && self.objects[view].is_scheduled()
-            && self.held[view].closed() == Some(frontier)
+            && self.backlog.held[view].closed() == Some(frontier)
         {
-            self.recovered();
+            self.retries.recovered();
             out.push_back(Command::Tell(Notice::AwaitingRefresh { frontier }));
         }
     }
@@ -286,7 +277,6 @@ impl Reader {
     fn end_if_drained(
         &mut self,
         view: usize,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         let is_drained = |stream: &ViewStream| stream.connection.is_ended() && !stream.is_blocked();
@@ -296,10 +286,10 @@ impl Reader {
         if let Some(watch) = self.streams[view].watch.take() {
             watch.stop(out);
         }
-        self.held[view]
+        self.backlog.held[view]
             .finish()
-            .map_err(|error| stream_error(view, error, config))?;
-        self.has_advanced(view, config, out);
+            .map_err(|error| stream_error(view, error, &self.config))?;
+        self.has_advanced(view, out);
         if self.streams.iter().all(is_drained) {
             self.disconnect(out);
             self.phase = Phase::Ended;
@@ -316,7 +306,7 @@ pub(in crate::session) fn key_violation(
 ) -> Result<Command, SessionError> {
     if config.on_key_violation == OnKeyViolation::Stall {
         return Err(SessionError::KeyViolation {
-            object: config.views[chunk.view as usize].label().into(),
+            object: config.views[chunk.view as usize].object.clone(),
             time: chunk.timestamps[0],
         });
     }
@@ -335,7 +325,7 @@ pub(in crate::session) fn stream_error(
     error: StreamError,
     config: &SessionConfig,
 ) -> SourceError {
-    let object = config.views[view].label().into();
+    let object = config.views[view].object.clone();
     match error {
         StreamError::Refreshed => SourceError::Temporary(SessionError::Refreshed(object)),
         error => SourceError::Final(SessionError::Stream { object, error }),

@@ -276,3 +276,43 @@ fn an_undecodable_value_names_its_view_column_and_timestamp() {
     );
     assert!(!message.contains("secret"));
 }
+
+#[test]
+fn a_following_sink_that_has_run_before_waits_for_a_missing_view() {
+    for (follows, prior, waits) in [
+        (true, Some(PriorRun::ReadObjects), true),
+        (true, None, false),
+        (false, Some(PriorRun::ReadObjects), false),
+    ] {
+        let mut policy = SourcePolicy::default();
+        if follows {
+            policy.schema = crate::evolution::SchemaPolicy::following();
+        }
+        let context = RunContext {
+            prior,
+            ..RunContext::default()
+        };
+        let mut script = Script::new(config());
+        script.session = Session::with_spec(policy.to_spec(&config()), config(), context, 7);
+        script.session.start(Duration::ZERO);
+        script.catalog.exists = false;
+        let told = script.source();
+        if !waits {
+            assert_eq!(told, ["disconnect", "stop: unknown-object"]);
+            continue;
+        }
+        for _ in 0..30 {
+            assert_eq!(reconnect(&mut script), told);
+        }
+        script.catalog.exists = true;
+        assert_eq!(reconnect(&mut script), ["open"]);
+        // The deployment has not granted the privileges yet.
+        script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
+        script.on(Event::Written(Ok(())));
+        script.source();
+        for _ in 0..2 {
+            script.on(fetched(Err(server_error("42501", "permission denied"))));
+            assert_eq!(reconnect(&mut script), ["declare AS OF 99", "fetch"]);
+        }
+    }
+}

@@ -10,9 +10,9 @@ use crate::evolution::Annotations;
 use crate::ledger::Mode;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
+use crate::session::SessionError;
 use crate::session::command::{Command, Notice, Write};
-use crate::session::{SessionConfig, SessionError};
-use crate::types::{Envelope, Frontier, Guarantee, Timestamp};
+use crate::types::{Envelope, Frontier, Timestamp};
 
 impl Writer {
     /// Gives a batch to the sink.
@@ -21,7 +21,6 @@ impl Writer {
         taken: Taken,
         lower: Frontier,
         reload: Reload,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let info = BatchInfo {
@@ -30,14 +29,14 @@ impl Writer {
             snapshot_of: taken.snapshot_of,
             ..self.nothing(lower, taken.upper)
         };
-        let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper), config);
+        let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper));
         in_flight.segments = taken.segments;
         in_flight.gap = self.gap(&in_flight, &reload);
         in_flight.plan = self.plan_ledger(&in_flight.info, reload);
         if let Some(plan) = &in_flight.plan {
             in_flight.tag = Some(plan.tag.clone());
         }
-        self.send(Box::new(in_flight), config, out)
+        self.send(Box::new(in_flight), out)
     }
 
     /// Continues from the stored checkpoint, and takes the next epoch with an empty write.
@@ -45,7 +44,6 @@ impl Writer {
         &mut self,
         found: Option<Checkpoint>,
         snapshots: &BTreeSet<usize>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
@@ -70,7 +68,7 @@ impl Writer {
             // that comes after a crash in the middle of it must take a higher one.
             self.generation += 1;
         }
-        self.write_nothing(Purpose::Claim, config, out)
+        self.write_nothing(Purpose::Claim, out)
     }
 
     /// Returns whether the stored checkpoint records these snapshots and resyncs, with a new generation
@@ -79,7 +77,6 @@ impl Writer {
         &mut self,
         snapshots: &BTreeSet<usize>,
         resyncs: &BTreeSet<usize>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<bool, SessionError> {
         let has_snapshots = snapshots.is_empty()
@@ -89,44 +86,32 @@ impl Writer {
         }
         self.ledger.resyncing.clone_from(resyncs);
         if has_snapshots {
-            self.heartbeat(config, out)?;
+            self.heartbeat(out)?;
         } else {
             self.announced.extend(snapshots);
             self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
-            self.write_nothing(Purpose::Generation, config, out)?;
+            self.write_nothing(Purpose::Generation, out)?;
         }
         Ok(false)
-    }
-
-    /// Removes the ledger tag with an empty write, before effects that its ledger will not record.
-    pub(in crate::session) fn drop_tag(
-        &mut self,
-        config: &SessionConfig,
-        out: &mut VecDeque<Command>,
-    ) -> Result<(), SessionError> {
-        self.ledger.stored_tag = None;
-        self.heartbeat(config, out)
     }
 
     /// Rewrites the checkpoint with the same frontier.
     pub(in crate::session) fn heartbeat(
         &mut self,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        self.write_nothing(Purpose::Heartbeat, config, out)
+        self.write_nothing(Purpose::Heartbeat, out)
     }
 
     fn write_nothing(
         &mut self,
         purpose: Purpose,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let at = self.committed.unwrap_or(0);
         let info = self.nothing(at, at);
-        let in_flight = self.in_flight(purpose, info, self.committed, config);
-        self.send(Box::new(in_flight), config, out)
+        let in_flight = self.in_flight(purpose, info, self.committed);
+        self.send(Box::new(in_flight), out)
     }
 
     /// A batch without rows.
@@ -160,22 +145,16 @@ impl Writer {
     }
 
     /// A write without segments, and without a text yet.
-    fn in_flight(
-        &self,
-        purpose: Purpose,
-        info: BatchInfo,
-        frontier: Option<Frontier>,
-        config: &SessionConfig,
-    ) -> InFlight {
+    fn in_flight(&self, purpose: Purpose, info: BatchInfo, frontier: Option<Frontier>) -> InFlight {
         InFlight {
             next: Checkpoint {
                 format: FORMAT,
-                sink_id: config.sink_id.clone(),
+                sink_id: self.config.sink_id.clone(),
                 epoch: self.epoch,
                 nonce: String::new(),
                 generation: self.generation,
                 frontier,
-                component: config.component_digest.clone(),
+                component: self.config.component_digest.clone(),
                 views: self.next_views(&info),
             },
             info,
@@ -197,7 +176,6 @@ impl Writer {
     pub(super) fn send(
         &mut self,
         mut in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let Some(views) = &self.views else {
@@ -205,7 +183,8 @@ impl Writer {
         };
         self.attempt += 1;
         in_flight.unknown = None;
-        self.annotations = self.annotations.next(&self.settings, &in_flight.next.views);
+        let settings = &self.spec.settings.schema.settings;
+        self.annotations = self.annotations.next(settings, &in_flight.next.views);
         self.annotations.ledger.clone_from(&in_flight.tag);
         if self.environment.is_some() {
             self.annotations.environment.clone_from(&self.environment);
@@ -214,15 +193,15 @@ impl Writer {
         let mut annotations = self.annotations.clone();
         annotations
             .snapshots
-            .extend(self.counted_snapshots(&in_flight, config));
+            .extend(self.counted_snapshots(&in_flight));
         in_flight.next.nonce = annotations.append_to(format!("{}-{}", self.worker, self.attempt));
         if planted::is(Planted::NoNonce) {
             in_flight.next.nonce.clear();
         }
         in_flight.next_text = in_flight.next.encode()?;
         // Only the upsert envelope has a last change per key.
-        let nets = config.netted
-            && config.envelope == Envelope::Upsert
+        let nets = self.config.netted
+            && self.config.envelope == Envelope::Upsert
             && spans_timestamps(&in_flight.segments);
         let write = Box::new(Write {
             info: in_flight.info.clone(),
@@ -241,12 +220,8 @@ impl Writer {
     }
 
     /// The names and the time of a write's snapshots, if the target counts rows.
-    pub(super) fn counted_snapshots(
-        &self,
-        in_flight: &InFlight,
-        config: &SessionConfig,
-    ) -> Vec<(String, Timestamp)> {
-        if config.envelope != Envelope::Diff || config.guarantee == Guarantee::AtLeastOnce {
+    pub(super) fn counted_snapshots(&self, in_flight: &InFlight) -> Vec<(String, Timestamp)> {
+        if self.config.envelope != Envelope::Diff || self.spec.sends_events() {
             return Vec::new();
         }
         // A resync keeps the counts, including what is missing from them.
@@ -265,10 +240,9 @@ impl Writer {
     pub(super) fn send_again(
         &mut self,
         in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        match self.send(in_flight, config, out) {
+        match self.send(in_flight, out) {
             Ok(()) => Outcome::Nothing,
             Err(error) => Outcome::Failed(error),
         }

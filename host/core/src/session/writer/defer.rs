@@ -8,8 +8,8 @@ use crate::batch::{Failure, SinkError};
 use crate::cut::Taken;
 use crate::ledger::Mode;
 use crate::session::command::Command;
-use crate::session::{Now, SessionConfig, SessionError};
-use crate::types::{Frontier, Guarantee};
+use crate::session::{Now, SessionError};
+use crate::types::Frontier;
 
 /// The code of a retryable error with which a sink defers a write.
 const DEFERRED: &str = "mz-deferred";
@@ -37,13 +37,12 @@ impl Writer {
         now: Now,
         failure: Failure,
         mut in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let first = in_flight.deferral.map_or(now, |it| it.first);
         if failure.code != DEFERRED || now.saturating_sub(first) >= DEFERRAL_TIME {
             let error = SinkError::Retryable(failure);
-            return self.retry(now, "write", error, Then::Write(in_flight), config, out);
+            return self.retry(now, "write", error, Then::Write(in_flight), out);
         }
         in_flight.deferral = Some(Deferral { first, last: now });
         let wait = Duration::from_millis(failure.retry_after_ms.unwrap_or(0).into());
@@ -65,11 +64,7 @@ impl Writer {
     }
 
     /// When the deferred batch may get the rows from `lower` on, and how many bytes of them.
-    pub(in crate::session) fn next_extension(
-        &self,
-        lower: Frontier,
-        config: &SessionConfig,
-    ) -> Option<(Now, usize)> {
+    pub(in crate::session) fn next_extension(&self, lower: Frontier) -> Option<(Now, usize)> {
         let State::Waiting {
             then: Then::Deferred(in_flight),
             ..
@@ -78,10 +73,10 @@ impl Writer {
             return None;
         };
         let (info, deferral) = (&in_flight.info, in_flight.deferral?);
-        let limit = config.max_commit_bytes.min(GROWTH_BYTES);
+        let limit = self.config.max_commit_bytes.min(GROWTH_BYTES);
         let room = limit.saturating_sub(info.bytes as usize);
-        let can_grow = config.guarantee == Guarantee::AtLeastOnce
-            && !config.netted
+        let can_grow = self.spec.sends_events()
+            && !self.config.netted
             && in_flight.purpose == Purpose::Batch
             && info.rows > 0
             && info.upper == lower
@@ -91,7 +86,7 @@ impl Writer {
             && !in_flight.may_land_late
             && deferral.last.saturating_sub(deferral.first) < GROWTH_TIME
             && room > 0;
-        let at = deferral.last.saturating_add(config.commit_interval);
+        let at = deferral.last.saturating_add(self.config.commit_interval);
         can_grow.then_some((at, room))
     }
 
@@ -99,7 +94,6 @@ impl Writer {
     pub(in crate::session) fn extend(
         &mut self,
         taken: Taken,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let State::Waiting {
@@ -121,6 +115,6 @@ impl Writer {
         in_flight.next.views = self.next_views(&in_flight.info);
         in_flight.prepared = None;
         self.advance_ledger(taken.upper);
-        self.send(in_flight, config, out)
+        self.send(in_flight, out)
     }
 }

@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{InFlight, Outcome, Purpose, State, Writer};
 use crate::batch::BatchInfo;
 use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
+use crate::recovery::Keyword;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig, SessionError};
-use crate::types::{Frontier, Guarantee, Timestamp};
+use crate::session::{Now, SessionError};
+use crate::types::{Frontier, Timestamp};
 
 /// Why a batch has whole views.
 #[derive(Debug, Default)]
@@ -74,12 +75,11 @@ impl Writer {
     /// Adopts the ledger of the checkpoint that is about to be claimed.
     pub(in crate::session) fn adopt_ledger(
         &mut self,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.ledger.stored_tag = self.expected.as_deref().and_then(ledger::tag);
         let before = std::mem::replace(&mut self.ledger.status, self.ledger.opened.clone());
-        let sends_events = config.guarantee == Guarantee::AtLeastOnce;
+        let sends_events = self.spec.sends_events();
         let notice = match &self.ledger.status {
             Some(Status::Mismatched) if sends_events && self.expected.is_none() => {
                 return Err(SessionError::CheckpointMissing);
@@ -101,11 +101,12 @@ impl Writer {
     }
 
     /// Makes the ledger invalid with the next write. The next snapshot of all views starts a new one.
-    pub(in crate::session) fn discard_ledger(&mut self) {
-        self.ledger.stored_tag = None;
+    /// Returns whether the stored checkpoint has a tag.
+    pub(in crate::session) fn discard_ledger(&mut self) -> bool {
         if self.ledger_latest().is_some() {
             self.ledger.status = Some(Status::Mismatched);
         }
+        self.ledger.stored_tag.take().is_some()
     }
 
     /// Notes that the ledger gets the changes below `upper`.
@@ -132,6 +133,8 @@ impl Writer {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
             resync_of: reload.resync_of,
+            // A receiver that stores rows would otherwise lack the column until each row changes.
+            sends_added_columns: self.spec.declares(Keyword::StoresState),
         })
     }
 
@@ -199,7 +202,6 @@ impl Writer {
         &mut self,
         now: Now,
         report: Report,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         match report {
@@ -220,7 +222,7 @@ impl Writer {
             }
             Report::Restart(why) => {
                 let error = SessionError::Ledger(why);
-                if !self.retries.again(&config.retry, now) {
+                if !self.retries.again(&self.config.retry, now) {
                     return self.spent(error);
                 }
                 out.push_back(Command::Tell(Notice::Retrying {

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use super::{Outcome, State, Writer};
 use crate::batch::SinkError;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig, SessionError};
+use crate::session::{Now, SessionError};
 
 impl Writer {
     /// When maintenance may start, if nothing is in flight then. It must wait until this worker has
     /// committed a batch, because before that another worker may have taken the epoch.
-    pub(in crate::session) fn next_maintenance(&self, config: &SessionConfig) -> Option<Now> {
-        let interval = config.maintenance_interval?;
+    pub(in crate::session) fn next_maintenance(&self) -> Option<Now> {
+        let interval = self.config.maintenance_interval?;
         if !self.has_committed || !self.is_ready() {
             return None;
         }

@@ -8,14 +8,13 @@ use crate::batch::SinkError;
 use crate::checkpoint::Checkpoint;
 use crate::planted::{self, Planted};
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig, SessionError};
+use crate::session::{Now, SessionError};
 
 impl Writer {
     pub(in crate::session) fn handle_opened(
         &mut self,
         now: Now,
         result: Result<Option<String>, SinkError>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let pending = match std::mem::replace(&mut self.state, State::Stopped) {
@@ -26,15 +25,13 @@ impl Writer {
             // The write was not applied. The retry needs no wait: that came before the sink was
             // opened.
             (Ok(stored), Some(in_flight)) if stored == self.expected => {
-                self.not_applied(in_flight, config, out)
+                self.not_applied(in_flight, out)
             }
-            (Ok(stored), Some(in_flight)) => {
-                self.settle(now, stored.as_deref(), in_flight, config, out)
-            }
+            (Ok(stored), Some(in_flight)) => self.settle(now, stored.as_deref(), in_flight, out),
             (Ok(stored), None) => {
                 let found = stored
                     .as_deref()
-                    .map(|text| Checkpoint::parse(text, &config.sink_id));
+                    .map(|text| Checkpoint::parse(text, &self.config.sink_id));
                 match found.transpose() {
                     Ok(found) => {
                         if let Err(error) = self.check_reclaim(found.as_ref()) {
@@ -49,9 +46,7 @@ impl Writer {
                     Err(error) => Outcome::Failed(error.into()),
                 }
             }
-            (Err(error), pending) => {
-                self.retry(now, "open", error, Then::Open(pending), config, out)
-            }
+            (Err(error), pending) => self.retry(now, "open", error, Then::Open(pending), out),
         }
     }
 
@@ -59,7 +54,6 @@ impl Writer {
         &mut self,
         now: Now,
         result: Result<(), SinkError>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let mut in_flight = match std::mem::replace(&mut self.state, State::Stopped) {
@@ -70,28 +64,19 @@ impl Writer {
         match result {
             Ok(()) => {
                 let text = in_flight.next_text.clone();
-                self.commit(now, text, in_flight, config, out)
+                self.commit(now, text, in_flight, out)
             }
-            Err(SinkError::Conflict(found)) => {
-                self.settle(now, found.as_deref(), in_flight, config, out)
+            Err(SinkError::Conflict(found)) => self.settle(now, found.as_deref(), in_flight, out),
+            Err(SinkError::Retryable(failure)) => self.defer_or_retry(now, failure, in_flight, out),
+            Err(error @ SinkError::Trapped(_)) => {
+                self.retry(now, "write", error, Then::Open(Some(in_flight)), out)
             }
-            Err(SinkError::Retryable(failure)) => {
-                self.defer_or_retry(now, failure, in_flight, config, out)
-            }
-            Err(error @ SinkError::Trapped(_)) => self.retry(
-                now,
-                "write",
-                error,
-                Then::Open(Some(in_flight)),
-                config,
-                out,
-            ),
             Err(SinkError::Unknown(_)) if planted::is(Planted::UnknownIsCommitted) => {
                 let text = in_flight.next_text.clone();
-                self.commit(now, text, in_flight, config, out)
+                self.commit(now, text, in_flight, out)
             }
             Err(error @ SinkError::Unknown(_)) if planted::is(Planted::NoReadBack) => {
-                self.retry(now, "write", error, Then::Write(in_flight), config, out)
+                self.retry(now, "write", error, Then::Write(in_flight), out)
             }
             Err(SinkError::Unknown(failure)) => {
                 in_flight.unknown = Some(failure.clone());
@@ -115,7 +100,6 @@ impl Writer {
         &mut self,
         now: Now,
         result: Result<Option<String>, SinkError>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let in_flight = match std::mem::replace(&mut self.state, State::Stopped) {
@@ -123,23 +107,11 @@ impl Writer {
             other => return self.unexpected("CheckpointRead", other),
         };
         match result {
-            Ok(stored) => self.settle(now, stored.as_deref(), in_flight, config, out),
-            Err(error @ SinkError::Trapped(_)) => self.retry(
-                now,
-                "checkpoint",
-                error,
-                Then::Open(Some(in_flight)),
-                config,
-                out,
-            ),
-            Err(error) => self.retry(
-                now,
-                "checkpoint",
-                error,
-                Then::ReadBack(in_flight),
-                config,
-                out,
-            ),
+            Ok(stored) => self.settle(now, stored.as_deref(), in_flight, out),
+            Err(error @ SinkError::Trapped(_)) => {
+                self.retry(now, "checkpoint", error, Then::Open(Some(in_flight)), out)
+            }
+            Err(error) => self.retry(now, "checkpoint", error, Then::ReadBack(in_flight), out),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Outcome, State, Then, Writer};
 use crate::batch::SinkError;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, OnFailure, SessionConfig, SessionError};
+use crate::session::{Now, OnFailure, SessionError};
 
 impl Writer {
     /// Schedules `then` after a failed call, or gives up.
@@ -16,7 +16,6 @@ impl Writer {
         call: &'static str,
         error: SinkError,
         then: Then,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let asked = match &error {
@@ -35,15 +34,17 @@ impl Writer {
             return Outcome::Failed(error);
         }
         let jitter = self.entropy.unit();
-        let wait = self.retries.next_wait(&config.retry, now, asked, jitter);
+        let wait = self
+            .retries
+            .next_wait(&self.config.retry, now, asked, jitter);
         // Stopping would release the holds, and so turn an outage into a new snapshot.
         let outlasts = self.committed.is_some()
-            && config.on_failure == OnFailure::Stall
+            && self.config.on_failure == OnFailure::Stall
             && !matches!(error, SessionError::SinkTrapped(_))
             && now.saturating_sub(self.last_commit) < self.outage_limit;
-        let extended = || config.retry.backoff(self.retries.failures(), jitter);
+        let extended = || self.config.retry.backoff(self.retries.failures(), jitter);
         let Some(wait) = wait.or_else(|| outlasts.then(extended)) else {
-            return self.give_up(error, then, config, out);
+            return self.give_up(error, then, out);
         };
         out.push_back(Command::Tell(Notice::Retrying {
             error,

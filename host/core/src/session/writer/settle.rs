@@ -6,8 +6,9 @@ use super::{InFlight, Outcome, Purpose, State, Then, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::planted::{self, Planted};
+use crate::recovery::Keyword;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig, SessionError};
+use crate::session::{Now, SessionError};
 use crate::types::Frontier;
 
 /// What is known about a checkpoint found in the target, compared with ours.
@@ -43,11 +44,10 @@ impl Writer {
         now: Now,
         stored: Option<&str>,
         in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        match self.compare(stored, &in_flight, config) {
-            Found::Committed { text } => self.commit(now, text, in_flight, config, out),
+        match self.compare(stored, &in_flight) {
+            Found::Committed { text } => self.commit(now, text, in_flight, out),
             Found::Expected => {
                 let error = match in_flight.unknown.clone() {
                     Some(failure) => SinkError::Unknown(failure),
@@ -57,12 +57,12 @@ impl Writer {
                         retry_after_ms: None,
                     }),
                 };
-                self.retry(now, "write", error, Then::Write(in_flight), config, out)
+                self.retry(now, "write", error, Then::Write(in_flight), out)
             }
             Found::Earlier { text, frontier } => {
                 // A faulty sink could report an earlier checkpoint every time. That must not become an
                 // endless loop.
-                if !self.retries.again(&config.retry, now) {
+                if !self.retries.again(&self.config.retry, now) {
                     let error = SinkError::Retryable(Failure {
                         code: "not-applied".into(),
                         message: "every retry finds an earlier attempt in the target".into(),
@@ -73,7 +73,7 @@ impl Writer {
                 self.ledger.stored_tag = crate::ledger::tag(&text);
                 self.expected = Some(text);
                 if frontier == self.committed {
-                    return self.send_again(in_flight, config, out);
+                    return self.send_again(in_flight, out);
                 }
                 self.committed = frontier;
                 // Rows of the earlier snapshot have this generation, so the next snapshot needs a
@@ -104,7 +104,10 @@ impl Writer {
                     self.retries.reset();
                 }
                 let jitter = self.entropy.unit();
-                match self.retries.next_wait(&config.retry, now, None, jitter) {
+                match self
+                    .retries
+                    .next_wait(&self.config.retry, now, None, jitter)
+                {
                     Some(wait) => {
                         self.state = State::Waiting {
                             until: now.saturating_add(wait),
@@ -120,7 +123,8 @@ impl Writer {
             }
             // The retry budget ends the loop if the target never keeps a commit.
             Found::Stop(SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. })
-                if self.is_volatile && self.retries.again(&config.retry, now) =>
+                if self.spec.declares(Keyword::Volatile)
+                    && self.retries.again(&self.config.retry, now) =>
             {
                 out.push_back(Command::Tell(Notice::TargetLostData));
                 self.done_segments.extend(in_flight.segments);
@@ -155,7 +159,7 @@ impl Writer {
         if self.follows_command && found.is_none() {
             return Err(SessionError::CheckpointLost);
         }
-        if !self.has_abandoned || (self.is_volatile && found.is_none()) {
+        if !self.has_abandoned || (self.spec.declares(Keyword::Volatile) && found.is_none()) {
             return Ok(());
         }
         let found = found.ok_or(SessionError::CheckpointLost)?;
@@ -169,7 +173,7 @@ impl Writer {
     }
 
     /// Compares whole texts first, and reads their content only if they differ.
-    fn compare(&self, stored: Option<&str>, in_flight: &InFlight, config: &SessionConfig) -> Found {
+    fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Found {
         if stored == Some(&in_flight.next_text) {
             return Found::Committed {
                 text: in_flight.next_text.clone(),
@@ -181,7 +185,7 @@ impl Writer {
         let Some(text) = stored else {
             return Found::Stop(SessionError::CheckpointLost);
         };
-        let found = match Checkpoint::parse(text, &config.sink_id) {
+        let found = match Checkpoint::parse(text, &self.config.sink_id) {
             Ok(found) => found,
             Err(error) => return Found::Stop(error.into()),
         };
@@ -222,16 +226,15 @@ impl Writer {
         now: Now,
         text: String,
         mut in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         // Only progress resets the retries at once: a sink that commits without rows and then fails
         // would otherwise be retried for ever.
         match in_flight.is_progress() {
             true => self.retries.reset(),
-            false => self.retries.reset_if_old(&config.retry, now),
+            false => self.retries.reset_if_old(&self.config.retry, now),
         }
-        let snapshots = self.counted_snapshots(&in_flight, config);
+        let snapshots = self.counted_snapshots(&in_flight);
         self.annotations.snapshots.extend(snapshots);
         self.ledger_committed(&text, &mut in_flight, out);
         self.expected = Some(text);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::{InFlight, Outcome, Purpose, Then, Writer};
 use crate::session::command::{Command, DeadLetter, Notice};
-use crate::session::{OnFailure, SessionConfig, SessionError};
+use crate::session::{OnFailure, SessionError};
 
 impl Writer {
     /// The retry budget is spent.
@@ -12,16 +12,15 @@ impl Writer {
         &mut self,
         error: SessionError,
         then: Then,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        if config.on_failure == OnFailure::Stall {
+        if self.config.on_failure == OnFailure::Stall {
             return self.spent(error);
         }
         match then {
             Then::Write(mut in_flight) if in_flight.can_be_skipped() => {
                 in_flight.give_up = Some(error);
-                self.not_applied(in_flight, config, out)
+                self.not_applied(in_flight, out)
             }
             // The instance is gone. A new one shows whether the write was applied.
             Then::Open(Some(mut in_flight))
@@ -47,11 +46,10 @@ impl Writer {
     pub(super) fn not_applied(
         &mut self,
         mut in_flight: Box<InFlight>,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let (Some(error), Some(views)) = (in_flight.give_up.take(), self.views()) else {
-            return self.send_again(in_flight, config, out);
+            return self.send_again(in_flight, out);
         };
         let segments = std::mem::take(&mut in_flight.segments);
         out.push_back(Command::DeadLetter(Box::new(DeadLetter {
@@ -74,7 +72,7 @@ impl Writer {
         // The batch is never confirmed in the ledger, so its keys stay in doubt.
         in_flight.tag.clone_from(&self.ledger.stored_tag);
         (in_flight.plan, in_flight.prepared) = (None, None);
-        self.send_again(in_flight, config, out)
+        self.send_again(in_flight, out)
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{State, Then, Writer};
 use crate::checkpoint::Checkpoint;
+use crate::session::Now;
 use crate::session::command::{Command, Notice};
-use crate::session::{Now, SessionConfig};
 
 /// A command that has written nothing for so long was interrupted.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(60);
@@ -44,10 +44,9 @@ impl Writer {
         &mut self,
         now: Now,
         found: &Checkpoint,
-        config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> bool {
-        let (patience, look) = match config.patience() {
+        let (patience, look) = match self.config.patience() {
             _ if found.is_held() => (COMMAND_PATIENCE, COMMAND_LOOK),
             Some(patience) if !found.is_released() && !self.has_abandoned => (patience, patience),
             _ => return false,

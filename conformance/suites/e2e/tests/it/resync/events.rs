@@ -216,3 +216,45 @@ async fn a_row_that_every_resync_rejects_is_one_dead_letter() {
         site.world.lose_history(ORDERS).await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_that_stores_rows_gets_a_column_that_returns_or_is_added() {
+    let site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.edit("[sink]", "[sink]\nrequest_per = 'key'");
+    let mut host = site.start("run");
+    let versions = [("k", 1), ("k, v", 2), ("k, v, 1 AS added", 3)];
+    for (done, (columns, count)) in versions.into_iter().enumerate() {
+        site.committed(&mut host).await;
+        site.receiver.take_received();
+        site.recreate(&format!("AS SELECT {columns} FROM data.blue"))
+            .await;
+        logged(&mut host, "resynced", done + 1).await;
+        let counts = site.receiver.take_received().into_iter().map(|request| {
+            let event: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
+            event["row"].as_object().unwrap().len()
+        });
+        assert_eq!(Vec::from_iter(counts), [count; 5], "{columns}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_swap_after_skipped_history_sends_what_the_receiver_has_missed() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.edit(
+        "[source]",
+        "[source]\non_history_loss = 'skip-to-now'\nhold_limit = '15m'",
+    );
+    site.stop(site.start("run")).await;
+    site.new_events();
+    site.gap().await;
+    let status = site.command("status", 0).await;
+    assert!(status.contains("the next start skips"), "{status}");
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    assert_eq!(site.new_events(), []);
+    site.recreate("AS SELECT k, v FROM data.blue").await;
+    site.stop(host).await;
+    assert_eq!(site.new_events(), GAP);
+}

@@ -97,3 +97,42 @@ async fn an_event_sink_takes_a_snapshot_of_a_scheduled_view_before_the_next_refr
     until(&mut host, async |_| site.receiver.received().len() == 10).await;
     site.settled(&mut host).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_and_check_predict_how_a_scheduled_view_recovers() {
+    const OFTEN: &str =
+        "WITH (REFRESH AT CREATION, REFRESH EVERY '2 seconds') AS SELECT k, v FROM data.blue";
+    for (is_keyed, status, check, log) in [
+        (
+            true,
+            "takes a new snapshot",
+            "takes a new snapshot",
+            "closed a gap with a snapshot",
+        ),
+        (false, "resyncs", "sends only the difference", "resynced"),
+    ] {
+        let site = Site::with_stock_flags(false).await;
+        site.recreate(OFTEN).await;
+        let sink = if is_keyed {
+            site.turbopuffer()
+        } else {
+            site.webhook()
+        };
+        site.init(&sink, "").await;
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        super::dead_letters::terminate(host).await;
+        let expiry = async {
+            while site.status().await["history_left_ms"]
+                .as_i64()
+                .is_none_or(|left| left >= 0)
+            {}
+        };
+        tokio::time::timeout(e2e::PATIENCE, expiry).await.unwrap();
+        let output = site.command("status", 0).await;
+        assert!(output.contains(&format!("next start {status}")), "{output}");
+        let output = site.command("check", 0).await;
+        assert!(output.contains(&format!("a run {check}")), "{output}");
+        logged(&mut site.start("run"), log, 1).await;
+    }
+}

@@ -381,3 +381,67 @@ for content_type, body in json.loads(os.environ['REQUESTS']):
                     com.materialize.row.delete [\"1\"] {'k': 1, 'v': 'z'} None\n";
     assert_eq!(output.unwrap(), expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_swap_after_skipped_history_invents_no_transitions() {
+    const SKIP: &str = "on_history_loss = 'skip-to-now'\nhold_limit = '15m'\n";
+    const FOLLOW: &str = "on_schema_change = \"follow\"";
+    // Unless it follows, the worker that skips does not open the ledger.
+    for on_change in [FOLLOW, ""] {
+        let site = Site::with_format("before-after").await;
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        terminate(host).await;
+        site.gap().await;
+        let skipping = format!("{SKIP}{on_change}");
+        site.edit(FOLLOW, &skipping);
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        let mut predecessor = None;
+        if on_change.is_empty() {
+            // Its hold lets the successor resume.
+            site.edit(&skipping, &format!("{SKIP}{FOLLOW}"));
+            predecessor = Some(std::mem::replace(&mut host, site.start("run")));
+        }
+        logged(&mut host, "the ledger is rebuilt", 1).await;
+        drop(predecessor);
+        site.take_events();
+        site.sql(&[
+            "DELETE FROM data.blue WHERE k = 7",
+            "UPDATE data.blue SET v = 'later' WHERE k = 1",
+        ])
+        .await;
+        let events = site.await_events(&mut host, 2).await;
+        assert_eq!(
+            summary(&events),
+            ["1 update changed later", "7 delete new -"]
+        );
+        site.committed(&mut host).await;
+
+        site.recreate("AS SELECT k, v FROM data.blue WHERE k < 5")
+            .await;
+        logged(&mut host, "resynced", 1).await;
+        assert_eq!(summary(&site.take_events()), ["5 delete e -"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_predicts_that_a_changed_text_form_stops_the_sink() {
+    let site = Site::with_format("before-after").await;
+    let create = async |ty: &str| {
+        let create = format!("CREATE TABLE public.orders (k int NOT NULL, v {ty})");
+        site.sql(&[&create, "INSERT INTO public.orders VALUES (1, 2)"])
+            .await;
+    };
+    site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
+    create("int").await;
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    terminate(host).await;
+    site.sql(&["DROP TABLE public.orders"]).await;
+    create("double precision").await;
+    let output = site.command("check", 1).await;
+    assert!(output.contains("a run stops until"), "{output}");
+    let ended = site.start("run").end(e2e::PATIENCE).await.unwrap();
+    assert!(ended.output.contains("cannot resync"), "{}", ended.output);
+}

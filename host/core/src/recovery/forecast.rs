@@ -1,0 +1,178 @@
+//! Derives the situation of a view from the checkpoint and the catalog.
+
+use super::decision::{Cause, History, LedgerState, Recovery, Situation, Timing, decide};
+use super::spec::{Keyword, SinkSpec};
+use crate::catalog::{CatalogError, Change, Reconciled, ResolvedObject};
+use crate::checkpoint::Checkpoint;
+use crate::evolution::Annotations;
+use crate::ledger::Layout;
+use crate::release::resume_as_of;
+use crate::session::config::SessionConfig;
+use crate::types::{CLOSED, Frontier, View};
+
+/// A sink with its objects as the catalog has them now.
+#[derive(Clone, Copy, Debug)]
+pub struct Forecast<'a> {
+    pub spec: &'a SinkSpec,
+    pub config: &'a SessionConfig,
+    pub objects: &'a [ResolvedObject],
+    pub ledger: LedgerState,
+}
+
+/// Why and how a view continues, and what has changed about it.
+type Prediction = Result<(Cause, Recovery, Vec<Change>), CatalogError>;
+
+impl<'a> Forecast<'a> {
+    /// Assumes a valid ledger.
+    pub fn new(
+        spec: &'a SinkSpec,
+        config: &'a SessionConfig,
+        objects: &'a [ResolvedObject],
+    ) -> Self {
+        Self {
+            spec,
+            config,
+            objects,
+            ledger: LedgerState::Valid,
+        }
+    }
+
+    /// The decision for a sink that has committed up to `from`.
+    pub(crate) fn decide(&self, cause: Cause, from: Frontier) -> Recovery {
+        let is_future = !self.is_ticking() || self.objects.iter().any(|it| is_behind(it, from));
+        let timing = if is_future {
+            Timing::Future
+        } else {
+            Timing::Past
+        };
+        let ledger = self.ledger;
+        decide(
+            self.spec,
+            Situation {
+                cause,
+                ledger,
+                timing,
+            },
+        )
+    }
+
+    /// The decision once this object's history has expired.
+    pub fn after_expiry(&self, found: &ResolvedObject) -> Recovery {
+        self.decide(self.expiry(found), 0)
+    }
+
+    pub(crate) fn expiry(&self, found: &ResolvedObject) -> Cause {
+        if found.object.retention < self.config.commit_lag() && self.spec.holds(found, self.config)
+        {
+            Cause::HistoryLost(History::Held)
+        } else {
+            Cause::HistoryLost(History::Retained)
+        }
+    }
+
+    /// Whether some object's frontier follows the clock.
+    fn is_ticking(&self) -> bool {
+        let is_open = |it: &ResolvedObject| it.object.frontiers.is_none_or(|f| f.write != CLOSED);
+        self.objects
+            .iter()
+            .any(|it| is_open(it) && !it.is_scheduled())
+    }
+
+    /// Whether the frontier has to move back before a view can be read whole.
+    pub(crate) fn must_rewind(&self, view: usize, from: Frontier) -> bool {
+        // Rows of scheduled views can be dated forward instead. Events would wait for the next refresh.
+        let dates_forward = self.objects.iter().all(ResolvedObject::is_scheduled)
+            && self.spec.preferred(Cause::Rewound) == Recovery::Snapshot;
+        is_behind(&self.objects[view], from) || !(self.is_ticking() || dates_forward)
+    }
+
+    /// Compares one view with `stored`.
+    pub(crate) fn reconcile(
+        &self,
+        stored: &Checkpoint,
+        found: &ResolvedObject,
+        view: View,
+    ) -> Result<(Cause, Reconciled), CatalogError> {
+        let (schema, annotations) = (&self.spec.settings.schema, Annotations::of(stored));
+        let mut now = schema.reconcile(stored, &found.object, view, self.config)?;
+        let then = stored.views.iter().find(|then| then.name == now.view.name);
+        let mut cause = Cause::Nothing;
+        if let (Some(then), Some(change)) = (then, now.changes.last_mut())
+            && let Change::Followed { difference, .. } = change
+            && stored.frontier.is_some()
+            && !self.config.identity.refollow
+        {
+            let settings = annotations.changed_settings(&schema.settings, then);
+            let keeps_shape = then.columns == now.identity.columns && settings.is_empty();
+            cause = match (then.shard == now.identity.shard, keeps_shape) {
+                (true, _) => Cause::Altered,
+                (false, true) => Cause::Swapped,
+                (false, false) => Cause::Reshaped,
+            };
+            let difference = std::mem::take(difference);
+            *change = match self.spec.preferred(cause) {
+                Recovery::Resync => Change::Swapped { difference },
+                other => Change::Followed {
+                    difference,
+                    takes_snapshot: other == Recovery::Snapshot,
+                },
+            };
+        }
+        if now.needs_snapshot() {
+            cause = Cause::Requested;
+        } else if annotations.resync.contains(&now.view.name) {
+            cause = Cause::Interrupted;
+        }
+        Ok((cause, now))
+    }
+
+    /// What a session that started now would do with each view.
+    pub fn next_start(&self, stored: &Checkpoint, views: &[View]) -> Vec<Prediction> {
+        let both = self.objects.iter().zip(views);
+        let mut all: Vec<_> = both
+            .map(|(found, view)| self.predict(stored, found, view))
+            .collect();
+        let from = stored.frontier.unwrap_or_default();
+        let is_reread =
+            |it: &Prediction| matches!(it, Ok((_, Recovery::Resync | Recovery::Snapshot, _)));
+        if (0..all.len()).any(|view| is_reread(&all[view]) && self.must_rewind(view, from)) {
+            for other in all
+                .iter_mut()
+                .flatten()
+                .filter(|it| it.1 == Recovery::Resume)
+            {
+                (other.0, other.1) = (Cause::Rewound, self.decide(Cause::Rewound, from));
+            }
+        }
+        all
+    }
+
+    fn predict(mut self, stored: &Checkpoint, found: &ResolvedObject, view: &View) -> Prediction {
+        let (mut cause, now) = self.reconcile(stored, found, view.clone())?;
+        let Some(from) = stored.frontier else {
+            return Ok((cause, self.decide(Cause::Requested, 0), now.changes));
+        };
+        let (envelope, is_paired) = (
+            self.config.envelope,
+            self.spec.declares(Keyword::PreviousRows),
+        );
+        if let Some(then) = stored.views.iter().find(|then| then.name == view.name)
+            && self.ledger == LedgerState::Valid
+            && !Layout::recorded(then).can_resync(&now.view, envelope, is_paired)
+        {
+            self.ledger = LedgerState::Incomparable;
+        }
+        if self.decide(cause, from) == Recovery::Resume {
+            found.object.check_reached(from)?;
+            let read = found.object.frontiers.map_or(0, |it| it.read);
+            if resume_as_of(from) < read && from != CLOSED {
+                cause = self.expiry(found);
+            }
+        }
+        Ok((cause, self.decide(cause, from), now.changes))
+    }
+}
+
+fn is_behind(found: &ResolvedObject, from: Frontier) -> bool {
+    from == CLOSED || found.object.check_reached(from).is_err()
+}

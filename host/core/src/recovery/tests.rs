@@ -1,0 +1,161 @@
+use super::*;
+use crate::evolution::SchemaPolicy;
+use crate::session::{OnHistoryLoss, OnViewError, SessionConfig, SourcePolicy};
+use crate::types::{Envelope, Guarantee};
+
+const SINKS: [&str; 5] = ["table", "cache", "index", "events", "state"];
+const SETTINGS: [&str; 5] = ["unset", "resync", "stop", "resnapshot", "skip"];
+const CAUSES: [(&str, Cause); 10] = [
+    ("nothing", Cause::Nothing),
+    ("requested", Cause::Requested),
+    ("lost", Cause::HistoryLost(History::Retained)),
+    ("lost", Cause::HistoryLost(History::Held)),
+    ("error", Cause::ViewError),
+    ("swapped", Cause::Swapped),
+    ("reshaped", Cause::Reshaped),
+    ("altered", Cause::Altered),
+    ("interrupted", Cause::Interrupted),
+    ("rewound", Cause::Rewound),
+];
+
+/// The sink, `on_history_loss`, `on_schema_change` and the cause. Then the decision with a valid ledger,
+/// with a valid one and a future frontier, with an incomparable one and with an invalid one.
+/// The first row that matches counts.
+const TABLE: &str = "
+*                 *            *      nothing                        Resume   Resume   Resume   Resume
+*                 *            *      requested                      Snapshot Snapshot Snapshot Snapshot
+*                 stop         *      lost                           Stop     Stop     Stop     Stop
+*                 resnapshot   *      lost                           Snapshot Snapshot Snapshot Snapshot
+*                 skip         *      lost                           Skip     Skip     Skip     Skip
+index             unset,resync *      lost,error,swapped,interrupted Resync   Snapshot Snapshot Snapshot
+table,cache       resync       *      lost,error,swapped,interrupted Resync   Snapshot Snapshot Snapshot
+table,cache,index *            *      *                              Snapshot Snapshot Snapshot Snapshot
+events            *            *      altered                        Resume   Resume   Resume   Resume
+events,state      unset,resync *      rewound                        Resync   Resync   Snapshot Snapshot
+events,state      unset,resync *      *                              Resync   Resync   Stop     Stop
+events,state      *            follow rewound                        Resync   Resync   Snapshot Snapshot
+events,state      stop         follow *                              Resync   Resync   Stop     Stop
+events,state      resnapshot   follow *                              Resync   Resync   Stop     Snapshot
+events,state      skip         follow error                          Resync   Resync   Stop     Snapshot
+events,state      skip         follow *                              Resync   Resync   Stop     Skip
+events,state      *            stop   swapped,reshaped,altered       Resume   Resume   Resume   Resume
+events,state      *            stop   error,rewound                  Snapshot Snapshot Snapshot Snapshot
+events,state      stop         stop   interrupted                    Stop     Stop     Stop     Stop
+events,state      resnapshot   stop   interrupted                    Snapshot Snapshot Snapshot Snapshot
+events,state      skip         stop   interrupted                    Skip     Skip     Skip     Skip";
+
+/// Each with its column of [`TABLE`].
+const FACTS: [(LedgerState, Timing, usize); 6] = [
+    (LedgerState::Valid, Timing::Past, 4),
+    (LedgerState::Valid, Timing::Future, 5),
+    (LedgerState::Incomparable, Timing::Past, 6),
+    (LedgerState::Incomparable, Timing::Future, 6),
+    (LedgerState::Invalid, Timing::Past, 7),
+    (LedgerState::Invalid, Timing::Future, 7),
+];
+
+fn configurations() -> impl Iterator<Item = [&'static str; 3]> {
+    let of_sink = |sink| SETTINGS.map(|it| [[sink, it, "stop"], [sink, it, "follow"]]);
+    SINKS.into_iter().flat_map(of_sink).flatten()
+}
+
+fn resolve([sink, setting, on_change]: [&str; 3], on_view_error: OnViewError) -> SinkSpec {
+    let mut settings = Settings {
+        on_view_error,
+        holds: Holds::Auto,
+        ..Settings::default()
+    };
+    match setting {
+        "unset" => settings.resync = Resync::Auto,
+        "resync" => settings.resync = Resync::Always,
+        "resnapshot" => settings.on_history_loss = OnHistoryLoss::Resnapshot,
+        "skip" => settings.on_history_loss = OnHistoryLoss::SkipToNow,
+        _ => {}
+    }
+    if on_change == "follow" {
+        settings.schema = SchemaPolicy::following();
+    }
+    let (guarantee, keywords) = match sink {
+        "table" => (Guarantee::Transactional, vec![Keyword::KeyViolations]),
+        "cache" => (Guarantee::Convergent, vec![Keyword::Volatile]),
+        "index" => (Guarantee::Convergent, vec![]),
+        "events" => (
+            Guarantee::AtLeastOnce,
+            vec![Keyword::Volatile, Keyword::PreviousRows],
+        ),
+        _ => (Guarantee::AtLeastOnce, vec![Keyword::StoresState]),
+    };
+    SinkSpec::resolve(settings, guarantee, keywords)
+}
+
+#[test]
+fn every_configuration_and_situation_has_the_decision_in_the_table() {
+    let cells = |line: &'static str| Vec::from_iter(line.split_whitespace());
+    let rows: Vec<_> = TABLE.trim().lines().map(cells).collect();
+    let mut unused = rows.clone();
+    for names in configurations() {
+        let [waits, stops] = [OnViewError::Wait, OnViewError::Stall].map(|it| resolve(names, it));
+        for (name, cause) in CAUSES {
+            let fits =
+                |(cell, name): (&&str, &str)| cell.split(',').any(|it| it == "*" || it == name);
+            let key = [names[0], names[1], names[2], name];
+            let row = rows
+                .iter()
+                .find(|row| row.iter().zip(key).all(fits))
+                .unwrap();
+            unused.retain(|other| other != row);
+            for (ledger, timing, column) in FACTS {
+                let situation = Situation {
+                    cause,
+                    ledger,
+                    timing,
+                };
+                let found = decide(&waits, situation);
+                assert_eq!(format!("{found:?}"), row[column], "{names:?} {situation:?}");
+                assert!([found, Recovery::Resync].contains(&waits.preferred(cause)));
+                let expected = if cause == Cause::ViewError {
+                    Recovery::Stop
+                } else {
+                    found
+                };
+                assert_eq!(
+                    decide(&stops, situation),
+                    expected,
+                    "{names:?} {situation:?}"
+                );
+            }
+        }
+    }
+    assert!(unused.is_empty(), "{unused:?}");
+}
+
+#[test]
+fn a_released_policy_keeps_everything_that_decisions_depend_on() {
+    for names in configurations() {
+        let mut spec = resolve(names, OnViewError::Wait);
+        spec.settings.allowed_objects = Some(vec!["db.tenant.*".into()]);
+        let config = SessionConfig {
+            guarantee: spec.guarantee,
+            on_history_loss: spec.settings.on_history_loss,
+            ..SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert)
+        };
+        let converted = SourcePolicy::from(spec.clone()).to_spec(&config);
+        assert_eq!(format!("{converted:?}"), format!("{spec:?}"));
+    }
+}
+
+#[test]
+fn a_released_policy_can_ask_for_snapshots_of_held_objects_only() {
+    let mut policy = SourcePolicy::default();
+    policy.resnapshots_held = true;
+    let config = SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert);
+    let decide = |history| {
+        policy
+            .to_spec(&config)
+            .preferred(Cause::HistoryLost(history))
+    };
+    assert_eq!(
+        [History::Held, History::Retained].map(decide),
+        [Recovery::Snapshot, Recovery::Stop]
+    );
+}

@@ -1,0 +1,104 @@
+//! The changes that were read and that the writer has not taken yet, in memory or on disk.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::chunk::Chunk;
+use crate::cut;
+use crate::release::{Held, SegmentId, Start};
+use crate::session::command::Command;
+use crate::types::{Frontier, Timestamp, View};
+
+#[derive(Debug, Default)]
+pub(in crate::session) struct Backlog {
+    /// One for each view, once there is a stream.
+    pub(super) held: Vec<Held>,
+    /// Upper frontier of the last batch that the writer got, or of what was committed before.
+    pub(in crate::session) lower: Option<Frontier>,
+    pub(in crate::session) changes_read: u64,
+    spilled: BTreeMap<SegmentId, (usize, u64)>,
+}
+
+impl Backlog {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.held.iter().map(Held::memory_bytes).sum()
+    }
+
+    pub(super) fn spilled_bytes(&self) -> u64 {
+        self.spilled.values().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Whether anything was subscribed to yet.
+    pub(in crate::session) fn has_read(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub(in crate::session) fn has_snapshot(&self) -> bool {
+        self.held.iter().any(|held| held.snapshot_at().is_some())
+    }
+
+    pub(in crate::session) fn has_closed_rows(&self) -> bool {
+        cut::has_closed_rows(&self.held)
+    }
+
+    pub(super) fn spilled_bytes_of(&self, view: usize) -> u64 {
+        let of_view = self.spilled.values().filter(|(of, _)| *of == view);
+        of_view.map(|(_, bytes)| bytes).sum()
+    }
+
+    pub(super) fn forget(&mut self, ids: Vec<SegmentId>, out: &mut VecDeque<Command>) {
+        for id in &ids {
+            self.spilled.remove(id);
+        }
+        if !ids.is_empty() {
+            out.push_back(Command::Forget { ids });
+        }
+    }
+
+    /// Forgets what is held, and expects new streams.
+    pub(super) fn restart(
+        &mut self,
+        views: &[View],
+        starts: &[Start],
+        snapshot_at: Option<Timestamp>,
+        end: Frontier,
+        out: &mut VecDeque<Command>,
+    ) {
+        let is_new = self.held.len() != starts.len();
+        if is_new {
+            self.held = views
+                .iter()
+                .zip(0..)
+                .map(|(view, index)| {
+                    let empty = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
+                    Held::new(empty, Start::Snapshot)
+                })
+                .collect();
+        }
+        let mut dropped = Vec::new();
+        for (held, start) in self.held.iter_mut().zip(starts) {
+            dropped.extend(held.restart(*start));
+            held.set_end(end);
+            if let Some(as_of) = snapshot_at {
+                held.set_boundary(as_of.saturating_add(1));
+            }
+        }
+        self.forget(dropped, out);
+    }
+
+    pub(super) fn clear(&mut self, out: &mut VecDeque<Command>) {
+        let held = self.held.iter_mut();
+        let dropped = held.flat_map(|it| it.restart(Start::Snapshot)).collect();
+        self.forget(dropped, out);
+    }
+
+    /// Spills a segment of the view that holds most.
+    pub(super) fn spill_largest(&mut self) -> Option<Command> {
+        let mut views: Vec<_> = (0..self.held.len()).collect();
+        views.sort_by_key(|view| std::cmp::Reverse(self.held[*view].memory_bytes()));
+        views.into_iter().find_map(|view| {
+            let (id, chunk, bytes) = self.held[view].spill_newest()?;
+            self.spilled.insert(id, (view, bytes as u64));
+            Some(Command::Spill { id, chunk })
+        })
+    }
+}

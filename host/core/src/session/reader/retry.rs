@@ -1,0 +1,84 @@
+//! Which errors of the source are retried, and after how long.
+
+use std::time::Duration;
+
+use crate::classify::{self, ErrorClass, is_login_rejected};
+use crate::retry::{Entropy, Retries, RetryPolicy};
+use crate::server_error::ServerError;
+
+#[derive(Debug)]
+pub(super) struct SourceRetries {
+    pub(super) budget: Retries,
+    pub(super) entropy: Entropy,
+    pub(super) was_connected: bool,
+    pub(super) looked_up_again: bool,
+    /// Whether another object takes a name, and has not been read yet.
+    pub(super) has_new_object: bool,
+    renewed_credentials: bool,
+    /// How often in a row a view has computed an error or was missing.
+    view_errors: u32,
+}
+
+impl SourceRetries {
+    pub(super) fn new(seed: u64, was_connected: bool) -> Self {
+        Self {
+            budget: Retries::default(),
+            entropy: Entropy::new(seed),
+            was_connected,
+            looked_up_again: false,
+            has_new_object: false,
+            renewed_credentials: false,
+            view_errors: 0,
+        }
+    }
+
+    /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
+    pub(super) fn recovered(&mut self) {
+        self.budget.reset();
+        self.renewed_credentials = false;
+        self.looked_up_again = false;
+        self.view_errors = 0;
+        self.has_new_object = false;
+    }
+
+    /// The wait for a view, which does not count against the budget.
+    pub(super) fn backoff(&mut self, policy: &RetryPolicy) -> Duration {
+        let wait = policy.backoff(self.view_errors, self.entropy.unit());
+        self.view_errors = self.view_errors.saturating_add(1);
+        // The server has responded, so earlier connection failures are over.
+        self.budget.reset();
+        wait
+    }
+
+    /// Whether a new start from the beginning may succeed.
+    pub(super) fn may_pass(
+        &mut self,
+        class: ErrorClass,
+        phase: classify::Phase,
+        error: &ServerError,
+    ) -> bool {
+        match class {
+            // Before the first connection nothing is retried, so that a wrong URL is reported at
+            // once. A supervisor can restart the process.
+            ErrorClass::Transient => self.was_connected,
+            ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
+            // A deployment may grant privileges a moment after it has created the object.
+            ErrorClass::Fatal if self.has_new_object && classify::is_denied(error) => true,
+            ErrorClass::FellBehind => true,
+            ErrorClass::CredentialsExpired => {
+                !std::mem::replace(&mut self.renewed_credentials, true)
+            }
+            // A new look-up may find the real cause: a new index, or an object that was dropped or
+            // replaced.
+            ErrorClass::HistoryLost | ErrorClass::ObjectDropped => {
+                !std::mem::replace(&mut self.looked_up_again, true)
+            }
+            // An unknown error may be temporary: a newer server can have codes for temporary errors
+            // that are not known here. So it is retried once.
+            ErrorClass::Fatal if phase != classify::Phase::SetUp => {
+                !std::mem::replace(&mut self.looked_up_again, true)
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! A run's use of what outlives it: holds, the catalog, its names and the memory budget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_core::hold::{HoldTarget, ResumePoint};
+use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::session::context::{PriorRun, RunContext};
+use mz_sink_core::session::{CatalogRequest, Event};
+use tokio::sync::mpsc;
+
+use crate::budget::{BudgetShare, Reservations};
+use crate::holds::HoldLease;
+use crate::ledger::LedgerOptions;
+use crate::names::NameWatch;
+use crate::progress::Progress;
+use crate::shared_catalog::SharedCatalog;
+
+/// What the process provides to a run. Internal.
+#[derive(Default)]
+pub struct Services {
+    /// Required if the sink has a hold limit.
+    pub lease: Option<Arc<HoldLease>>,
+    /// Without it, the run reads the catalog over its own connections.
+    pub catalog: Option<SharedCatalog>,
+    /// Notices swaps at once. Without it, the catalog poll does so within a minute.
+    pub names: Option<NameWatch>,
+    /// Used if the sink keeps a ledger.
+    pub ledger: Option<LedgerOptions>,
+    /// The tenant's share of the memory budget.
+    pub budget: BudgetShare,
+    /// How far earlier workers got.
+    pub prior: Option<PriorRun>,
+}
+
+impl Services {
+    pub(super) fn context(&self, spec: &SinkSpec, progress: &Progress) -> RunContext {
+        let is_volatile = spec.declares(Keyword::Volatile);
+        let expects = progress.restart.expects_checkpoint(is_volatile);
+        RunContext {
+            shares_catalog: self.catalog.is_some(),
+            watches_names: self.names.is_some(),
+            prior: expects.then_some(PriorRun::Checkpointed).or(self.prior),
+        }
+    }
+}
+
+/// Sends requests to the services. `None` means that the service has ended.
+pub(super) struct Shared {
+    pub(super) services: Services,
+    pub(super) reservations: Reservations,
+    pub(super) replies: mpsc::UnboundedReceiver<Event>,
+    reply_to: mpsc::UnboundedSender<Event>,
+    hold_limit: Duration,
+    resume: ResumePoint,
+    progress: Arc<Progress>,
+}
+
+impl Shared {
+    pub(super) fn new(
+        services: Services,
+        spec: &SinkSpec,
+        progress: Arc<Progress>,
+        sink_id: String,
+    ) -> Self {
+        let (reply_to, replies) = mpsc::unbounded_channel();
+        let size = spec.settings().memory_budget.unwrap_or_default();
+        let share = services.budget.clone();
+        Self {
+            reservations: Reservations::new(share, size, progress.clone(), sink_id),
+            services,
+            replies,
+            reply_to,
+            hold_limit: spec.hold_limit().unwrap_or_default(),
+            resume: ResumePoint::default(),
+            progress,
+        }
+    }
+
+    pub(super) fn advance(&mut self, resume: ResumePoint) {
+        if let Some(lease) = &self.services.lease
+            && std::mem::replace(&mut self.resume, resume) != resume
+        {
+            lease.advance(resume);
+        }
+    }
+
+    pub(super) fn hold(&self, targets: Vec<HoldTarget>, resume: ResumePoint) {
+        if let Some(lease) = &self.services.lease {
+            let (reply_to, progress) = (self.reply_to.clone(), self.progress.clone());
+            lease.hold(targets, self.hold_limit, resume, reply_to, progress);
+        }
+    }
+
+    pub(super) fn look_up(&self, id: u64, request: CatalogRequest) -> Option<()> {
+        let (catalog, reply_to) = (self.services.catalog.as_ref()?, self.reply_to.clone());
+        catalog.send(id, request, reply_to).then_some(())
+    }
+
+    pub(super) fn watch(&self, watched: Vec<[String; 3]>) -> Option<()> {
+        let (reply_to, progress) = (self.reply_to.clone(), self.progress.clone());
+        let names = self.services.names.as_ref()?;
+        names.watch(watched, reply_to, progress).then_some(())
+    }
+}
