@@ -91,7 +91,7 @@ async fn update_with(
 pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     match deployment.inspection.guarantee {
         Guarantee::AtLeastOnce
-            if deployment.source_policy().keeps_ledger
+            if deployment.spec().keeps_ledger()
                 && (deployment.session().envelope == Envelope::Upsert
                     || deployment.pairs_rows()) =>
         {
@@ -159,7 +159,7 @@ pub async fn history_left(
     for (found, frontiers) in objects.into_iter().zip(&standing.frontiers) {
         let found = found?;
         let left = found.object.history_left(*frontiers, committed);
-        if left < 0 || !deployment.source_policy().holds(&found, &session) {
+        if left < 0 || !deployment.spec().holds(&found, &session) {
             margins.push(left);
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters, Options, Progress, SpillFiles};
@@ -84,7 +85,7 @@ impl Worker {
             let text = format!("{} cannot be written: {error}", folder.display());
             Failure::usage("config", config.wrong("buffer.dir", text))
         })?;
-        let keeps_ledger = deployment.source_policy().keeps_ledger;
+        let keeps_ledger = deployment.spec().keeps_ledger();
         Ok(Self {
             ledger: keeps_ledger
                 .then(|| SinkLedger::locate(&deployment))
@@ -120,7 +121,7 @@ impl Worker {
     /// The number of connections to Materialize.
     pub fn connections(&self) -> usize {
         self.deployment
-            .source_policy()
+            .spec()
             .connections(&self.deployment.session())
     }
 
@@ -184,12 +185,14 @@ impl Worker {
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
-        let mut upstream = self.context.upstream.attach(&self.deployment);
+        let spec = self.deployment.spec();
+        let mut upstream = self.context.upstream.services(&self.deployment);
         let (ledger, locator) = self.ledger.map(SinkLedger::into_options).unzip();
         upstream.ledger = ledger;
-        upstream.policy.has_read_objects =
-            first.epoch.is_some() || locator.as_ref().is_some_and(|it| it.has_read_objects());
-        let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, locator.clone());
+        let has_read_objects = locator.as_ref().is_some_and(|it| it.has_read_objects());
+        let connected = first.epoch.map(|_| PriorRun::Connected);
+        upstream.prior = connected.or(has_read_objects.then_some(PriorRun::ReadObjects));
+        let mut log = notices::logger(config.sink_id.clone(), &spec, locator.clone());
         let claimed = locator.clone();
         let tell = move |notice: &Notice| {
             if let (Notice::Claimed { .. }, Some(locator)) = (notice, &claimed) {
@@ -210,10 +213,9 @@ impl Worker {
             shutdown,
             sink_threads: self.context.sink_threads,
         };
-        upstream.policy.has_connected = first.epoch.is_some();
-        let connections = upstream.policy.peak_connections(&options.session);
+        let connections = spec.peak_connections(&options.session);
         let sources = (0..connections).map(|_| self.deployment.source());
-        let outcome = mz_sink_driver::run_with(sources, self.sink, options, upstream).await;
+        let outcome = mz_sink_driver::run_spec(sources, self.sink, options, spec, upstream).await;
         if let Some(observer) = self.observer {
             observer.abort();
             // After this, the line that changes in place is gone.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use mz_sink_config::CheckpointStore;
+use mz_sink_core::recovery::Runner;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -51,7 +52,7 @@ impl LocalState {
     /// `None` if there is no state directory, or if `serve` manages the sink's files.
     pub(super) fn of(deployment: &Deployment) -> Option<Self> {
         let config = &deployment.config;
-        if config.checkpoint.is_offered {
+        if config.settings().runner == Runner::Supervisor {
             return None;
         }
         let checkpoint = config.checkpoint.store.as_ref().map(|store| match store {

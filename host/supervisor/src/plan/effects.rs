@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_core::catalog::{Query, split_name};
+use mz_sink_core::catalog::{ObjectRef, split_name};
 use mz_sink_runtime::deployment::schema_policy;
 use mz_sink_sandbox::Inspection;
 
@@ -13,6 +13,8 @@ pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Ve
         schema_policy(now, inspection),
         schema_policy(new, inspection),
     );
+    let is_query = |it: &Config| matches!(it.settings().objects[..], [ObjectRef::Query(_)]);
+    let is_edited = is_query(now) && is_query(new);
     let (now, new) = (views(now), views(new));
     let follows = after.sink_follows && new.keys().any(|name| now.contains_key(name));
     let or_stop = |effect| {
@@ -41,7 +43,6 @@ pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Ve
         };
         let mut changed = before.settings.difference(&after.settings, name);
         changed.extend((former.key != view.key).then(|| "source.key".into()));
-        let is_edited = Query::is_encoded(&former.object) && Query::is_encoded(&view.object);
         if former.object != view.object && is_edited {
             lines.push(format!("view {name}: its query changes, so the sink stops until `resnapshot`, unless source.on_schema_change is \"follow\""));
         }

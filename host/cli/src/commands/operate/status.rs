@@ -6,12 +6,13 @@ use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::Gap;
+use mz_sink_core::recovery::Recovery;
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
 use mz_sink_runtime::ledger::SinkLedger;
-use mz_sink_runtime::{Deployment, Failure, checkpoint_ops, dead_letters};
+use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
 
 use super::{table, time};
@@ -72,14 +73,19 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let mut status = Status::new(&deployment, &standing)?;
             status.lacks_view = lacks_view;
             status.set_worker(worker);
-            if let Some(stored) = standing.stored.as_deref().filter(|_| status.resyncs) {
-                status.resyncs = SinkLedger::locate(&deployment)?.matches(stored).await;
-            }
             let committed = status.found.as_ref().and_then(|found| found.frontier);
             if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
                 let left = checkpoint_ops::history_left(&deployment, &standing, committed).await;
                 status.history_left_ms =
                     left.map_err(|error| checkpoint_ops::session_failure(&error))?;
+            }
+            if let (Some(..0), Some(found), Some(stored)) =
+                (status.history_left_ms, &status.found, &standing.stored)
+            {
+                let is_valid = deployment.spec().keeps_ledger()
+                    && SinkLedger::locate(&deployment)?.matches(stored).await;
+                let next = check::next_start(&deployment, found, is_valid).await;
+                status.recovery = next.map_err(|error| checkpoint_ops::session_failure(&error))?;
             }
             if arguments.rows && !lacks_view {
                 let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
@@ -114,8 +120,8 @@ struct Status {
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
     history_left_ms: Option<i128>,
-    /// Whether lost history is recovered with a ledger.
-    resyncs: bool,
+    /// What the next start does if the history is lost.
+    recovery: Recovery,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
     /// The rows in the target by view, if they were counted.
@@ -149,7 +155,6 @@ impl Status {
         let margin = committed.zip(readable).map(|(committed, readable)| {
             i128::from(resume_as_of(committed)) - i128::from(readable)
         });
-        let policy = deployment.source_policy();
         Ok(Self {
             sink_id: sink_id.clone(),
             is_same_component: found
@@ -161,7 +166,7 @@ impl Status {
             lag,
             is_lag_exact: false,
             history_left_ms: None,
-            resyncs: policy.resyncs && policy.keeps_ledger,
+            recovery: Recovery::Resume,
             letters: dead_letters::list(&deployment.config)?,
             rows: Vec::new(),
             worker: None,
@@ -280,11 +285,13 @@ impl Status {
         match self.history_left_ms {
             None if self.margin_ms.is_some() => "held only while a worker runs".into(),
             None => "not needed".into(),
-            Some(..0) if self.resyncs => "lost: the next start resyncs".into(),
-            Some(..0) => {
-                "LOST: the next start needs a new snapshot; if it stops instead, run `resnapshot`"
-                    .into()
-            }
+            Some(..0) => String::from(match self.recovery {
+                Recovery::Resume => "readable again: the next start resumes",
+                Recovery::Resync => "lost: the next start resyncs",
+                Recovery::Snapshot => "LOST: the next start takes a new snapshot",
+                Recovery::Skip => "LOST: the next start skips the changes in between",
+                Recovery::Stop => "LOST: the next start stops; run `resnapshot`",
+            }),
             Some(margin) => {
                 let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));
                 format!(
