@@ -144,6 +144,9 @@ pub struct Config {
     default_dead_letters: Option<PathBuf>,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
+    runner: mz_sink_core::recovery::Runner,
+    /// The patterns of a tenant's objects.
+    allowed_objects: Option<Vec<String>>,
     memory_budget: mz_sink_core::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
@@ -256,6 +259,8 @@ impl Config {
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
             source_section: file.source,
+            runner: Default::default(),
+            allowed_objects: None,
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,

@@ -39,6 +39,8 @@ pub mod owner;
 pub mod pairing;
 pub mod planted;
 pub mod plural;
+#[doc(hidden)]
+pub mod recovery;
 pub mod release;
 pub mod replay;
 pub mod retry;

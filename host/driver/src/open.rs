@@ -6,9 +6,9 @@ use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
-use mz_sink_core::types::{Column, Envelope, View};
+use mz_sink_core::types::{Column, View};
 
-use crate::look_up::{connect, look_up_all, prove_keys, run};
+use crate::look_up::{self, run};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::writer::Writer;
@@ -93,7 +93,8 @@ pub(crate) async fn see_any_environment(
     config: &SessionConfig,
 ) -> Result<Seen, SessionError> {
     use CatalogError::{NoKey, NoKeyColumn, Unknown, UnknownInput};
-    let mut seen = match look_up(source, config).await {
+    let names = writer.object_names(config)?;
+    let mut seen = match look_up::views(source, &names, config).await {
         Err(SessionError::Catalog(
             error @ (Unknown(_) | UnknownInput(_) | NoKey { .. } | NoKeyColumn { .. }),
         )) => {
@@ -106,33 +107,24 @@ pub(crate) async fn see_any_environment(
                 ..Seen::default()
             }
         }
-        seen => seen?,
+        Err(error) => return Err(error),
+        Ok((objects, views)) => Seen {
+            environment: objects.first().and_then(|it| it.environment.clone()),
+            objects,
+            views,
+            ..Seen::default()
+        },
     };
-    let stored = writer.open(&seen.views).await;
-    seen.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
-    let found = writer.find_state(&mut seen.stored).await;
-    found.map_err(|error| error.during("checkpoint"))?;
-    Ok(seen)
-}
-
-async fn look_up(source: &mut impl Source, config: &SessionConfig) -> Result<Seen, SessionError> {
-    let cluster = connect(source, config.cluster.as_deref()).await?;
-    let mut seen = Seen::default();
-    let results = look_up_all(source, &config.object_names()?, &cluster).await?;
-    for (view, result) in config.views.iter().zip(results) {
-        let mut found = result?;
+    for found in &seen.objects {
         // An index hides the object's retention. Without retention, a worker's holds cover both.
         if found.resumable_for() >= config.commit_lag() {
             found.object.check_index()?;
         }
-        if config.envelope == Envelope::Upsert && view.key.is_empty() {
-            prove_keys(source, &mut found).await?;
-        }
-        seen.views
-            .push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
-        seen.environment.clone_from(&found.environment);
-        seen.objects.push(found);
     }
+    let stored = writer.open(&seen.views).await;
+    seen.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
+    let found = writer.find_state(&mut seen.stored).await;
+    found.map_err(|error| error.during("checkpoint"))?;
     Ok(seen)
 }
 

@@ -3,8 +3,8 @@
 
 use std::pin::Pin;
 
-use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::owner::Stamp;
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::View;
 
@@ -16,8 +16,8 @@ pub type FindFuture<'a> = Pin<Box<dyn Future<Output = Result<Stamp, SessionError
 /// A sink's ledger and dead letters. A writer calls [`find`](Self::find) when it has read the checkpoint,
 /// [`reserve`](Self::reserve) before its claim, and [`adopt`](Self::adopt) after it.
 pub trait SinkState: std::fmt::Debug + Send + Sync {
-    /// The component and the settings that a writer is admitted with.
-    fn policy(&self) -> SchemaPolicy;
+    /// The objects, the component and the settings that a writer is admitted with.
+    fn spec(&self) -> &SinkSpec;
 
     /// Selects the state of a checkpoint, and changes nothing.
     fn find<'a>(&'a self, stored: Option<&'a str>) -> FindFuture<'a>;

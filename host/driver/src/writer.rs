@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::catalog::{CatalogError, ObjectName};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{self, Plan, Report, Status};
@@ -105,8 +106,18 @@ impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) fn policy(&self) -> SchemaPolicy {
         self.state
             .as_ref()
-            .map(|it| it.policy())
+            .map(|it| it.spec().settings().schema.clone())
             .unwrap_or_default()
+    }
+
+    pub(crate) fn object_names(
+        &self,
+        config: &SessionConfig,
+    ) -> Result<Vec<ObjectName>, CatalogError> {
+        match &self.state {
+            Some(state) => state.spec().object_names(),
+            None => config.object_names(),
+        }
     }
 
     pub(crate) fn recorded_views(&self) -> Vec<View> {

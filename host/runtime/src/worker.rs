@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_driver::state::SinkState as _;
@@ -111,7 +112,7 @@ impl Worker {
     /// The number of connections to Materialize.
     pub fn connections(&self) -> usize {
         self.deployment
-            .source_policy()
+            .spec()
             .connections(&self.deployment.session())
     }
 
@@ -177,10 +178,12 @@ impl Worker {
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
-        let mut upstream = self.context.upstream.attach(&self.deployment);
+        let spec = self.deployment.spec();
+        let mut upstream = self.context.upstream.services(&self.deployment);
         upstream.ledger = ledger;
-        upstream.policy.has_read_objects = first.epoch.is_some() || state.has_read_objects();
-        let mut log = notices::logger(config.sink_id.clone(), &upstream.policy, state.clone());
+        let connected = first.epoch.map(|_| PriorRun::Connected);
+        upstream.prior = connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
+        let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
         let dead_letters = self.dead_letters.clone();
         let tell = move |notice: &Notice| {
             if let Notice::Claimed { .. } = notice {
@@ -202,10 +205,9 @@ impl Worker {
             shutdown,
             sink_threads: self.context.sink_threads,
         };
-        upstream.policy.has_connected = first.epoch.is_some();
-        let connections = upstream.policy.peak_connections(&options.session);
+        let connections = spec.peak_connections(&options.session);
         let sources = (0..connections).map(|_| self.deployment.source());
-        let outcome = mz_sink_driver::run_with(sources, self.sink, options, upstream).await;
+        let outcome = mz_sink_driver::run_spec(sources, self.sink, options, spec, upstream).await;
         if let Some(observer) = self.observer {
             observer.abort();
             // After this, the line that changes in place is gone.

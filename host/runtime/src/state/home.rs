@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use mz_sink_config::{CheckpointStore, Config, LedgerStore};
 use mz_sink_core::owner::{Hex, Owner};
+use mz_sink_core::recovery::Runner;
 
 use super::address::{self, absolute};
 use super::record::{self, Record};
@@ -70,7 +71,7 @@ impl<'a> Home<'a> {
             .buffer
             .dir
             .clone()
-            .filter(|_| config.checkpoint.is_offered);
+            .filter(|_| config.source_settings().runner == Runner::Supervisor);
         let is_served = served.is_some();
         // The suffix keeps the ids `.` and `..` inside the directory.
         let folder = served.unwrap_or_else(|| root.join(format!("{}.sink", config.sink_id)));

@@ -21,9 +21,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_connect::ConnectSource;
-use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_core::owner::{Hex, Owner, Stamp};
+use mz_sink_core::recovery::{Runner, SinkSpec};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::View;
 use mz_sink_driver::ledger::{LedgerOptions, LedgerStore};
@@ -114,8 +114,7 @@ impl Selection {
 pub struct State {
     config: Arc<Config>,
     component: String,
-    policy: SchemaPolicy,
-    keeps_ledger: bool,
+    spec: SinkSpec,
     /// Follows the selection.
     ledger_file: FileLedger,
     ledger_database: Option<(String, ConnectSource)>,
@@ -147,12 +146,7 @@ fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
 }
 
 impl State {
-    pub(crate) fn new(
-        config: &Config,
-        component: &str,
-        policy: SchemaPolicy,
-        keeps_ledger: bool,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn new(config: &Config, component: &str, spec: SinkSpec) -> Result<Self, Failure> {
         let config = Arc::new(config.clone());
         let database = config.ledger.connection().map(|name| {
             let missing = || {
@@ -176,9 +170,13 @@ impl State {
             selection: Arc::new(Mutex::new(selection)),
             component: component.into(),
             config,
-            policy,
-            keeps_ledger,
+            spec,
         })
+    }
+
+    /// Whether a copied configuration could name the same ledger. `serve` gives each sink its own.
+    fn may_share_ledger(&self) -> bool {
+        self.config.ledger.store.is_some() && self.spec.settings().runner == Runner::Standalone
     }
 
     fn selected(&self) -> MutexGuard<'_, Selection> {
@@ -334,7 +332,7 @@ impl State {
         let found = Self::search(&home, stored).await;
         let (claimed, tag) = (stored.and_then(Owner::of), stored.and_then(ledger::tag));
         let known = claimed.or(found.owner);
-        let may_be_shared = self.config.ledger.store.is_some() && !home.is_served;
+        let may_be_shared = self.may_share_ledger();
         let earlier = self.selected().clone();
         let ledger = match home.ledger(&found, known.unwrap_or(earlier.owner)) {
             _ if known.is_some() && !may_be_shared => None,
@@ -376,7 +374,7 @@ impl State {
                 stored.is_none() && stamped.is_some_and(|it| it.identity == stamp.owner.identity);
             !is_lost && !stamp.may_use(&ledger, tag.as_deref())
         });
-        if selected.has_foreign_ledger && self.keeps_ledger {
+        if selected.has_foreign_ledger && self.spec.keeps_ledger() {
             return Err(SessionError::ForeignState(self.ledger_location()));
         }
         if let Some(ledger) = &selected.ledger {
@@ -446,8 +444,8 @@ fn take_dead_letters(
 }
 
 impl SinkState for State {
-    fn policy(&self) -> SchemaPolicy {
-        self.policy.clone()
+    fn spec(&self) -> &SinkSpec {
+        &self.spec
     }
 
     fn find<'a>(&'a self, stored: Option<&'a str>) -> FindFuture<'a> {
@@ -485,11 +483,11 @@ impl SinkState for State {
 
     fn ledger(&self) -> Option<LedgerOptions> {
         let mut options = self
-            .keeps_ledger
+            .spec
+            .keeps_ledger()
             .then(|| LedgerOptions::boxed(self.ledger_store()))?;
         options.max_bytes = self.config.ledger.max_size;
-        options.may_be_shared =
-            self.config.ledger.store.is_some() && !self.config.checkpoint.is_offered;
+        options.may_be_shared = self.may_share_ledger();
         let state = self.clone();
         options.dead_letters = Box::new(move || {
             let letters = crate::dead_letters::list(&state.config());
