@@ -1,17 +1,12 @@
 //! A sink's ledger and dead letters, found from its checkpoint. Internal to the host; not a stable API.
 //!
-//! | the checkpoint | the state |
-//! | --- | --- |
-//! | names an owner | that owner's |
-//! | names none, because an older worker wrote it | the one whose ledger lists its tag, or that of its address |
-//! | is missing | that of the same target or checkpoint store, or else a new one |
-//!
 //! A checkpoint at a new address has either moved or been cloned, and nothing says which. So the sink
 //! *borrows* the files of the old address, and copies them once its claim has fenced their writer.
 
 mod address;
 mod home;
 mod record;
+mod selection;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -21,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_connect::ConnectSource;
-use mz_sink_core::ledger::{self, Manifest};
-use mz_sink_core::owner::{Hex, Owner, Stamp};
+use mz_sink_core::ledger;
+use mz_sink_core::owner::{Owner, Stamp};
 use mz_sink_core::recovery::{Runner, SinkSpec};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::View;
@@ -31,9 +26,9 @@ use mz_sink_driver::state::{FindFuture, SinkState};
 
 use crate::failure::Failure;
 use crate::load;
-use crate::random::random_seed;
 use home::{Home, Location};
 use record::Record;
+use selection::{Selection, manifest, manifest_in, search};
 
 /// Sets `dead_letter.path`, if the configuration names no place, to the most likely default file. If its
 /// folder cannot be written, it stays unset.
@@ -70,45 +65,6 @@ pub(crate) fn is_ambiguous(config: &Config) -> bool {
     config.has_default_dead_letters() && !Home::read(config).is_unambiguous()
 }
 
-#[derive(Clone, Debug)]
-struct Selection {
-    found: Record,
-    owner: Owner,
-    ledger: Option<Location>,
-    dead_letters: Option<Location>,
-    /// What an older worker has rejected since the last claim.
-    stray_dead_letters: Option<PathBuf>,
-    /// Whether `ledger.store`, which this sink does not use, holds another sink's ledger.
-    has_foreign_ledger: bool,
-}
-
-impl Selection {
-    fn new(home: &Home<'_>, found: Record, known: Option<Owner>) -> Self {
-        let random =
-            || Hex((u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes());
-        let owner = Owner {
-            identity: known.or(found.owner).map_or_else(random, |it| it.identity),
-            address: home.address,
-        };
-        Self {
-            ledger: home.ledger(&found, owner),
-            dead_letters: home.dead_letters(&found, owner),
-            stray_dead_letters: None,
-            has_foreign_ledger: false,
-            found,
-            owner,
-        }
-    }
-
-    fn locations(&self) -> impl Iterator<Item = &Location> {
-        self.ledger.iter().chain(&self.dead_letters)
-    }
-
-    fn is_borrowed(&self) -> bool {
-        self.locations().any(|it| it.borrowed.is_some())
-    }
-}
-
 /// The state of one deployment. Until a sink of that deployment has been opened, it is a guess.
 #[derive(Clone)]
 pub struct State {
@@ -125,15 +81,6 @@ impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.selection.fmt(f)
     }
-}
-
-async fn manifest(mut store: Box<dyn LedgerStore>) -> Option<Manifest> {
-    Manifest::parse(&store.load(None).await.ok()??.json).ok()
-}
-
-async fn manifest_in(path: Option<&PathBuf>) -> Option<Manifest> {
-    let path = path.filter(|it| it.exists())?;
-    manifest(Box::new(FileLedger::new(path.clone(), Vec::new()))).await
 }
 
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
@@ -294,42 +241,9 @@ impl State {
         }
     }
 
-    /// The record of a checkpoint, by the table of this module.
-    async fn search(home: &Home<'_>, stored: Option<&str>) -> Record {
-        let owner = stored.and_then(Owner::of);
-        let known = match owner {
-            Some(owner) => home.of_owner(owner),
-            None => home.of_address(stored.is_some()),
-        };
-        let is_released = stored.is_some() && owner.is_none();
-        let mut found = known.cloned().unwrap_or_else(|| home.released(is_released));
-        let Some(tag) = stored
-            .and_then(ledger::tag)
-            .filter(|_| is_released || known.is_none())
-        else {
-            return found;
-        };
-        for other in [found.clone(), home.released(false)]
-            .into_iter()
-            .chain(home.candidates())
-        {
-            if manifest_in(other.ledger.as_ref())
-                .await
-                .is_some_and(|it| it.belongs_to(Some(&tag)))
-            {
-                if other.owner.is_some() {
-                    return other;
-                }
-                found.ledger = other.ledger;
-                break;
-            }
-        }
-        found
-    }
-
     async fn select(&self, stored: Option<&str>) -> Result<Stamp, SessionError> {
         let home = Home::read(&self.config);
-        let found = Self::search(&home, stored).await;
+        let found = search(&home, stored).await;
         let (claimed, tag) = (stored.and_then(Owner::of), stored.and_then(ledger::tag));
         let known = claimed.or(found.owner);
         let may_be_shared = self.may_share_ledger();

@@ -83,6 +83,7 @@ async fn no_command_writes_with_settings_that_a_worker_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_repair_leaves_a_table_of_the_application_alone() {
     let site = Site::new().await;
     let database = postgres_server::database().await.unwrap();
@@ -173,6 +174,7 @@ async fn an_event_is_replayed_with_the_columns_that_it_had() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn another_component_needs_a_snapshot() {
     let site = Site::new().await;
     let redis = redis_server::Server::start(&[]).await.unwrap();

@@ -54,6 +54,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn state_follows_its_target_to_a_new_address_and_back() {
     let (site, mut redis) = Site::with_redis().await;
     let identity = site.identity().await;
@@ -80,6 +81,7 @@ async fn state_follows_its_target_to_a_new_address_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
     let (site, _redis) = Site::with_redis().await;
     let first = site.state_file("ledger").await;
@@ -99,6 +101,7 @@ async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
     let (site, redis) = Site::with_redis().await;
     for key in redis.query::<Vec<String>>(&["KEYS", "*"]).await.unwrap() {
@@ -123,6 +126,7 @@ async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn the_identity_outlasts_whatever_replaces_the_checkpoint() {
     let (site, redis) = Site::with_redis().await;
     let identity = site.identity().await;
@@ -209,6 +213,7 @@ async fn restarts_do_not_fill_the_file_of_dead_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn restarts_do_not_fill_the_table_of_dead_letters() {
     let database = postgres_server::database().await.unwrap();
     let url = database.url();
@@ -258,6 +263,7 @@ async fn a_sink_is_inspected_and_retired_without_its_view() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and Redis"]
 async fn a_sink_without_a_ledger_waits_for_its_view_and_is_retired_without_it() {
     let database = postgres_server::database().await.unwrap();
     let redis = redis_server::Server::start(&[]).await.unwrap();

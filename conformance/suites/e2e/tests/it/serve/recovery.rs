@@ -32,6 +32,7 @@ async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn commands_use_the_running_version_and_the_current_grants() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
