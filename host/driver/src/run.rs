@@ -90,7 +90,7 @@ struct Run<B> {
     sink: SinkTask,
     row_requests: mpsc::UnboundedReceiver<(Event, oneshot::Sender<StreamedRows>)>,
     rows_to: Option<oneshot::Sender<StreamedRows>>,
-    disk: Disk,
+    disk: Disk<Option<Event>>,
     prepare: Prepare,
     shared: Shared,
     reporter: Reporter,

@@ -226,7 +226,7 @@ async fn a_receiver_that_stores_rows_gets_a_column_that_returns_or_is_added() {
     let versions = [("k", 1), ("k, v", 2), ("k, v, 1 AS added", 3)];
     for (done, (columns, count)) in versions.into_iter().enumerate() {
         site.committed(&mut host).await;
-        site.receiver.take_received();
+        drop(site.receiver.take_received());
         site.recreate(&format!("AS SELECT {columns} FROM data.blue"))
             .await;
         logged(&mut host, "resynced", done + 1).await;
