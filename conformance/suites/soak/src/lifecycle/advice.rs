@@ -1,6 +1,7 @@
 //! Reads the next step out of an error message, as an operator would.
 
 use e2e::Ended;
+use serde_json::Value;
 
 /// The error with which a process ended.
 #[derive(Debug)]
@@ -23,12 +24,13 @@ pub enum Advice {
 }
 
 /// `retire` is missing, because it must never be the only way forward.
-const COMMANDS: [(&str, &str); 5] = [
+const COMMANDS: [(&str, &str); 6] = [
     (
         "resnapshot --accept-environment`",
         "resnapshot --accept-environment --yes",
     ),
     ("resnapshot --view items`", "resnapshot --view items --yes"),
+    ("resnapshot --view notes`", "resnapshot --view notes --yes"),
     ("resnapshot`", "resnapshot --yes"),
     ("checkpoint reset`", "checkpoint reset --yes"),
     ("use --repair", "verify --repair --yes"),
@@ -41,6 +43,16 @@ impl Report {
         Some(Self {
             code: code.to_owned(),
             text: text.trim_start_matches(':').trim().to_owned(),
+        })
+    }
+
+    /// The error of a sink that has stopped within `serve`, where `run` would have exited.
+    pub fn of_stopped(status: &Value) -> Option<Self> {
+        let has_stopped = status["state"] == "failed" || status["state"] == "restarting";
+        let error = has_stopped.then_some(&status["last_error"])?;
+        Some(Self {
+            code: error["code"].as_str()?.to_owned(),
+            text: error["text"].as_str()?.to_owned(),
         })
     }
 

@@ -1,4 +1,4 @@
-//! The three checks after each step. They read the target directly, and take the view from the model.
+//! The checks after each step. They read the target directly, and take the view from the model.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,10 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::operator::report;
-use super::row::{KEY, Row, subtract};
+use super::row::{KEY, Row, VALUE, subtract};
 use super::scenario::{Scenario, tail};
-use super::source::Extra;
+use super::sink::Sink;
+use super::source::{Extra, SECOND_VIEW};
 use super::targets::Target;
 
 /// How a target differs from its view.
@@ -43,10 +44,49 @@ impl<T: Target> Scenario<T> {
             difference.is_right(),
             "the target differs from the view, and the sink reports nothing\n{difference:?}"
         );
+        if self.sink.has_second_view {
+            let second = Sink {
+                view: SECOND_VIEW,
+                ..self.sink.clone()
+            };
+            let (found, note) = (self.target.rows(&second).await?, &self.source.note);
+            ensure!(
+                found == note.as_slice(),
+                "the target differs from the second view\n{found:?} instead of {note:?}"
+            );
+        }
         if !self.target.traits().sends_events {
             self.check_verify(&difference).await?;
         }
         Ok(())
+    }
+
+    /// A dead letter is the only copy of its event, whatever has happened to the view since.
+    pub async fn check_replayed(&self, letters: &[Row]) -> Result<()> {
+        let traits = self.target.traits();
+        if traits.sends_events && !traits.sends_current_rows {
+            let mut lost: Vec<_> = letters.iter().filter(|row| row.is_bad()).collect();
+            for event in self.target.events(&self.sink).await? {
+                let sent = Row::from_json(&event["row"], VALUE)?.without_extra();
+                lost.retain(|row| **row != sent);
+            }
+            ensure!(
+                lost.is_empty(),
+                "a replay did not send the original events\n{lost:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Runs a command that must work at once, and returns its output.
+    pub async fn expect_success(&self, command: &str, when: &str) -> Result<String> {
+        let ended = self.attempt(&self.sink, command).await?;
+        ensure!(
+            ended.code == Some(0),
+            "`{command}` fails {when}\n{}",
+            tail(&ended.output)
+        );
+        Ok(ended.output)
     }
 
     pub async fn compare(&self) -> Result<Difference> {

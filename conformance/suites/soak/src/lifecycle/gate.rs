@@ -7,31 +7,41 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Keeps its port while it is closed, so that no other server can take it.
+use super::plan::Edit;
+use super::sink::Sink;
+
+/// Keeps its ports while it is closed, so that no other server can take them.
 pub struct Gate {
-    pub address: SocketAddr,
+    addresses: [SocketAddr; 2],
     server: SocketAddr,
     upstream: watch::Sender<Option<SocketAddr>>,
-    _listener: JoinSet<()>,
+    _listeners: JoinSet<()>,
 }
 
 impl Gate {
     pub async fn start(server: SocketAddr) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
         let (upstream, watcher) = watch::channel(Some(server));
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(forward(client, watcher.clone()));
-            }
-        });
+        let (mut addresses, mut listeners) = ([server; 2], JoinSet::new());
+        for address in &mut addresses {
+            let (listener, watcher) = (TcpListener::bind("127.0.0.1:0").await?, watcher.clone());
+            *address = listener.local_addr()?;
+            listeners.spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(forward(client, watcher.clone()));
+                }
+            });
+        }
         Ok(Self {
-            address,
+            addresses,
             server,
             upstream,
-            _listener: task,
+            _listeners: listeners,
         })
+    }
+
+    /// The one of its two addresses that a sink is configured with.
+    pub fn address(&self, sink: &Sink) -> SocketAddr {
+        self.addresses[usize::from(sink.has(Edit::Address))]
     }
 
     /// Cuts every connection, and new ones until [`Self::open`].

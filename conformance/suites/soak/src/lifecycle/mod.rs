@@ -7,17 +7,23 @@
 //!                     source ─> sink (mz-wasm-sink) ─> gate ─> target <── read directly
 //! ```
 //!
+//! A seed also decides how the sink is deployed: with `run` or as a tenant of `serve`, with one view
+//! or two, and with default or explicit paths for its state. Every sequence ends with a resync.
+//!
 //! To add a sink, implement [`targets::Target`] and list it in [`targets::SINKS`]. To add a command
 //! or an event, add a variant to [`plan::Action`], with its weight there and its arm in [`steps`].
 
 mod advice;
 mod checks;
+mod edits;
+mod gaps;
 mod gate;
 mod operator;
 mod ownership;
 mod plan;
 mod row;
 mod scenario;
+mod serve;
 mod sink;
 mod source;
 mod steps;

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::advice::{Advice, Report};
 use super::scenario::{Scenario, tail};
+use super::serve::is_remote;
 use super::sink::Sink;
 use super::source::{Shape, Source};
 use super::targets::Target;
@@ -28,6 +29,7 @@ impl<T: Target> Scenario<T> {
                 return Ok(());
             };
             self.follow(&report).await?;
+            self.end_server();
             reports.push(report);
         }
         bail!(
@@ -36,11 +38,28 @@ impl<T: Target> Scenario<T> {
         )
     }
 
+    /// Ends `serve`, which keeps a failed sink stopped and applies edits at a time of its own.
+    pub fn end_server(&mut self) {
+        self.worker.take_if(|_| self.sink.is_served());
+    }
+
+    /// Stops the worker cleanly, so that the next one need not wait for its lease.
+    pub async fn stop(&mut self) -> Result<()> {
+        if let Some(mut worker) = self.worker.take()
+            && worker.runs()?
+        {
+            worker.terminate()?;
+            worker.end(self.options.timeout).await?;
+        }
+        Ok(())
+    }
+
     /// Starts a worker if there is none. Returns its report if it does not catch up.
     pub async fn await_commit(&mut self) -> Result<Option<Report>> {
         let (present, started) = (self.source.frontier()?, Instant::now());
-        // Only a sink that follows the name outlives a finished view.
-        let is_finite = self.source.shape == Shape::Constants && !self.sink.follows;
+        // Only a served sink, or one that follows the name, outlives a finished view.
+        let is_finite =
+            self.source.shape == Shape::Constants && !self.sink.follows && !self.sink.is_served();
         loop {
             let mut worker = match self.worker.take() {
                 Some(worker) => worker,
@@ -53,6 +72,9 @@ impl<T: Target> Scenario<T> {
             }
             let status = self.sink.status(&worker).await;
             let worker = self.worker.insert(worker);
+            if let Some(report) = Report::of_stopped(&status).filter(|_| self.sink.is_served()) {
+                return Ok(Some(report));
+            }
             if started.elapsed() > self.options.timeout {
                 let log = tail(&worker.output());
                 let checkpoint = self.target.checkpoint(&self.sink).await?;
@@ -87,8 +109,9 @@ impl<T: Target> Scenario<T> {
         };
         // A worker that has not noticed a swap still commits the frontiers of the old object.
         let checkpoint: Value = serde_json::from_str(&checkpoint)?;
-        let view = &checkpoint["views"][0];
-        if view["id"] != self.source.id.as_str() || view["needs_snapshot"] == true {
+        let views = &checkpoint["views"];
+        let needs_snapshot = (0..2).any(|at| views[at]["needs_snapshot"] == true);
+        if views[0]["id"] != self.source.id.as_str() || needs_snapshot {
             return Ok(false);
         }
         let frontier: u64 = checkpoint["frontier"].as_str().unwrap_or("0").parse()?;
@@ -112,7 +135,11 @@ impl<T: Target> Scenario<T> {
         let present = present.context("the view is finished")?;
         let started = Instant::now();
         while process.runs()? {
-            if sink.status(&process).await["frontier"].as_u64() > Some(present) {
+            let status = sink.status(&process).await;
+            if let Some(report) = Report::of_stopped(&status) {
+                return Ok(Some(report));
+            }
+            if status["frontier"].as_u64() > Some(present) {
                 return Ok(None);
             }
             ensure!(
@@ -127,7 +154,7 @@ impl<T: Target> Scenario<T> {
         Ok(Some(report))
     }
 
-    /// Waits until the worker, if there is one, reports `what` or has ended.
+    /// Waits until the worker, if there is one, reports `what` or has stopped.
     pub async fn await_status(
         &mut self,
         what: &str,
@@ -136,11 +163,13 @@ impl<T: Target> Scenario<T> {
         let started = Instant::now();
         while let Some(worker) = &mut self.worker
             && worker.runs()?
-            && !is_reported(&self.sink.status(worker).await)
+            && let status = self.sink.status(worker).await
+            && !is_reported(&status)
+            && Report::of_stopped(&status).is_none()
         {
             ensure!(
                 started.elapsed() < self.options.timeout,
-                "the sink does not report {what}\n{}",
+                "the sink does not report {what}\n{status}\n{}",
                 tail(&worker.output())
             );
             tokio::time::sleep(POLL).await;
@@ -148,9 +177,14 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    /// Runs a command once.
+    /// Runs a command once: remotely, if the sink's server is up and offers it.
     pub async fn attempt(&self, sink: &Sink, command: &str) -> Result<Ended> {
-        let ended = sink.spawn(&self.target, command)?.end(self.options.timeout);
+        let is_offered = sink.is_served() && sink.label == self.sink.label && is_remote(command);
+        let process = match &self.worker {
+            Some(server) if is_offered => sink.spawn_remote(server, command)?,
+            _ => sink.spawn(&self.target, command)?,
+        };
+        let ended = process.end(self.options.timeout);
         let ended = ended.await.with_context(|| format!("`{command}` hangs"))?;
         let (id, code) = (&sink.label, ended.code);
         let last = match ended.error() {
@@ -206,7 +240,10 @@ impl<T: Target> Scenario<T> {
         };
         match advice {
             Advice::Execute(statement) => self.target.execute(&statement).await?,
-            Advice::Replace => self.sink.replaces = true,
+            Advice::Replace => {
+                self.sink.replaces = true;
+                self.end_server();
+            }
             Advice::Run(command) => {
                 if report.warns_of_missed_deletes() {
                     self.target.reset_consumer().await?;

@@ -2,13 +2,14 @@
 
 use std::fs;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use e2e::{Host, Random};
 
 use super::advice::Report;
 use super::plan::Step;
 use super::scenario::Scenario;
-use super::sink::Sink;
+use super::serve::TENANT;
+use super::sink::{Mode, Sink};
 use super::source::{OTHER_VIEW, Shape, Source};
 use super::targets::Target;
 
@@ -27,8 +28,17 @@ impl<T: Target> Scenario<T> {
         sink.materialize_url = staging.url();
         // It has its own copy of the dead letters, so that no file lock stops it first.
         sink.label = "staging".into();
-        let letters = fs::read(self.sink.file("letters")).unwrap_or_default();
-        fs::write(sink.file("letters"), &letters)?;
+        if sink.is_served() {
+            fs::create_dir_all(sink.served_state())?;
+            if self.sink.checkpoint_file().exists() {
+                fs::copy(self.sink.checkpoint_file(), sink.checkpoint_file())?;
+            }
+        } else {
+            sink.mode = Mode::RunWithPaths;
+        }
+        let letters = self.sink.dead_letter_lines()?;
+        let lines: Vec<_> = letters.iter().map(|letter| format!("{letter}\n")).collect();
+        fs::write(sink.dead_letter_file().context("no path")?, lines.concat())?;
         if command.starts_with("checkpoint import") {
             self.export().await?;
         }
@@ -70,6 +80,7 @@ impl<T: Target> Scenario<T> {
                 report.is_transient(),
                 "the sink does not name the other environment\n{report:?}"
             );
+            self.end_server();
         }
     }
 
@@ -112,13 +123,26 @@ impl<T: Target> Scenario<T> {
 
     pub async fn second_sink(&mut self, step: &Step) -> Result<()> {
         self.source.create_other_view().await?;
-        let mut second = self.sink.with_id(format!("second{}", step.number));
+        let mut second = self.sink.named("other", &format!("second{}", step.number));
         second.view = OTHER_VIEW;
+        let is_separate = self.target.traits().separates_sink_ids;
+        // As in a copied configuration. Sinks that share a place are refused for that already.
+        let shares_ledger = is_separate && second.mode == Mode::RunWithPaths;
+        if shares_ledger {
+            second.ledger.clone_from(&self.sink.ledger);
+        }
         let before = self.target.rows(&self.sink).await?;
         let process = second.spawn(&self.target, "run")?;
         let refusal = self.await_stop(&self.source, &second, process).await?;
         ensure!(
-            refusal.is_some() || self.target.traits().separates_sink_ids,
+            !shares_ledger
+                || refusal
+                    .as_ref()
+                    .is_some_and(|it| it.code == "foreign-state"),
+            "a second sink is not refused the ledger of the first\n{refusal:?}"
+        );
+        ensure!(
+            refusal.is_some() || is_separate,
             "a second sink commits to the same place"
         );
         self.check_untouched(&before, "a second sink").await?;
@@ -135,7 +159,9 @@ impl<T: Target> Scenario<T> {
             // An earlier backup would give the place back to the old id, which only `retire` undoes.
             self.back_up().await?;
         }
-        let mut successor = self.sink.with_id(format!("successor{}", step.number));
+        let mut successor = self
+            .sink
+            .named(TENANT, &format!("successor{}", step.number));
         successor.replaces = true;
         let old = std::mem::replace(&mut self.sink, successor);
         let old_worker = self.worker.take();
@@ -148,6 +174,7 @@ impl<T: Target> Scenario<T> {
         self.sink.replaces = false;
         let before = self.target.rows(&self.sink).await?;
         self.attempt(&old, "retire --yes").await?;
+        self.end_server();
         self.check_untouched(&before, "retiring a displaced sink")
             .await
     }

@@ -4,10 +4,29 @@ use std::fmt;
 
 use e2e::Random;
 
+use super::sink::Mode;
 use super::source::{Extra, Shape};
 use super::targets::SinkKind;
 
-const STEPS: usize = 8;
+/// The number of random steps before the final resync.
+const STEPS: usize = 7;
+
+/// A change of the configuration that a command meets before any worker has accepted it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edit {
+    /// A setting that affects what the sink writes.
+    Setting,
+    /// The name of the sink's table becomes that of a table of the user.
+    Table,
+    /// Another kind of sink, or the same one under another name.
+    Component,
+    /// Another address of the same target.
+    Address,
+    /// The operator revokes the tenant's access to the view.
+    Objects,
+    /// The operator revokes the tenant's access to the target.
+    Grant,
+}
 
 /// One source event, operator command or target event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +37,16 @@ pub enum Action {
     Clear,
     /// Writes a row that the sink rejects until the cause is fixed.
     BadRow,
+    /// Duplicates a key, fixes that, and replays the dead letter.
+    DuplicateKey,
+    /// Deploys a view without a column, and rolls that back.
+    RollBackColumn,
+    /// Runs a command while the view does not exist.
+    WithoutView(&'static str),
+    /// Starts once with `skip-to-now` after lost history.
+    SkipGap,
+    /// Changes rows and loses their history while no worker runs. This exposes a wrong ledger.
+    Resync,
     /// Swaps schemas, as a blue/green deployment does.
     Swap(Shape),
     /// Drops the view and creates it again.
@@ -54,6 +83,8 @@ pub enum Action {
     },
     /// Changes a setting that affects what the sink writes.
     ChangeSetting,
+    /// Edits the configuration, runs a command, and then accepts or undoes the edit.
+    Edited(Edit, &'static str),
     /// Starts a sink for another view on the same place, and retires it.
     SecondSink,
     /// Hands the place over to a new sink id, and retires the old one.
@@ -88,6 +119,8 @@ pub struct Plan {
     /// Whether `source.on_schema_change` is `"follow"`.
     pub follows: bool,
     pub starts_empty: bool,
+    pub mode: Mode,
+    pub has_second_view: bool,
     pub steps: Vec<Step>,
 }
 
@@ -96,11 +129,15 @@ impl Plan {
         // Small seeds give xorshift similar first outputs.
         let mut random = Random::seeded((seed ^ 0x5EED).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let (follows, starts_empty) = (random.below(4) > 0, random.below(4) == 0);
+        let mode = pick(&mut random, &[Mode::Run, Mode::RunWithPaths, Mode::Serve]);
+        let has_second_view = random.below(4) == 0;
         // Each seed leaves out half of the actions, so that the others meet more often.
         let enabled = random.below(1 << 40);
         let mut steps: Vec<Step> = Vec::new();
         for number in 0..STEPS {
-            let choices = choices(&mut random, &steps).into_iter().enumerate();
+            let choices = choices(&mut random, &steps, mode, has_second_view)
+                .into_iter()
+                .enumerate();
             let choices = choices.filter(|(at, _)| *at < ALWAYS || (enabled >> at) & 1 == 1);
             let choices: Vec<_> = choices
                 .flat_map(|(_, (weight, action))| std::iter::repeat_n(action, weight))
@@ -112,8 +149,16 @@ impl Plan {
                 seed: random.below(1 << 40),
             });
         }
+        steps.push(Step {
+            number: STEPS,
+            action: Action::Resync,
+            is_offline: false,
+            seed: random.below(1 << 40),
+        });
         Self {
             seed,
+            mode,
+            has_second_view,
             sink: SinkKind::of_seed(seed),
             follows,
             starts_empty,
@@ -123,10 +168,15 @@ impl Plan {
 }
 
 /// The number of leading [`choices`] that no seed leaves out.
-const ALWAYS: usize = 6;
+const ALWAYS: usize = 7;
 
 /// The possible next actions with their weights.
-fn choices(random: &mut Random, earlier: &[Step]) -> Vec<(usize, Action)> {
+fn choices(
+    random: &mut Random,
+    earlier: &[Step],
+    mode: Mode,
+    has_second_view: bool,
+) -> Vec<(usize, Action)> {
     use Action::*;
     use Shape::*;
     let after = |action| usize::from(earlier.iter().any(|step| step.action == action));
@@ -135,6 +185,14 @@ fn choices(random: &mut Random, earlier: &[Step]) -> Vec<(usize, Action)> {
     let since_bad_row = earlier.iter().skip_while(|step| step.action != BadRow);
     let letter_age = if is_fixed { 0 } else { since_bad_row.count() };
     let shape = pick(random, &[Live, Live, Live, Constants, Refresh]);
+    // The waits know the frontier of only one view.
+    let shape = if has_second_view { Live } else { shape };
+    let mut edits = vec![Edit::Setting, Edit::Table, Edit::Component, Edit::Address];
+    if mode == Mode::Serve {
+        edits.extend([Edit::Objects, Edit::Grant]);
+    }
+    let edited = Edited(pick(random, &edits), pick(random, &AFTER_EDIT));
+    let without_view = pick(random, &["run", "status", "dlq list", "retire --yes"]);
     let extra = pick(random, &[Extra::Absent, Extra::Integer, Extra::Text]);
     let command = pick(random, &WRITING_COMMANDS);
     let flag = random.below(3) > 0;
@@ -145,6 +203,11 @@ fn choices(random: &mut Random, earlier: &[Step]) -> Vec<(usize, Action)> {
         (letter_age.min(2), Discard),
         (1 + 3 * after(Save), Restore),
         (5 * after(Save), Import),
+        (7, edited),
+        (2, DuplicateKey),
+        (1, RollBackColumn),
+        (2, WithoutView(without_view)),
+        (2, SkipGap),
         (1, Clear),
         (3, Swap(shape)),
         (3, Recreate(shape)),
@@ -179,9 +242,24 @@ const WRITING_COMMANDS: [&str; 7] = [
     "checkpoint reset --yes",
     "checkpoint import --yes",
     "retire --yes",
-    "verify --repair --yes",
-    "dlq replay --all --yes",
+    REPAIR,
+    REPLAY,
 ];
+
+/// Those that write rows are listed twice. `resnapshot` follows when an edit is accepted.
+const AFTER_EDIT: [&str; 8] = [
+    "run",
+    REPAIR,
+    REPAIR,
+    REPLAY,
+    REPLAY,
+    "verify --values",
+    "dlq list",
+    "status",
+];
+
+pub const REPAIR: &str = "verify --repair --yes";
+pub const REPLAY: &str = "dlq replay --all --yes";
 
 fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
@@ -200,6 +278,15 @@ impl fmt::Display for Plan {
         let empty = if self.starts_empty { ", empty" } else { "" };
         let steps: Vec<_> = self.steps.iter().map(Step::to_string).collect();
         let (seed, name, steps) = (self.seed, self.sink.name, steps.join("; "));
-        write!(f, "seed {seed} ({name}{follows}{empty}): {steps}")
+        let views = if self.has_second_view {
+            ", two views"
+        } else {
+            ""
+        };
+        let mode = self.mode;
+        write!(
+            f,
+            "seed {seed} ({name}, {mode:?}{views}{follows}{empty}): {steps}"
+        )
     }
 }

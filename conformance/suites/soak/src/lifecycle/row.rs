@@ -39,6 +39,13 @@ impl Row {
         })
     }
 
+    pub fn without_extra(self) -> Self {
+        Self {
+            extra: None,
+            ..self
+        }
+    }
+
     /// Whether a sink has a reason to reject it.
     pub fn is_bad(&self) -> bool {
         self.value.len() > SIZE_LIMIT

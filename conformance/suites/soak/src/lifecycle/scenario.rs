@@ -8,6 +8,7 @@ use e2e::{Host, Random};
 
 use super::plan::{Action, Plan};
 use super::row::Row;
+use super::serve::TENANT;
 use super::sink::Sink;
 use super::source::{PINNED_KEY, Source, VIEW};
 use super::targets::Target;
@@ -89,16 +90,16 @@ impl<T: Target> Scenario<T> {
         }
         source.recreate().await?;
         let sink = Sink {
-            id: "first".into(),
-            label: "first".into(),
             folder: source.folder(),
             materialize_url: source.url(),
             view: VIEW,
+            mode: plan.mode,
+            has_second_view: plan.has_second_view,
             follows: plan.follows,
             rejects_bad_rows: true,
-            has_changed_setting: false,
-            replaces: false,
+            ..Sink::default()
         };
+        let sink = sink.named(TENANT, "first");
         Ok(Self {
             worker: None,
             target,

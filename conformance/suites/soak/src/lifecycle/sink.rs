@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use e2e::Host;
@@ -10,100 +10,208 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
+use super::plan::Edit;
 use super::row::{KEY, Row, VALUE};
+use super::source::SECOND_VIEW;
 use super::targets::Target;
 
-#[derive(Clone)]
+/// How a sink is deployed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// With `run`, and the default locations of the ledger and the dead letters.
+    #[default]
+    Run,
+    RunWithPaths,
+    /// As a tenant of `serve`, who sends commands with a token.
+    Serve,
+}
+
+#[derive(Clone, Default)]
 pub struct Sink {
+    /// `TENANT.NAME` under `serve`.
     pub id: String,
     /// Distinguishes the files of configurations that share an id.
     pub label: String,
+    pub mode: Mode,
     pub folder: PathBuf,
     pub materialize_url: String,
+    /// The first view, and the one whose rows [`Target::rows`] returns.
     pub view: &'static str,
+    pub has_second_view: bool,
+    /// The ledger's file under [`Mode::RunWithPaths`].
+    pub ledger: String,
     pub follows: bool,
+    pub skips_gaps: bool,
     /// Whether rows above the size limit are rejected.
     pub rejects_bad_rows: bool,
-    /// Whether the setting that affects the written rows has its other value.
-    pub has_changed_setting: bool,
     /// Whether it may replace what is already at its place.
     pub replaces: bool,
+    /// How it differs from the initial configuration.
+    pub edits: Vec<Edit>,
 }
 
 impl Sink {
-    /// The same settings for a new sink id.
-    pub fn with_id(&self, id: String) -> Self {
+    /// The same settings for a new sink id. The tenant matters only under `serve`.
+    pub fn named(&self, tenant: &str, name: &str) -> Self {
+        let id = if self.is_served() {
+            format!("{tenant}.{name}")
+        } else {
+            name.to_owned()
+        };
         Self {
-            label: id.clone(),
             id,
+            label: name.to_owned(),
+            ledger: format!("{name}.ledger"),
             replaces: false,
             ..self.clone()
         }
+    }
+
+    /// The same sink with an edit, or without it if it has it already.
+    pub fn toggled(&self, edit: Edit) -> Self {
+        let mut sink = self.clone();
+        sink.edits.retain(|it| *it != edit);
+        sink.edits.extend((!self.has(edit)).then_some(edit));
+        sink
+    }
+
+    pub fn has(&self, edit: Edit) -> bool {
+        self.edits.contains(&edit)
+    }
+
+    pub fn is_served(&self) -> bool {
+        self.mode == Mode::Serve
+    }
+
+    /// The name of [`Self::view`] without its schema.
+    pub fn view_name(&self) -> &str {
+        self.view
+            .split_once('.')
+            .map_or(self.view, |(_, name)| name)
     }
 
     pub fn file(&self, extension: &str) -> PathBuf {
         self.folder.join(format!("{}.{extension}", self.label))
     }
 
-    /// Starts a command with the current settings.
+    /// Where the host keeps the checkpoint, if the target does not.
+    pub fn checkpoint_file(&self) -> PathBuf {
+        if self.is_served() {
+            self.served_state().join("checkpoint")
+        } else {
+            self.folder.join(format!("{}.checkpoint", self.id))
+        }
+    }
+
+    /// Writes the current settings, and starts a command that reads them.
     pub fn spawn(&self, target: &impl Target, command: &str) -> Result<Host> {
-        let (config, exported) = (self.file("toml"), self.folder.join("exported"));
-        fs::write(&config, self.config(target))?;
+        let (config, directory) = (self.file("toml"), self.directory());
+        let (exported, name) = (self.folder.join("exported"), self.served_name());
         let mut arguments: Vec<&OsStr> = command.split(' ').map(AsRef::as_ref).collect();
-        arguments.extend(["--config".as_ref(), config.as_os_str()]);
+        if self.is_served() {
+            self.write_directory(target)?;
+            if command == "run" {
+                arguments = vec!["serve".as_ref()];
+            } else {
+                arguments.extend(["--sink", &name].map(OsStr::new));
+            }
+            arguments.extend(["--config-dir".as_ref(), directory.as_os_str()]);
+        } else {
+            self.install_component(target, &self.folder)?;
+            fs::write(&config, self.config(target))?;
+            arguments.extend(["--config".as_ref(), config.as_os_str()]);
+        }
         if command.starts_with("checkpoint import") {
             arguments.extend(["--from".as_ref(), exported.as_os_str()]);
         }
         Host::start_with(&arguments, &self.folder)
     }
 
-    fn config(&self, target: &impl Target) -> String {
-        let Self {
-            id,
-            label,
-            materialize_url,
-            view,
-            ..
-        } = self;
-        let key = if target.traits().is_keyed {
-            format!("source.key = ['{KEY}']\nsource.key_check = 'trust'")
-        } else {
-            "source.envelope = 'diff'".to_owned()
-        };
+    pub fn install_component(&self, target: &impl Target, folder: &Path) -> Result<()> {
+        if let Some((name, bytes)) = target.component_file(self)?
+            && !folder.join(name).exists()
+        {
+            fs::write(folder.join(name), bytes)?;
+        }
+        Ok(())
+    }
+
+    /// All settings, as one dotted key in each line.
+    pub fn config(&self, target: &impl Target) -> String {
+        let traits = target.traits();
         let on_schema_change = if self.follows { "follow" } else { "stop" };
-        let replace = target.traits().replace_setting.filter(|_| self.replaces);
-        let replace = replace.map(|setting| format!("sink.{setting} = 'replace'"));
-        format!(
-            "sink_id = '{id}'
-materialize.url = '{materialize_url}'
-source.object = '{view}'
-source.on_schema_change = '{on_schema_change}'
-{key}
-commit.idle_interval = '200ms'
-retry = {{ min_backoff = '20ms', max_backoff = '300ms' }}
-dead_letter.path = '{label}.letters'
-{}
-{}
-",
+        let mut lines = vec![
+            format!("sink_id = '{}'", self.id),
+            format!("materialize.url = '{}'", self.materialize_url),
+            format!("source.on_schema_change = '{on_schema_change}'"),
+            "commit.idle_interval = '200ms'".into(),
+            "retry.min_backoff = '20ms'\nretry.max_backoff = '300ms'".into(),
             target.config(self),
-            replace.unwrap_or_default(),
-        )
+        ];
+        let shape = if traits.is_keyed {
+            lines.push("source.key_check = 'trust'".into());
+            format!("key = ['{KEY}']")
+        } else {
+            "envelope = 'diff'".to_owned()
+        };
+        let [first, second] =
+            [self.view, SECOND_VIEW].map(|it| format!("object = 'materialize.{it}'"));
+        lines.push(if self.has_second_view {
+            format!("source.views = [{{ {first}, {shape} }}, {{ {second}, {shape} }}]")
+        } else {
+            format!("source.{first}\nsource.{shape}")
+        });
+        if self.skips_gaps {
+            lines.push("source.on_history_loss = 'skip-to-now'\nsource.hold_limit = '15m'".into());
+        }
+        if self.mode == Mode::RunWithPaths {
+            lines.push(format!("dead_letter.path = '{}.letters'", self.label));
+            lines.push(format!("ledger.store = 'file:{}'", self.ledger));
+        }
+        let replace = traits.replace_setting.filter(|_| self.replaces);
+        lines.extend(replace.map(|setting| format!("sink.{setting} = 'replace'")));
+        lines.join("\n")
+    }
+
+    /// The file of the dead letters; `None` if the host chooses it.
+    pub fn dead_letter_file(&self) -> Option<PathBuf> {
+        match self.mode {
+            Mode::Run => None,
+            Mode::RunWithPaths => Some(self.file("letters")),
+            Mode::Serve => Some(self.served_state().join("dead-letters.jsonl")),
+        }
+    }
+
+    /// The default file that was written last. After a move, the old address keeps a copy.
+    fn latest_dead_letter_file(&self) -> Result<Option<PathBuf>> {
+        let mut files = e2e::release::files(&self.folder)?;
+        files.retain(|file| {
+            let name = file.to_string_lossy();
+            name.contains(&self.id) && name.ends_with("dead-letters.jsonl")
+        });
+        let paths = files.iter().map(|file| self.folder.join(file));
+        Ok(paths.max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()))
+    }
+
+    /// The dead letters as they are stored, whether or not the host finds them.
+    pub fn dead_letter_lines(&self) -> Result<Vec<Value>> {
+        let file = match self.dead_letter_file() {
+            None => self.latest_dead_letter_file()?,
+            file => file,
+        };
+        let text = match file.map(fs::read_to_string).transpose() {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            text => text?.unwrap_or_default(),
+        };
+        // A worker can be in the middle of appending the last line.
+        let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
+        Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
     }
 
     /// The rows of the dead letters, without their third column.
     pub fn dead_letters(&self) -> Result<Vec<Row>> {
-        let text = match fs::read_to_string(self.file("letters")) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            text => text?,
-        };
-        let row = |line| {
-            let letter: Value = serde_json::from_str(line)?;
-            let row = Row::from_json(&letter["text"], VALUE)?;
-            Ok(Row { extra: None, ..row })
-        };
-        // A worker can be in the middle of appending the last line.
-        let lines = text.split_inclusive('\n');
-        lines.filter(|line| line.ends_with('\n')).map(row).collect()
+        let row = |letter: &Value| Ok(Row::from_json(&letter["text"], VALUE)?.without_extra());
+        self.dead_letter_lines()?.iter().map(row).collect()
     }
 
     /// What a worker reports about itself; `Null` while it does not listen.

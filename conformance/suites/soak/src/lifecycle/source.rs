@@ -1,4 +1,4 @@
-//! A simulated Materialize with one view, and the model of that view's rows.
+//! A simulated Materialize with the sink's views, and the model of their rows.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,6 +14,9 @@ pub const VIEW: &str = "eu.items";
 
 /// Another view whose name leads to the same place in a target.
 pub const OTHER_VIEW: &str = "us.items";
+
+/// A table that some sinks read too. Its only row changes whenever [`VIEW`] does.
+pub const SECOND_VIEW: &str = "public.notes";
 
 const STAGED_VIEW: &str = "next.items";
 
@@ -51,6 +54,8 @@ pub struct Source {
     /// The catalog id of the object that is [`VIEW`] now.
     pub id: String,
     rows: Vec<Row>,
+    /// The row of [`SECOND_VIEW`].
+    pub note: Option<Row>,
     is_keyed: bool,
     /// The table that a live view reads.
     input: String,
@@ -70,6 +75,9 @@ impl Source {
         for schema in ["eu", "us", "next"] {
             control.create_schema(schema);
         }
+        let columns = format!("{KEY} int, {VALUE} text");
+        let create = format!("CREATE TABLE {SECOND_VIEW} ({columns}) WITH ({RETENTION})");
+        world.sql(&[&create]).await?;
         Ok(Self {
             world,
             control,
@@ -77,6 +85,7 @@ impl Source {
             extra: Extra::Absent,
             id: String::new(),
             rows: Vec::new(),
+            note: None,
             is_keyed,
             input: String::new(),
             serial: 0,
@@ -147,7 +156,25 @@ impl Source {
 
     /// Like [`Self::put`], but deletes every row that is not pinned.
     pub fn clear(&mut self) {
-        self.rows.retain(|row| row.key == PINNED_KEY);
+        self.retain(|_| false);
+    }
+
+    /// Like [`Self::clear`], but keeps some rows.
+    pub fn retain(&mut self, mut keeps: impl FnMut(&Row) -> bool) {
+        self.rows.retain(|row| row.key == PINNED_KEY || keeps(row));
+    }
+
+    /// Like [`Self::put`], but gives a new key two rows. Returns one of them.
+    pub fn duplicate_key(&mut self) -> Row {
+        let key = 1000 + self.serial as i64;
+        self.put(key, false);
+        let duplicate = Row {
+            key,
+            value: "duplicate".into(),
+            extra: None,
+        };
+        self.rows.push(duplicate.clone());
+        duplicate
     }
 
     /// Applies the model. A view that is not live can only change by being created again.
@@ -160,10 +187,32 @@ impl Source {
     }
 
     /// Makes the input equal to the model, at one timestamp. This needs no connection.
-    pub fn update_input(&self) -> Result<()> {
-        let old = self.control.fold(&self.input, u64::MAX)?;
+    pub fn update_input(&mut self) -> Result<()> {
+        let note = Row {
+            key: (self.serial % 2) as i64,
+            value: format!("n{}", self.serial),
+            extra: None,
+        };
+        self.note = Some(note.clone());
+        self.fill(SECOND_VIEW, vec![note])?;
+        self.fill(&self.input, self.rows())
+    }
+
+    /// Applies the model to a live view, and compacts the history of all views beyond that.
+    pub async fn publish_without_history(&mut self) -> Result<()> {
+        self.update_input()?;
+        let written = self.frontier()?;
+        while self.frontier()? <= written {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        self.control.compact(VIEW, u64::MAX)?;
+        Ok(self.control.compact(SECOND_VIEW, u64::MAX)?)
+    }
+
+    fn fill(&self, table: &str, rows: Vec<Row>) -> Result<()> {
+        let old = self.control.fold(table, u64::MAX)?;
         let retractions = old.into_iter().map(|(row, count)| (row, -count));
-        let additions = self.rows().into_iter().map(|row| {
+        let additions = rows.into_iter().map(|row| {
             let values = [row.key.to_string(), row.value].into_iter();
             (values.chain(row.extra).map(Some).collect(), 1)
         });
@@ -172,7 +221,7 @@ impl Source {
             *net.entry(row).or_default() += diff;
         }
         let changes = net.into_iter().filter(|(_, diff)| *diff != 0).collect();
-        self.control.apply(&self.input, changes)?;
+        self.control.apply(table, changes)?;
         Ok(())
     }
 

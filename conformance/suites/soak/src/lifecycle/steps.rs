@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::advice::Report;
 use super::operator::report;
-use super::plan::{Action, Step};
+use super::plan::{Action, Edit, REPLAY, Step};
 use super::scenario::{Scenario, tail};
 use super::source::{PINNED_KEY, Shape, VIEW};
 use super::targets::Target;
@@ -28,11 +28,12 @@ impl<T: Target> Scenario<T> {
                 self.source.clear();
                 self.publish().await?;
             }
-            Action::BadRow => {
-                self.target.enforce_size_limit(&self.sink).await?;
-                self.source.put_any(random, true);
-                self.publish().await?;
-            }
+            Action::BadRow => self.write_bad_row(random).await?,
+            Action::DuplicateKey => self.duplicate_key().await?,
+            Action::RollBackColumn => self.roll_back_column(random).await?,
+            Action::WithoutView(command) => self.without_view(command, random).await?,
+            Action::SkipGap => self.skip_gap(random).await?,
+            Action::Resync => self.resync(random).await?,
             Action::Swap(shape) => {
                 self.prepare_replacement(shape, random);
                 self.source.swap().await?;
@@ -77,9 +78,10 @@ impl<T: Target> Scenario<T> {
             Action::Retire { keeps_data } => self.retire(keeps_data).await?,
             Action::ChangeSetting => {
                 self.may_stop = true;
-                self.sink.has_changed_setting ^= true;
+                self.sink = self.sink.toggled(Edit::Setting);
                 self.worker = None;
             }
+            Action::Edited(edit, command) => self.edit(edit, command, step, random).await?,
             Action::SecondSink => self.second_sink(step).await?,
             Action::Takeover => self.takeover(step).await?,
 
@@ -101,9 +103,31 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    async fn write(&mut self, random: &mut Random) -> Result<()> {
+    pub async fn write(&mut self, random: &mut Random) -> Result<()> {
         self.source.mutate(random);
         self.publish().await
+    }
+
+    pub async fn write_bad_row(&mut self, random: &mut Random) -> Result<()> {
+        self.target.enforce_size_limit(&self.sink).await?;
+        self.source.put_any(random, true);
+        self.publish().await
+    }
+
+    async fn without_view(&mut self, command: &str, random: &mut Random) -> Result<()> {
+        self.stop().await?;
+        self.source.control.drop_object(VIEW)?;
+        self.prepare_replacement(self.source.shape, random);
+        if command.starts_with("retire") {
+            self.retire(false).await?;
+        } else if command != "run" {
+            self.expect_success(command, "without the view").await?;
+        } else if self.sink.follows {
+            self.worker = Some(self.sink.spawn(&self.target, command)?);
+            let has_error = |status: &Value| !status["last_error"].is_null();
+            self.await_status("the missing view", has_error).await?;
+        }
+        self.source.recreate().await
     }
 
     async fn publish(&mut self) -> Result<()> {
@@ -112,7 +136,7 @@ impl<T: Target> Scenario<T> {
     }
 
     /// An event sink can have to wait for a refresh, or lack the ledger for a resync.
-    fn may_stop_at_replacement(&self) -> bool {
+    pub fn may_stop_at_replacement(&self) -> bool {
         !self.sink.follows || self.target.traits().sends_events
     }
 
@@ -136,6 +160,21 @@ impl<T: Target> Scenario<T> {
         self.await_status("a pause", is_paused).await
     }
 
+    /// A worker locks its dead letters, and only `serve` stops it by itself.
+    pub async fn unlock_dead_letters(&mut self) -> Result<()> {
+        if self.sink.is_served() {
+            return Ok(());
+        }
+        self.pause().await
+    }
+
+    async fn resume_after_unlock(&mut self) -> Result<()> {
+        if self.sink.is_served() {
+            return Ok(());
+        }
+        self.command_if_running("resume").await
+    }
+
     fn restart_source(&mut self, loses_history: bool, random: &mut Random) -> Result<()> {
         self.may_stop = loses_history && self.target.traits().sends_events;
         self.source.control.stop();
@@ -150,13 +189,17 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    async fn replay(&mut self, fixes_cause: bool) -> Result<()> {
-        const REPLAY: &str = "dlq replay --all --yes";
+    pub async fn replay(&mut self, fixes_cause: bool) -> Result<()> {
         if fixes_cause {
             self.sink.rejects_bad_rows = false;
+            if self.sink.is_served() && self.worker.is_some() {
+                // A remote command has the settings of the running version.
+                self.stop().await?;
+                self.settle().await?;
+            }
         }
         self.target.enforce_size_limit(&self.sink).await?;
-        self.pause().await?;
+        self.unlock_dead_letters().await?;
         if self.sink.rejects_bad_rows {
             let ended = self.attempt(&self.sink, REPLAY).await?;
             let is_rejected = Report::of(&ended).is_some_and(|it| it.code == "dead-letter");
@@ -166,15 +209,17 @@ impl<T: Target> Scenario<T> {
             }
         } else {
             self.may_stop = true;
+            let letters = self.sink.dead_letters()?;
             self.command(REPLAY).await?;
+            self.check_replayed(&letters).await?;
             let left = self.sink.dead_letters()?;
             ensure!(left.is_empty(), "a replay left dead letters\n{left:?}");
         }
-        if fixes_cause {
+        if fixes_cause && !self.sink.is_served() {
             // The worker still has the old limit.
             self.worker = None;
         }
-        self.command_if_running("resume").await
+        self.resume_after_unlock().await
     }
 
     async fn discard(&mut self) -> Result<()> {
@@ -183,9 +228,9 @@ impl<T: Target> Scenario<T> {
         } else {
             self.may_differ = true;
         }
-        self.pause().await?;
+        self.unlock_dead_letters().await?;
         self.command("dlq discard --all --yes").await?;
-        self.command_if_running("resume").await
+        self.resume_after_unlock().await
     }
 
     pub async fn back_up(&mut self) -> Result<()> {
@@ -230,7 +275,7 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    async fn tamper(&mut self, random: &mut Random) -> Result<()> {
+    pub async fn tamper(&mut self, random: &mut Random) -> Result<()> {
         let mut rows = self.target.rows(&self.sink).await?;
         // A stale row of a rejected key has no right value that `verify` could miss.
         let view = self.source.rows();

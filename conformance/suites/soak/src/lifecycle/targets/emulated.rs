@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use emulator::RecordedRequest;
 use serde_json::Value;
 
-use super::{Gate, Sink};
+use super::{Edit, Gate, Sink};
 use crate::lifecycle::row::{RENAMED, SIZE_LIMIT, VALUE};
 
 pub struct Emulated<S> {
@@ -36,12 +36,12 @@ impl<S: Deref<Target = emulator::Server>> Emulated<S> {
     pub fn config(&self, component: &str, sink: &Sink) -> String {
         let mut config = format!(
             "component.file = 'builtin:{component}'\ngrants.http = ['http://{}']\n",
-            self.gate.address
+            self.gate.address(sink)
         );
         if sink.rejects_bad_rows {
             config += &format!("sink.max_request_bytes = {SIZE_LIMIT}\n");
         }
-        if sink.has_changed_setting {
+        if sink.has(Edit::Setting) {
             config += &format!("sink.rename.{VALUE} = '{RENAMED}'\n");
         }
         config
@@ -86,15 +86,24 @@ impl<S: Deref<Target = emulator::Server>> Emulated<S> {
     }
 }
 
+/// An alias or attribute, to which a sink with several views appends the name of the view.
+pub fn qualified(name: &str, sink: &Sink) -> String {
+    if sink.has_second_view {
+        format!("{name}-{}", sink.view_name())
+    } else {
+        name.to_owned()
+    }
+}
+
 /// The name of the value's field.
 pub fn value_field(sink: &Sink) -> &'static str {
-    if sink.has_changed_setting {
+    if sink.has(Edit::Setting) {
         RENAMED
     } else {
         VALUE
     }
 }
 
-fn address(server: &emulator::Server) -> Result<std::net::SocketAddr> {
+pub fn address(server: &emulator::Server) -> Result<std::net::SocketAddr> {
     Ok(server.url().trim_start_matches("http://").parse()?)
 }

@@ -29,9 +29,25 @@ pub fn consume(events: &[Value]) -> Result<Vec<Row>> {
     Ok(latest.into_values().filter_map(|(_, row)| row).collect())
 }
 
+/// Keeps the last request for each key, as the receiver of `request_per = "key"` does.
+pub fn overwrite(events: &[Value]) -> Result<Vec<Row>> {
+    let mut latest = BTreeMap::new();
+    for event in events {
+        let row = Row::from_json(&event["row"], VALUE)?;
+        latest.insert(row.key, (event["op"] == "put").then_some(row));
+    }
+    Ok(latest.into_values().flatten().collect())
+}
+
+/// Drops the events of the sink's other view.
+pub fn of_view(sink: &Sink, mut events: Vec<Value>) -> Vec<Value> {
+    events.retain(|event| event["view"] == sink.view_name());
+    events
+}
+
 /// The checkpoint of a sink for which the host keeps it in a file.
 pub fn checkpoint(sink: &Sink) -> Option<String> {
-    let text = std::fs::read_to_string(sink.file("checkpoint")).unwrap_or_default();
+    let text = std::fs::read_to_string(sink.checkpoint_file()).unwrap_or_default();
     let line = text.lines().find(|line| line.starts_with('{'));
     line.map(str::to_owned)
 }

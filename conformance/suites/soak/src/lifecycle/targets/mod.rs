@@ -1,7 +1,8 @@
-//! The targets of the built-in sinks, as their readers and their other users see them.
+//! The targets of the built-in sinks and a leased one, as their readers and their other users see them.
 
 mod emulated;
 mod events;
+mod leased;
 mod opensearch;
 mod postgres;
 mod queue;
@@ -15,15 +16,17 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 use futures::future::LocalBoxFuture;
 use queue_sim::Service;
+use serde_json::Value;
 
 use super::gate::Gate;
-use super::plan::Plan;
+use super::plan::{Edit, Plan};
 use super::row::Row;
 use super::scenario::{Failure, RunOptions, play};
 use super::sink::Sink;
 use postgres::{Postgres, Table};
+use webhook::{Format, Webhook};
 
-/// A built-in sink in one configuration.
+/// A sink in one configuration.
 pub struct SinkKind {
     pub name: &'static str,
     pub play: for<'a> fn(&'a Plan, RunOptions) -> LocalBoxFuture<'a, Result<(), Failure>>,
@@ -40,19 +43,25 @@ macro_rules! kind {
 
 /// Consecutive seeds take these groups in turn, and then the sinks within a group. Add a sink to the
 /// group of a similar one, because another group would change the sink of every recorded seed.
-pub static SINKS: [&[SinkKind]; 8] = [
+pub static SINKS: [&[SinkKind]; 11] = [
     &[kind!("postgres", Postgres::start(Table::Keyed))],
     &[kind!("postgres-keyless", Postgres::start(Table::Keyless))],
     &[kind!("postgres-user-table", Postgres::start(Table::OfUser))],
     &[kind!("redis", redis::Redis::start())],
     &[kind!("redis-streams", redis_streams::RedisStreams::start())],
     &[
-        kind!("webhook", webhook::Webhook::start()),
+        kind!("webhook", Webhook::start(Format::Plain)),
         kind!("sqs", queue::Queue::start(Service::Sqs)),
         kind!("pubsub", queue::Queue::start(Service::PubSub)),
     ],
     &[kind!("turbopuffer", turbopuffer::Turbopuffer::start())],
     &[kind!("opensearch", opensearch::OpenSearch::start())],
+    &[kind!(
+        "webhook-previous-rows",
+        Webhook::start(Format::PreviousRows)
+    )],
+    &[kind!("webhook-by-key", Webhook::start(Format::ByKey))],
+    &[kind!("leased", leased::Leased::start())],
 ];
 
 impl SinkKind {
@@ -71,12 +80,29 @@ impl SinkKind {
     }
 }
 
+/// What [`Edit::Component`] deploys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OtherComponent {
+    /// A sink with another guarantee that finds the same checkpoint.
+    Incompatible,
+    Renamed,
+}
+
 /// What a sink's README promises. The checks allow nothing else.
 #[derive(Clone, Copy)]
 pub struct Traits {
     pub is_keyed: bool,
     /// The rows are those of a consumer, and `verify` cannot read them.
     pub sends_events: bool,
+    /// Its events describe the state of a key, and not a change.
+    pub sends_current_rows: bool,
+    pub has_previous_rows: bool,
+    /// It closes a gap with a resync, and not with a snapshot.
+    pub has_ledger: bool,
+    pub is_leased: bool,
+    /// Whether [`Edit::Table`] applies.
+    pub has_tables: bool,
+    pub other_component: Option<OtherComponent>,
     /// The user has created the place, and has values of their own in the sink's rows.
     pub shares_rows: bool,
     pub keeps_removed_columns: bool,
@@ -92,6 +118,12 @@ impl Traits {
     const KEYED_STORE: Self = Self {
         is_keyed: true,
         sends_events: false,
+        sends_current_rows: false,
+        has_previous_rows: false,
+        has_ledger: true,
+        is_leased: false,
+        has_tables: false,
+        other_component: None,
         shares_rows: false,
         keeps_removed_columns: false,
         keeps_inherited_place: false,
@@ -107,13 +139,25 @@ pub trait Target {
     /// The component, its connection and its settings, as dotted keys.
     fn config(&self, sink: &Sink) -> String;
 
+    /// The name and contents of the component, unless it is built in.
+    fn component_file(&self, _sink: &Sink) -> Result<Option<(&str, Vec<u8>)>> {
+        Ok(None)
+    }
+
     fn gate(&self) -> &Gate;
 
     /// The stored text, if there is one.
     async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>>;
 
     /// What a reader sees who follows the README.
-    async fn rows(&self, sink: &Sink) -> Result<Vec<Row>>;
+    async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
+        events::consume(&self.events(sink).await?)
+    }
+
+    /// The events of [`Sink::view`] that the consumer has received, in order.
+    async fn events(&self, _sink: &Sink) -> Result<Vec<Value>> {
+        Ok(Vec::new())
+    }
 
     /// Stores data under a name that is close to the sink's, but not the sink's.
     async fn add_user_data(&self, _number: usize) -> Result<()> {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use opensearch_sim::{Options, Server};
 use serde_json::{Value, json};
 
-use super::emulated::{Emulated, value_field};
+use super::emulated::{Emulated, qualified, value_field};
 use super::{Gate, Row, Sink, Target, Traits};
 use crate::lifecycle::row::KEY;
 
@@ -40,7 +40,7 @@ impl Target for OpenSearch {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let address = self.0.gate.address;
+        let address = self.0.gate.address(sink);
         self.0.config("opensearch", sink)
             + &format!("sink.url = 'http://{address}'\nsink.index = 'items'")
     }
@@ -56,7 +56,7 @@ impl Target for OpenSearch {
     }
 
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
-        let documents = self.documents("items").await?;
+        let documents = self.documents(&qualified("items", sink)).await?;
         let row = |document| Row::from_json(document, value_field(sink));
         documents.iter().map(row).collect()
     }
@@ -74,7 +74,8 @@ impl Target for OpenSearch {
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
         let document = json!({ KEY: key, value_field(sink): "tampered" });
-        self.put("items", &key.to_string(), &document).await
+        self.put(&qualified("items", sink), &key.to_string(), &document)
+            .await
     }
 
     async fn back_up(&mut self) -> Result<()> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use super::{Gate, Row, Sink, Target, Traits};
+use super::{Edit, Gate, Row, Sink, Target, Traits};
 use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE};
 use crate::lifecycle::source::PINNED_KEY;
 
@@ -31,7 +31,11 @@ impl Postgres {
     pub async fn start(table: Table) -> Result<Self> {
         let database = postgres_server::database().await?;
         let client = database.connect().await?;
-        let mut create = "CREATE TABLE items_archive (name text, value text);".to_owned();
+        let mut create = format!(
+            "CREATE TABLE items_archive (name text, value text);
+             CREATE TABLE orders ({KEY} int PRIMARY KEY, {VALUE} text);
+             INSERT INTO orders VALUES (77, 'mine');"
+        );
         if table == Table::OfUser {
             create +=
                 &format!("CREATE TABLE items ({KEY} int PRIMARY KEY, {VALUE} text, note text)");
@@ -88,6 +92,8 @@ impl Target for Postgres {
         Traits {
             is_keyed: self.table != Table::Keyless,
             shares_rows: self.table == Table::OfUser,
+            has_ledger: false,
+            has_tables: true,
             keeps_removed_columns: true,
             keeps_inherited_place: true,
             replace_setting: Some("on_existing"),
@@ -97,12 +103,15 @@ impl Target for Postgres {
 
     fn config(&self, sink: &Sink) -> String {
         let name = self.database.name();
-        let url = postgres_server::url(self.gate.address, name, name);
+        let url = postgres_server::url(self.gate.address(sink), name, name);
         let mut config = format!(
             "component.file = 'builtin:postgres'\npostgres.main.url = '{url}'\n\
              sink.on_violation = 'reject'\n"
         );
-        if sink.has_changed_setting {
+        if sink.has(Edit::Table) {
+            config += "sink.tables.items.name = 'orders'\n";
+        }
+        if sink.has(Edit::Setting) {
             config += &format!("sink.tables.items.types.{VALUE} = 'varchar(100000)'");
         }
         config
@@ -118,9 +127,9 @@ impl Target for Postgres {
         Ok(row.and_then(|row| Some(row["checkpoint"].as_str()?.to_owned())))
     }
 
-    async fn rows(&self, _: &Sink) -> Result<Vec<Row>> {
+    async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
         let mut rows = Vec::new();
-        for stored in self.read("items").await? {
+        for stored in self.read(sink.view_name()).await? {
             let count = stored["mz_count"].as_i64().unwrap_or(1);
             anyhow::ensure!(count > 0, "a row has no positive count\n{count}");
             rows.extend(vec![Row::from_json(&stored, VALUE)?; count.try_into()?]);
@@ -144,6 +153,8 @@ impl Target for Postgres {
         }
         let rows = self.client.query_typed(&sql, &[]).await?;
         let mut data: BTreeMap<_, _> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        let orders = Value::from(self.read("orders").await?);
+        data.insert("the table orders".to_owned(), orders.to_string());
         for row in self.read("items").await? {
             if let Some(note) = row["note"].as_str() {
                 data.insert(format!("the note of row {}", row[KEY]), note.to_owned());

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use queue_sim::{Server, Service};
+use serde_json::Value;
 
-use super::{Gate, Row, Sink, Target, Traits, events};
+use super::{Edit, Gate, Sink, Target, Traits, events};
 use crate::lifecycle::row::SIZE_LIMIT;
 
 pub struct Queue {
@@ -47,9 +48,9 @@ impl Target for Queue {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let origin = format!("http://{}", self.gate.address);
+        let origin = format!("http://{}", self.gate.address(sink));
         let max_bytes = SIZE_LIMIT * if sink.rejects_bad_rows { 1 } else { 16 };
-        let in_flight = if sink.has_changed_setting { 1 } else { 16 };
+        let in_flight = if sink.has(Edit::Setting) { 1 } else { 16 };
         format!(
             "component.file = 'builtin:{}'
 checkpoint.store = 'file:{}.checkpoint'
@@ -71,12 +72,12 @@ sink.in_flight = {in_flight}
         Ok(events::checkpoint(sink))
     }
 
-    async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
+    async fn events(&self, sink: &Sink) -> Result<Vec<Value>> {
         let name = self.queue(sink);
         let messages = self.server.messages(&name).into_iter();
         let unread = messages.skip(self.forgotten.borrow()[&name]);
         let events = unread.map(|message| serde_json::from_slice(&message.body));
-        events::consume(&events.collect::<Result<Vec<_>, _>>()?)
+        Ok(events::of_view(sink, events.collect::<Result<_, _>>()?))
     }
 
     async fn reset_consumer(&mut self) -> Result<()> {

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use redis_server::Server;
 use serde_json::Value;
 
-use super::{Gate, Row, Sink, Target, Traits};
+use super::{Edit, Gate, OtherComponent, Row, Sink, Target, Traits};
 use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE};
 
 /// Returns the strings and hashes that match a pattern, as one JSON object.
@@ -38,7 +38,7 @@ impl Redis {
     pub(super) fn connection(&self, component: &str, sink: &Sink) -> String {
         let mut config = format!(
             "component.file = 'builtin:{component}'\ncapabilities.redis.main.url = 'redis://{}'\n",
-            self.gate.address
+            self.gate.address(sink)
         );
         if sink.rejects_bad_rows {
             config += &format!("sink.max_row_bytes = {SIZE_LIMIT}\n");
@@ -55,13 +55,18 @@ impl Redis {
 impl Target for Redis {
     fn traits(&self) -> Traits {
         Traits {
+            has_ledger: false,
+            other_component: Some(OtherComponent::Incompatible),
             replace_setting: Some("existing_keys"),
             ..Traits::KEYED_STORE
         }
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let format = if sink.has_changed_setting {
+        if sink.has(Edit::Component) {
+            return self.connection("redis-streams", sink);
+        }
+        let format = if sink.has(Edit::Setting) {
             "hash"
         } else {
             "json"
@@ -80,16 +85,17 @@ impl Target for Redis {
 
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
         let mut rows = Vec::new();
-        for (name, stored) in self.read("items:*[0-9]").await? {
+        let view = sink.view_name();
+        for (name, stored) in self.read(&format!("{view}:*[0-9]")).await? {
             let is_hash = stored.is_object();
             let mut row = match stored {
                 Value::String(json) => Row::from_json(&serde_json::from_str(&json)?, VALUE)?,
                 hash => Row::from_json(&hash, VALUE)?,
             };
-            if is_hash != sink.has_changed_setting {
+            if is_hash != sink.has(Edit::Setting) {
                 row.value = "wrong format".into();
             }
-            let expected = format!("items:{}", row.key);
+            let expected = format!("{view}:{}", row.key);
             ensure!(name == expected, "a row is under another key\n{name}");
             rows.push(row);
         }
@@ -110,7 +116,7 @@ impl Target for Redis {
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
         let name = format!("items:{key}");
-        if sink.has_changed_setting {
+        if sink.has(Edit::Setting) {
             self.server.query(&["HSET", &name, VALUE, "tampered"]).await
         } else {
             let json = serde_json::json!({ KEY: key, VALUE: "tampered" }).to_string();

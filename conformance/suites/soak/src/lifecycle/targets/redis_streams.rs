@@ -6,11 +6,11 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::redis::Redis;
-use super::{Gate, Row, Sink, Target, Traits, events};
+use super::{Edit, Gate, OtherComponent, Sink, Target, Traits};
 
 /// Returns each entry as a JSON object.
 const READ: &str = "local entries = {}
-    for index, entry in ipairs(redis.call('XRANGE', 'items', '-', '+')) do
+    for index, entry in ipairs(redis.call('XRANGE', ARGV[1], '-', '+')) do
         local event = {}
         for at = 1, #entry[2], 2 do event[entry[2][at]] = entry[2][at + 1] end
         entries[index] = cjson.encode(event)
@@ -29,14 +29,17 @@ impl Target for RedisStreams {
     fn traits(&self) -> Traits {
         Traits {
             sends_events: true,
+            other_component: Some(OtherComponent::Incompatible),
+
             ..Traits::KEYED_STORE
         }
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let setting = sink
-            .has_changed_setting
-            .then_some("sink.max_length = 10000");
+        if sink.has(Edit::Component) {
+            return self.0.connection("redis", sink);
+        }
+        let setting = sink.has(Edit::Setting).then_some("sink.max_length = 10000");
         self.0.connection("redis-streams", sink) + setting.unwrap_or_default()
     }
 
@@ -48,15 +51,19 @@ impl Target for RedisStreams {
         self.0.checkpoint(sink).await
     }
 
-    async fn rows(&self, _: &Sink) -> Result<Vec<Row>> {
-        let entries: Vec<String> = self.0.server.query(&["EVAL", READ, "0"]).await?;
+    async fn events(&self, sink: &Sink) -> Result<Vec<Value>> {
+        let entries: Vec<String> = self
+            .0
+            .server
+            .query(&["EVAL", READ, "0", sink.view_name()])
+            .await?;
         let mut events = Vec::new();
         for entry in entries {
             let mut event: Value = serde_json::from_str(&entry)?;
             event["row"] = serde_json::from_str(event["row"].as_str().context("no row")?)?;
             events.push(event);
         }
-        events::consume(&events)
+        Ok(events)
     }
 
     async fn add_user_data(&self, number: usize) -> Result<()> {
@@ -68,7 +75,7 @@ impl Target for RedisStreams {
     }
 
     async fn reset_consumer(&mut self) -> Result<()> {
-        self.0.server.query(&["DEL", "items"]).await
+        self.0.server.query(&["DEL", "items", "notes"]).await
     }
 
     async fn back_up(&mut self) -> Result<()> {

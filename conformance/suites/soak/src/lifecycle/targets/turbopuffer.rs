@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use turbopuffer_sim::{Options, Server};
 
-use super::emulated::{Emulated, value_field};
+use super::emulated::{Emulated, qualified, value_field};
 use super::{Gate, Row, Sink, Target, Traits};
 
 /// The sink derives its names from the first, and must write to neither.
@@ -49,7 +49,7 @@ impl Target for Turbopuffer {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let url = format!("http://{}", self.0.gate.address);
+        let url = format!("http://{}", self.0.gate.address(sink));
         self.0.config("turbopuffer", sink)
             + &format!(
                 "secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{url}'] }}\n\
@@ -66,7 +66,7 @@ impl Target for Turbopuffer {
     }
 
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
-        let Some(active) = self.control(sink, "active").await? else {
+        let Some(active) = self.control(sink, &qualified("active", sink)).await? else {
             return Ok(Vec::new());
         };
         let documents = self.documents(&active).await?;
@@ -93,7 +93,10 @@ impl Target for Turbopuffer {
     }
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
-        let active = self.control(sink, "active").await?.context("no rows")?;
+        let active = self
+            .control(sink, &qualified("active", sink))
+            .await?
+            .context("no rows")?;
         let patch = json!({ "id": key.to_string(), value_field(sink): "tampered" });
         self.write(&active, &json!({ "patch_rows": [patch] })).await
     }
