@@ -53,7 +53,8 @@ impl<T: Target> Scenario<T> {
             Edit::Address if !traits.is_leased => return self.continue_with(edit, command).await,
             Edit::Setting if traits.sends_events => return self.continue_with(edit, command).await,
             Edit::Component => "component-changed",
-            Edit::Setting | Edit::Table | Edit::Address => "settings-changed",
+            Edit::Setting => traits.setting_error,
+            Edit::Table | Edit::Address => "settings-changed",
         };
         let edited = self.sink.toggled(edit);
         // A new address changes the grants, and `serve` never rolls those back.

@@ -115,6 +115,11 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     deployment.execute(BEFORE_UPGRADE).await.unwrap();
     deployment.install(&case.join("config")).unwrap();
     deployment.install(&case.join("state")).unwrap();
+    if case.join("config/tenants").exists() {
+        // Otherwise each `serve` would compile the component again.
+        let cache = format!("cache_dir = {:?}", e2e::cache(component).unwrap());
+        fs::write(deployment.path("serve.toml"), cache).unwrap();
+    }
     // Each case has only some of these files. A missing one would show as a snapshot.
     let read = |name| fs::read_to_string(case.join(name)).unwrap_or_default();
     let client = reqwest::Client::new();

@@ -13,6 +13,9 @@ use super::{AFTER_UPGRADE, DURING_UPGRADE, assert_contains, await_log, restore};
 /// What happens to the column `item` in the gap. Only the ledger has the previous values.
 const TRANSITIONS: [&str; 3] = [r#""lamp" "new""#, r#""vase" null"#, r#"null "back""#];
 
+/// The host counts the update as a retraction and an addition.
+const TRANSITION_ROWS: usize = 4;
+
 /// The `item` of the event that the release's receiver refused.
 const REFUSED: &str = r#"café "table""#;
 
@@ -97,7 +100,7 @@ pub async fn plain_events(commit: &str) {
 pub async fn envelope(commit: &str, format: &str, pointer: &str) {
     let mut deployment = restore_case(commit, &format!("webhook-{format}")).await;
     assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
-    resync(&mut deployment, TRANSITIONS.len()).await;
+    resync(&mut deployment, TRANSITION_ROWS).await;
     let item = |event: &Value, side: &str| event.pointer(pointer).unwrap()[side]["item"].clone();
     let transition = |event| format!("{} {}", item(&event, "before"), item(&event, "after"));
     let events = take_events(&deployment).into_iter();
@@ -107,7 +110,7 @@ pub async fn envelope(commit: &str, format: &str, pointer: &str) {
 
 pub async fn before_after(commit: &str) {
     let mut deployment = restore_case(commit, "redis_streams-events").await;
-    resync(&mut deployment, TRANSITIONS.len()).await;
+    resync(&mut deployment, TRANSITION_ROWS).await;
     let range = deployment
         .redis
         .query(&["XRANGE", "auction_board", "-", "+"]);

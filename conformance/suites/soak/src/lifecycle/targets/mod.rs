@@ -100,6 +100,8 @@ pub struct Traits {
     /// It closes a gap with a resync, and not with a snapshot.
     pub has_ledger: bool,
     pub is_leased: bool,
+    /// The error code of `run` after [`Edit::Setting`].
+    pub setting_error: &'static str,
     /// Whether [`Edit::Table`] applies.
     pub has_tables: bool,
     pub other_component: Option<OtherComponent>,
@@ -122,6 +124,7 @@ impl Traits {
         has_previous_rows: false,
         has_ledger: true,
         is_leased: false,
+        setting_error: "settings-changed",
         has_tables: false,
         other_component: None,
         shares_rows: false,

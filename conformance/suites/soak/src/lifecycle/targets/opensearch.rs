@@ -36,7 +36,11 @@ impl OpenSearch {
 
 impl Target for OpenSearch {
     fn traits(&self) -> Traits {
-        Traits::KEYED_STORE
+        Traits {
+            // The sink compares `rename` itself, before the host does.
+            setting_error: "sink-permanent",
+            ..Traits::KEYED_STORE
+        }
     }
 
     fn config(&self, sink: &Sink) -> String {
