@@ -50,6 +50,9 @@ pub struct Options {
     /// Run only these seeds, separated by commas.
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "first"])]
     seed: Vec<u64>,
+    /// The number of random steps before the final resync.
+    #[arg(long, default_value_t = 5)]
+    length: usize,
     /// Run only these steps of the seed, as a failure prints them.
     #[arg(long, value_delimiter = ',', requires = "seed")]
     steps: Option<Vec<usize>>,
@@ -57,7 +60,7 @@ pub struct Options {
     #[arg(long, value_name = "NAME", value_parser = SinkKind::named)]
     sink: Option<&'static SinkKind>,
     /// Seeds that run at the same time.
-    #[arg(long, default_value_t = 6)]
+    #[arg(long, default_value_t = 8)]
     jobs: usize,
     /// The most runs that are spent on shortening each failure; 0 turns that off.
     #[arg(long, default_value_t = 12)]
@@ -79,7 +82,10 @@ pub async fn run(options: &Options) -> Result<()> {
     if seeds.is_empty() {
         seeds.extend((options.first..).take(options.seeds.try_into()?));
     }
-    let mut plans: Vec<_> = seeds.into_iter().map(Plan::generate).collect();
+    let mut plans: Vec<_> = seeds
+        .into_iter()
+        .map(|seed| Plan::generate(seed, options.length))
+        .collect();
     for plan in &mut plans {
         plan.sink = options.sink.unwrap_or(plan.sink);
     }
@@ -126,8 +132,8 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         format!(" --steps {}", numbers.join(","))
     };
     println!(
-        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --seed {seed}{steps} --verbose\n",
-        failure.error, plan.sink.name
+        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --length {} --seed {seed}{steps} --verbose\n",
+        failure.error, plan.sink.name, options.length
     );
     Some(seed)
 }

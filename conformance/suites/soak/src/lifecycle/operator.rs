@@ -15,7 +15,7 @@ use super::sink::Sink;
 use super::source::{Shape, Source};
 use super::targets::Target;
 
-const POLL: Duration = Duration::from_millis(40);
+const POLL: Duration = Duration::from_millis(80);
 
 /// Advice that has not helped after this many attempts goes in circles.
 const ATTEMPTS: usize = 8;

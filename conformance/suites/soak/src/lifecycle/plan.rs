@@ -8,9 +8,6 @@ use super::sink::Mode;
 use super::source::{Extra, Shape};
 use super::targets::SinkKind;
 
-/// The number of random steps before the final resync.
-const STEPS: usize = 7;
-
 /// A change of the configuration that a command meets before any worker has accepted it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edit {
@@ -72,6 +69,8 @@ pub enum Action {
     Replay {
         fixes_cause: bool,
     },
+    /// Replays a dead letter after its row has left the view and the columns have changed.
+    ReplayOutdated(Extra),
     Discard,
     /// Exports the checkpoint, and backs up the target.
     Save,
@@ -125,7 +124,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn generate(seed: u64) -> Self {
+    /// `length` random steps, and a resync.
+    pub fn generate(seed: u64, length: usize) -> Self {
         // Small seeds give xorshift similar first outputs.
         let mut random = Random::seeded((seed ^ 0x5EED).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let (follows, starts_empty) = (random.below(4) > 0, random.below(4) == 0);
@@ -134,7 +134,7 @@ impl Plan {
         // Each seed leaves out half of the actions, so that the others meet more often.
         let enabled = random.below(1 << 40);
         let mut steps: Vec<Step> = Vec::new();
-        for number in 0..STEPS {
+        for number in 0..length {
             let choices = choices(&mut random, &steps, mode, has_second_view)
                 .into_iter()
                 .enumerate();
@@ -150,7 +150,7 @@ impl Plan {
             });
         }
         steps.push(Step {
-            number: STEPS,
+            number: length,
             action: Action::Resync,
             is_offline: false,
             seed: random.below(1 << 40),
@@ -205,7 +205,8 @@ fn choices(
         (5 * after(Save), Import),
         (7, edited),
         (2, DuplicateKey),
-        (1, RollBackColumn),
+        (2, RollBackColumn),
+        (if is_fixed { 0 } else { 2 }, ReplayOutdated(extra)),
         (2, WithoutView(without_view)),
         (2, SkipGap),
         (1, Clear),

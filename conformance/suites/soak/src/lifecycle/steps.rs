@@ -10,7 +10,7 @@ use super::advice::Report;
 use super::operator::report;
 use super::plan::{Action, Edit, REPLAY, Step};
 use super::scenario::{Scenario, tail};
-use super::source::{PINNED_KEY, Shape, VIEW};
+use super::source::{Extra, PINNED_KEY, Shape, VIEW};
 use super::targets::Target;
 
 impl<T: Target> Scenario<T> {
@@ -42,12 +42,7 @@ impl<T: Target> Scenario<T> {
                 self.prepare_replacement(shape, random);
                 self.source.recreate().await?;
             }
-            Action::ChangeColumn(extra) => {
-                self.may_stop = true;
-                self.source.extra = extra;
-                self.source.mutate(random);
-                self.source.swap().await?;
-            }
+            Action::ChangeColumn(extra) => self.change_column(extra, random).await?,
             Action::RestartSource { loses_history } => {
                 self.restart_source(loses_history, random)?
             }
@@ -69,6 +64,14 @@ impl<T: Target> Scenario<T> {
                 self.command(command).await?;
             }
             Action::Replay { fixes_cause } => self.replay(fixes_cause).await?,
+            Action::ReplayOutdated(extra) => {
+                self.write_bad_row(random).await?;
+                self.settle().await?;
+                self.source.retain(|row| !row.is_bad());
+                self.change_column(extra, random).await?;
+                self.settle().await?;
+                self.replay(true).await?;
+            }
             Action::Discard => self.discard().await?,
             Action::Save => {
                 self.export().await?;
@@ -112,6 +115,13 @@ impl<T: Target> Scenario<T> {
         self.target.enforce_size_limit(&self.sink).await?;
         self.source.put_any(random, true);
         self.publish().await
+    }
+
+    async fn change_column(&mut self, extra: Extra, random: &mut Random) -> Result<()> {
+        self.may_stop = true;
+        self.source.extra = extra;
+        self.source.mutate(random);
+        self.source.swap().await
     }
 
     async fn without_view(&mut self, command: &str, random: &mut Random) -> Result<()> {
