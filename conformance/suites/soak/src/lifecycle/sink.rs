@@ -1,5 +1,6 @@
 //! The configuration and the processes of one sink id.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -208,10 +209,20 @@ impl Sink {
         Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
     }
 
-    /// The rows of the dead letters, without their third column.
+    /// The rows of the dead letters that count, without their third column.
     pub fn dead_letters(&self) -> Result<Vec<Row>> {
-        let row = |letter: &Value| Ok(Row::from_json(&letter["text"], VALUE)?.without_extra());
-        self.dead_letter_lines()?.iter().map(row).collect()
+        let mut rows = BTreeMap::new();
+        for letter in self.dead_letter_lines()? {
+            // A snapshot supersedes what earlier ones have rejected for the same key.
+            let identity = if letter["snapshot"] == true {
+                "key"
+            } else {
+                "id"
+            };
+            let row = Row::from_json(&letter["text"], VALUE)?.without_extra();
+            rows.insert(letter[identity].to_string(), row);
+        }
+        Ok(rows.into_values().collect())
     }
 
     /// What a worker reports about itself; `Null` while it does not listen.
