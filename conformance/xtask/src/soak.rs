@@ -18,8 +18,9 @@ const SINKS: [&str; 8] = [
     "kv-go",
 ];
 
-/// Seeds that have found faults: a retired predecessor, a second sink, a finished view, a replay.
-const LIFECYCLE_SEEDS: &str = "11,28,39,129";
+/// Seeds with steps that have found faults: a replay and an edited table, a duplicate key, a retired
+/// predecessor, and a second tenant beside a finished view.
+const LIFECYCLE_SEEDS: &str = "122,193,223,229";
 
 /// Runs the soak program with the caller's arguments.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
@@ -30,8 +31,8 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         soak.env(kubernetes::VARIABLE, programs);
         soak
     } else if arguments.first().is_some_and(|name| name == "lifecycle") {
-        // It runs the sinks that are embedded in the program.
-        program(&[])?
+        // Its other sinks are embedded in the program.
+        program(&["meilisearch", "minimal-rust"])?
     } else {
         program(&SINKS)?
     };

@@ -11,7 +11,7 @@ use crate::support::{Guest, OK, Rows, default_engine, view, wit_of};
 
 /// The hash of each released folder of `wit`. If this test fails, undo the change: a released
 /// version stays as it is. `wit/README.md` says what can go into the next one.
-const RELEASED: [(&str, &str); 2] = [
+const RELEASED: [(&str, &str); 3] = [
     (
         "v0.1",
         "e5ca42e86f17790a12a791771375216261daa5f2334184b2d183c96963fba6db",
@@ -19,6 +19,10 @@ const RELEASED: [(&str, &str); 2] = [
     (
         "v0.1.1",
         "0a8472709859742ccc5c3037bd33cbc87a7f9631fef16e427bb8cf0d1263884d",
+    ),
+    (
+        "v0.1.2",
+        "f7ff38fc889223898da200e3f8b462e9f7ab7281cffe374e02abd526f1f6ba3b",
     ),
 ];
 

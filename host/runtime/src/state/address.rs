@@ -45,6 +45,17 @@ fn server(url: &str) -> String {
     address(url.split('?').next().unwrap_or(url))
 }
 
+/// The servers of connections with a `url_secret`. Finding a file is no reason to run a secret's command.
+fn secret_servers(config: &Config) -> Vec<String> {
+    let sources = config.secret_sources.iter();
+    let readable = sources.filter(|(_, it)| it.hosts.is_none() && it.command.is_none());
+    let values = readable.filter_map(|(name, _)| config.secret(name).ok());
+    let is_database = |url: &String| {
+        url.contains("://") && (url.starts_with("postgres") || url.starts_with("redis"))
+    };
+    values.filter(is_database).map(|url| server(&url)).collect()
+}
+
 /// The strings among the sink's settings for which `selects` is true, without credentials.
 fn strings(name: &str, value: &Value, selects: fn(&str) -> bool) -> Vec<String> {
     let mut found = match value {
@@ -69,11 +80,14 @@ pub(super) fn of_checkpoint(config: &Config) -> Hex<8> {
     let place = match &config.checkpoint.store {
         None => {
             let settings = strings("", &config.sink, |name| LOCATING.contains(&name));
-            json!([config.target_addresses(), settings])
+            json!([config.target_addresses(), secret_servers(config), settings])
         }
         Some(CheckpointStore::File(_)) => json!(checkpoint_store(config)),
         Some(CheckpointStore::Postgres(name)) => match config.postgres.get(name) {
-            Some(connection) => json!(server(&connection.url)),
+            Some(connection) => match &connection.url {
+                Some(url) => json!(server(url)),
+                None => json!(secret_servers(config)),
+            },
             None => json!([name, &server(&config.materialize.url)]),
         },
     };
@@ -85,7 +99,15 @@ pub(super) fn of_target(config: &Config) -> Hex<8> {
     // Sinks of several environments can send their events to one receiver.
     let source = (config.checkpoint.store.as_ref()).map(|_| server(&config.materialize.url));
     let settings = strings("", &config.sink, |_| true);
-    digest(&json!([source, config.target_addresses(), settings]).to_string())
+    digest(
+        &json!([
+            source,
+            config.target_addresses(),
+            secret_servers(config),
+            settings
+        ])
+        .to_string(),
+    )
 }
 
 /// The digest in the name that releases without identities gave to the file of dead letters.

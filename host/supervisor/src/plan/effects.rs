@@ -13,7 +13,7 @@ pub(super) fn effects(now: &Config, new: &Config, inspection: &Inspection) -> Ve
         schema_policy(now, inspection),
         schema_policy(new, inspection),
     );
-    let is_query = |it: &Config| matches!(it.settings().objects[..], [ObjectRef::Query(_)]);
+    let is_query = |it: &Config| matches!(it.source_settings().objects[..], [ObjectRef::Query(_)]);
     let is_edited = is_query(now) && is_query(new);
     let (now, new) = (views(now), views(new));
     let follows = after.sink_follows && new.keys().any(|name| now.contains_key(name));
