@@ -2,11 +2,11 @@
 
 use mz_sink_core::admission::{Admission, Lookup, admit_command};
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type};
+use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type, split_name};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::session::{SessionConfig, SessionError, ViewConfig};
 use mz_sink_core::statements;
-use mz_sink_core::types::{Column, View};
+use mz_sink_core::types::{Column, ColumnType, View};
 
 use crate::look_up::{self, run};
 use crate::sink::Sink;
@@ -137,12 +137,15 @@ async fn written_views(
     if !recorded.is_empty() {
         return Some(recorded);
     }
-    // Invented columns could end up in the target, so the sink gets none. If it refuses that, the
-    // host may still have its checkpoint.
-    let stored = match writer.open(&[]).await {
-        Ok(stored) => stored,
-        Err(_) => writer.checkpoint().await.ok()?,
-    };
+    // A sink may create what it is opened with, so it gets invented views only as a last resort.
+    let mut stored = writer.open(&[]).await;
+    if stored.is_err() {
+        stored = writer.checkpoint().await;
+    }
+    if stored.is_err() {
+        let views: Option<Vec<_>> = config.views.iter().map(key_only).collect();
+        stored = writer.open(&views?).await;
+    }
     let view = |then: &ViewIdentity| {
         let columns = then.columns.iter().map(|(name, ty)| Column {
             name: name.clone(),
@@ -151,8 +154,27 @@ async fn written_views(
         });
         View::with_key(&then.name, columns.collect(), &then.key)
     };
-    let found = Checkpoint::parse(&stored?, &config.sink_id).ok()?;
+    let found = Checkpoint::parse(&stored.ok()??, &config.sink_id).ok()?;
     found.views.iter().map(view).collect()
+}
+
+/// What the configuration says of a view, which is enough to read the checkpoint.
+fn key_only(view: &ViewConfig) -> Option<View> {
+    let name = view
+        .name
+        .clone()
+        .or_else(|| split_name(&view.object)?.pop())?;
+    let key = if view.key.is_empty() {
+        &["key".into()]
+    } else {
+        &view.key[..]
+    };
+    let columns = key.iter().map(|name| Column {
+        name: name.clone(),
+        ty: ColumnType::Text,
+        nullable: false,
+    });
+    View::with_key(&name, columns.collect(), key)
 }
 
 /// Opens the sink and admits the command. `None` if there is no checkpoint yet.

@@ -1,7 +1,7 @@
 //! Which stored dead letters count. Internal to the host; not a stable API.
 //!
 //! A retried write rejects the same rows under the same ids, and a repeated snapshot under other ids.
-//! Each row is listed, and counts towards the limit, only once.
+//! So does each read of a duplicated key. Each row is listed, and counts towards the limit, only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::types::Timestamp;
 #[derive(Debug, Default)]
 pub struct Index {
     ids: BTreeSet<u128>,
-    /// By key, the time and the bytes of its dead letters in the latest snapshot that has any.
-    snapshots: BTreeMap<u128, (Timestamp, u64)>,
+    /// The time and the bytes of the latest dead letters of each [`series`].
+    latest: BTreeMap<(u128, bool), (Timestamp, u64)>,
     live_bytes: u64,
     stored_bytes: u64,
 }
@@ -29,6 +29,12 @@ fn hash(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
+/// Names the dead letters of which only the latest count. A rejected change is never replaced.
+fn series(entry: &Entry) -> Option<(u128, bool)> {
+    let is_violation = entry.category == "key-violation";
+    (entry.snapshot || is_violation).then(|| (hash(&entry.key), is_violation))
+}
+
 fn size(entry: &Entry) -> u64 {
     entry.line.len() as u64 + 1
 }
@@ -39,9 +45,9 @@ impl Index {
         self.live_bytes = self.live_bytes_with(entry);
         self.stored_bytes += size(entry);
         let is_new = self.ids.insert(hash(&entry.id));
-        if is_new && entry.snapshot && !self.is_superseded(entry) {
+        if let Some(series) = series(entry).filter(|_| is_new && !self.is_superseded(entry)) {
             let time = entry.change.time;
-            let latest = self.snapshots.entry(hash(&entry.key)).or_default();
+            let latest = self.latest.entry(series).or_default();
             let earlier = if latest.0 == time { latest.1 } else { 0 };
             *latest = (time, earlier + size(entry));
         }
@@ -53,7 +59,7 @@ impl Index {
         self.ids.contains(&hash(&entry.id))
     }
 
-    /// Whether a later snapshot has rejected the same key.
+    /// Whether a later dead letter has replaced it.
     pub fn is_superseded(&self, entry: &Entry) -> bool {
         self.latest(entry)
             .is_some_and(|(time, _)| time > entry.change.time)
@@ -74,7 +80,6 @@ impl Index {
     }
 
     fn latest(&self, entry: &Entry) -> Option<(Timestamp, u64)> {
-        let latest = self.snapshots.get(&hash(&entry.key));
-        latest.copied().filter(|_| entry.snapshot)
+        self.latest.get(&series(entry)?).copied()
     }
 }

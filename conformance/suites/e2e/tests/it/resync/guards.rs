@@ -49,17 +49,16 @@ impl Site {
         self.run_once().await;
     }
 
-    async fn with_unwatched_turbopuffer() -> Self {
+    async fn with_turbopuffer() -> Self {
         let site = Self::new().await;
         site.init(&site.turbopuffer(), "").await;
-        site.edit("key_check = \"watch\"", "");
         site
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_command_writes_with_settings_that_a_worker_refuses() {
-    let site = Site::with_unwatched_turbopuffer().await;
+    let site = Site::with_turbopuffer().await;
     site.with_fixed_duplicate().await;
     let exported = site.command("checkpoint export", 0).await;
     site.edit("[sink]", "[sink]\nrename.v = 'w'");
@@ -105,7 +104,7 @@ async fn a_repair_leaves_a_table_of_the_application_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_that_a_command_has_written_is_deleted_after_a_gap() {
     for (is_replay, has_ledger) in [(true, true), (false, true), (true, false)] {
-        let site = Site::with_unwatched_turbopuffer().await;
+        let site = Site::with_turbopuffer().await;
         site.with_fixed_duplicate().await;
         let generation = site.status().await["generation"].to_string();
         let (ledger, away) = (site.state_file("ledger").await, site.world.file("away"));

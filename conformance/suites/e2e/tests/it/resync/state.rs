@@ -245,11 +245,7 @@ async fn outlive_the_view(site: &Site, has_state: bool) {
             .contains("the checkpoint")
     );
     site.sql(&[super::CREATE]).await;
-    assert!(
-        site.command("retire --yes", 0)
-            .await
-            .contains("found nothing")
-    );
+    assert!(site.status().await["epoch"].is_null());
 }
 
 #[tokio::test(flavor = "multi_thread")]
