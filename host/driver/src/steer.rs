@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mz_sink_core::catalog::{self, Frontiers};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
 use mz_sink_core::steer::SteerError;
@@ -148,6 +149,12 @@ async fn attempt(
     // An imported checkpoint can be from another environment, too.
     next.check_environment(seen.environment.as_deref())
         .map_err(SessionError::from)?;
+    let text = next.encode().map_err(SteerError::from)?;
+    if seen.stored.is_none() && Owner::of(&text).is_some() {
+        // An import moves the sink here, with its state.
+        let found = writer.find_state(&mut Some(text)).await;
+        found.map_err(|error| error.during("checkpoint"))?;
+    }
     store(writer, seen.stored.as_deref(), &mut next).await?;
     Ok(next)
 }

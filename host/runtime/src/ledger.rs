@@ -35,7 +35,9 @@ impl SinkLedger {
     /// Returns an error if the store cannot be used.
     pub async fn exists(&mut self) -> Result<bool, Failure> {
         match self.store.load(None).await {
-            Ok(manifest) => Ok(manifest.is_some() && !self.state.has_foreign_ledger()),
+            Ok(manifest) => Ok(manifest.is_some_and(|it| {
+                Manifest::parse(&it.json).map_or(true, |it| self.state.owns(&it))
+            })),
             Err(StoreError::Corrupt) => Ok(true),
             Err(error) => Err(Failure::failed("ledger", error)),
         }

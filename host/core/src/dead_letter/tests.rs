@@ -60,10 +60,11 @@ fn what_is_written_is_format_2() {
 proptest! {
     #[test]
     fn the_index_counts_what_is_listed(
-        letters in prop::collection::vec((0..3, 0..4, 0..2, any::<bool>()), 1..30)
+        letters in prop::collection::vec((0..3_u8, 0..4_u64, 0..2_u8, any::<bool>()), 1..30)
     ) {
         let (mut index, mut file) = (index::Index::default(), String::new());
-        for letter @ (key, time, _, is_snapshot) in letters {
+        for letter in letters {
+            let (key, time, _, is_snapshot): (u8, u64, u8, bool) = letter;
             let mut line: serde_json::Value = FORMAT_2.lines().next().unwrap().parse().unwrap();
             line["id"] = format!("{letter:?}").into();
             line["key"] = format!("{key}").into();

@@ -203,7 +203,10 @@ impl<'a> Home<'a> {
             // Every sink that has run here has such a file, so a single one is of an earlier address.
             (record.dead_letters, record.is_borrowed) = match &self.released_files(DEAD_LETTERS)[..]
             {
-                all if all.contains(&exact) => (Some(exact), false),
+                // Sinks with one id on one server share it.
+                all if all.contains(&exact) || (has_checkpoint && exact.exists()) => {
+                    (Some(exact), false)
+                }
                 [only] if has_checkpoint => (Some(only.clone()), true),
                 _ => (None, false),
             };
@@ -233,6 +236,8 @@ impl<'a> Home<'a> {
     pub(super) fn all_files(&self) -> Vec<PathBuf> {
         let mut files = self.released_files(DEAD_LETTERS);
         files.extend(self.candidates().iter().flat_map(Record::files).cloned());
+        let is_replaced = |it: &PathBuf| it.extension().is_some_and(|it| it == "replaced");
+        files.extend(record::files(&self.folder).filter(is_replaced));
         files.retain(|it| it.metadata().is_ok_and(|it| it.len() > 0));
         files.sort();
         files.dedup();
@@ -248,7 +253,7 @@ impl<'a> Home<'a> {
 
     pub(super) fn ledger(&self, found: &Record, owner: Owner) -> Option<Location> {
         match &self.config.ledger.store {
-            Some(LedgerStore::File(path)) => Some(Location::at(absolute(path))),
+            Some(LedgerStore::File(path)) => Some(self.named_ledger(found, absolute(path))),
             Some(_) => None,
             None => {
                 let beside = self
@@ -257,6 +262,37 @@ impl<'a> Home<'a> {
                 Some(self.locate(found, &found.ledger, beside, self.file(owner, "ledger")))
             }
         }
+    }
+
+    /// The file of `ledger.store` stays with the address that had it first. Others get a copy beside it.
+    fn named_ledger(&self, found: &Record, named: PathBuf) -> Location {
+        let copy = named.with_added_extension(self.address.to_string());
+        let is_related =
+            |it: &PathBuf| it.exists() && (*it == named || it.with_extension("") == named);
+        let known = found.ledger.clone().filter(is_related);
+        if known.is_none() || found.owner.is_none() || !self.lends(found) {
+            return Location::at(if copy.exists() { copy } else { named });
+        }
+        let own = if self.has_used(&named) && !copy.exists() {
+            named
+        } else {
+            copy
+        };
+        Location {
+            borrowed: known.filter(|it| *it != own),
+            own,
+        }
+    }
+
+    /// Whether the files of a record are those of another address.
+    fn lends(&self, record: &Record) -> bool {
+        record.is_borrowed || (record.owner.is_some() && !self.is_here(record))
+    }
+
+    /// Whether a file is from an earlier run at this address.
+    fn has_used(&self, file: &PathBuf) -> bool {
+        let own = self.records.iter().filter(|it| !self.lends(it));
+        own.flat_map(Record::files).any(|it| it == file)
     }
 
     pub(super) fn dead_letters(&self, found: &Record, owner: Owner) -> Option<Location> {
@@ -286,13 +322,15 @@ impl<'a> Home<'a> {
         beside_checkpoint: Option<PathBuf>,
         in_folder: PathBuf,
     ) -> Location {
-        // A file beside the checkpoint has moved with it.
-        let has_moved = beside_checkpoint.as_ref().is_some_and(|it| it.exists());
+        // An unknown file beside the checkpoint has moved with it.
+        let has_moved = beside_checkpoint
+            .as_ref()
+            .is_some_and(|it| it.exists() && !found.is_borrowed && !self.has_used(it));
         let own = beside_checkpoint.unwrap_or(in_folder);
         let known = known
             .clone()
             .filter(|it| !has_moved && it.exists() && *it != own);
-        if found.is_borrowed || (found.owner.is_some() && !self.is_here(found)) {
+        if self.lends(found) {
             Location {
                 own,
                 borrowed: known,
@@ -339,5 +377,27 @@ impl<'a> Home<'a> {
         let mut sentences: Vec<_> = similar.iter().take(MAX_NAMED).map(describe).collect();
         sentences.dedup();
         one_line(&sentences.concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_dead_letters_stay_visible_to_every_sink_that_shared_them() {
+        let root = tempfile::tempdir().unwrap();
+        let text = "sink_id = 's'\nmaterialize.url = 'postgres://u@h/d'\nsource.object = 'o'";
+        let config = Config::parse(text, &root.path().join("sink.toml"), |_| None).unwrap();
+        let mut home = Home::read(&config);
+        home.root = root.path().into();
+        let file = home.released_file(address::of_released_dead_letters(&config), DEAD_LETTERS);
+        std::fs::write(&file, "").unwrap();
+        home.records = vec![Record {
+            dead_letters: Some(file.clone()),
+            ..Record::default()
+        }];
+        assert_eq!(home.released(true).dead_letters, Some(file));
+        assert_eq!(home.released(false).dead_letters, None);
     }
 }

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_connect::ConnectSource;
-use mz_sink_core::ledger;
+use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_core::owner::{Owner, Stamp};
 use mz_sink_core::recovery::{Runner, SinkSpec};
 use mz_sink_core::session::SessionError;
@@ -152,15 +152,36 @@ impl State {
         self.selected().is_borrowed()
     }
 
-    /// Whether another sink with this id has run with the same file of dead letters.
+    /// Whether this sink id has run at another address with the same store of dead letters.
     pub fn shares_dead_letters(&self) -> bool {
-        let (file, identity) = (self.dead_letter_file(), self.selected().owner.identity);
-        let home = Home::read(&self.config);
-        let mut others = home.records.iter().filter(|it| !home.is_here(it));
-        file.is_some()
-            && others.any(|it| {
-                it.dead_letters == file && it.owner.is_some_and(|it| it.identity != identity)
-            })
+        let (home, file) = (Home::read(&self.config), self.dead_letter_file());
+        let mut others = home
+            .records
+            .iter()
+            .filter(|it| !home.is_here(it) && !it.is_borrowed);
+        let is_borrowed = self
+            .selected()
+            .dead_letters
+            .iter()
+            .any(|it| it.borrowed.is_some());
+        !is_borrowed && others.any(|it| it.dead_letters == file)
+    }
+
+    /// The checkpoint file that borrowed files belong to, if it still exists.
+    pub fn lender(&self) -> Option<PathBuf> {
+        let selected = self.selected();
+        let file = Path::new(selected.found.checkpoint.as_ref()?.strip_prefix("file:")?);
+        (selected.is_borrowed() && file.exists()).then(|| file.into())
+    }
+
+    /// Whether the ledger is this sink's to delete, once it has made its copy of a borrowed one.
+    pub(crate) fn owns(&self, ledger: &Manifest) -> bool {
+        let selected = self.selected();
+        let is_here = ledger
+            .stamp
+            .as_ref()
+            .is_none_or(|it| it.owner == selected.owner);
+        !selected.has_foreign_ledger && (is_here || selected.is_ledger_private)
     }
 
     /// The files of this sink id that belong to other addresses or sinks.
@@ -190,10 +211,6 @@ impl State {
             Some((name, _)) => format!("postgres:{name}"),
             None => format!("file:{}", self.ledger_file().unwrap_or_default().display()),
         }
-    }
-
-    pub(crate) fn has_foreign_ledger(&self) -> bool {
-        self.selected().has_foreign_ledger
     }
 
     /// Deletes the sink's record, so that it gets a new identity if it starts again.
@@ -266,6 +283,7 @@ impl State {
         let drawn = earlier.found.owner.is_none().then_some(earlier.owner);
         let mut selected = Selection::new(&home, found, known.or(stamped).or(drawn));
         if claimed.is_none()
+            && stored.is_some()
             && selected.found.owner.is_some()
             && self.config.has_default_dead_letters()
         {
@@ -276,6 +294,14 @@ impl State {
             owner: selected.owner,
             target: home.target,
         };
+        let is_copy = |file: &PathBuf| {
+            file.extension()
+                .is_some_and(|it| *it == *home.address.to_string())
+        };
+        let file = selected.ledger.as_ref();
+        let may_be_shared = may_be_shared && !file.map(Location::readable).is_some_and(is_copy);
+        let is_borrowed = file.is_some_and(|it| it.borrowed.is_some());
+        selected.is_ledger_private = !may_be_shared || is_borrowed || stored.is_none();
         selected.has_foreign_ledger = ledger.filter(|_| may_be_shared).is_some_and(|ledger| {
             if ledger.stamp.is_none() {
                 // A release has recorded the owner of its ledger only in the state directory.
@@ -335,7 +361,12 @@ fn take_dead_letters(
     if let Some(borrowed) = borrowed {
         // They are from an earlier time at this address, or from a clone that was here.
         if own.metadata().is_ok_and(|it| it.len() > 0) {
-            fs::rename(own, own.with_added_extension("replaced"))?;
+            let replaced = own.with_added_extension("replaced");
+            fs::rename(own, &replaced)?;
+            tracing::warn!(
+                "the dead letters of an earlier run at this address are now in {}",
+                replaced.display()
+            );
         }
         record::replace(own, File::open(borrowed)?)?;
     }

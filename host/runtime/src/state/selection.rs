@@ -27,6 +27,8 @@ pub(super) struct Selection {
     pub(super) stray_dead_letters: Option<PathBuf>,
     /// Whether `ledger.store`, which this sink does not use, holds another sink's ledger.
     pub(super) has_foreign_ledger: bool,
+    /// Whether no checkpoint at another address can rely on the ledger that this sink writes.
+    pub(super) is_ledger_private: bool,
 }
 
 impl Selection {
@@ -42,6 +44,7 @@ impl Selection {
             dead_letters: home.dead_letters(&found, owner),
             stray_dead_letters: None,
             has_foreign_ledger: false,
+            is_ledger_private: true,
             found,
             owner,
         }

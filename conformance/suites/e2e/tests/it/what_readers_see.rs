@@ -59,6 +59,7 @@ impl Transactional {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn readers_of_a_transactional_sink_see_the_committed_frontier_also_while_a_batch_is_written()
 {
     let sink = Transactional::start().await;
@@ -67,6 +68,7 @@ async fn readers_of_a_transactional_sink_see_the_committed_frontier_also_while_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_replaced_worker_of_a_transactional_sink_changes_nothing() {
     let mut sink = Transactional::start().await;
     for _ in 0..3 {
@@ -226,6 +228,7 @@ async fn a_replaced_worker_can_write_rows_of_one_more_batch_early_and_changes_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the tools of `cargo xtask setup`"]
 async fn the_look_ups_of_the_readme_leave_out_what_is_newer_and_tell_whether_there_is_any() {
     let world = World::start().await.unwrap();
     let columns = [("auction_id", "int"), ("item", "text"), ("bids", "int")];

@@ -52,6 +52,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             found.push("the checkpoint".into());
         }
         let state = deployment.state()?;
+        if let Some(file) = state.lender().filter(|_| !has_checkpoint) {
+            let text = format!(
+                "this sink's checkpoint is in {}, so nothing was removed; point checkpoint.store \
+                 at that file, or run this command in its directory",
+                file.display()
+            );
+            return Err(Failure::needs_operator("foreign-state", text));
+        }
         let config = &state.config();
         // The files of another address stay, because this target may be a clone of the one there.
         let copy = if is_in_target && state.is_borrowed() {
@@ -59,10 +67,17 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             ""
         };
+        let is_shared = state.shares_dead_letters();
+        if is_shared {
+            tracing::warn!(
+                "the dead letters are kept, because this sink id has used their store at another address too; `dlq discard` removes them"
+            );
+        }
         let letters = config.dead_letter.path.as_ref();
-        let letters = letters.filter(|path| path.exists() && !state.shares_dead_letters());
+        let letters = letters.filter(|path| path.exists() && !is_shared);
         found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
         let in_table = config.dead_letter_store.is_some()
+            && !is_shared
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
         found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
         let mut ledger = SinkLedger::locate(&deployment)?;

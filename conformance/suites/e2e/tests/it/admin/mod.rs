@@ -128,6 +128,7 @@ async fn a_paused_sink_writes_nothing_and_goes_on_from_its_last_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_killed_process_leaves_nothing_that_disturbs_the_next() {
     let directory = Directory::new(1).await.unwrap();
     let root = directory.path("");
@@ -145,6 +146,7 @@ async fn a_killed_process_leaves_nothing_that_disturbs_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_pause_outlasts_the_process() {
     let directory = Directory::new(1).await.unwrap();
     let root = directory.path("");
@@ -168,6 +170,7 @@ async fn a_pause_outlasts_the_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_that_cannot_run_says_why_and_starts_when_asked() {
     let directory = Directory::new(1).await.unwrap();
     let root = directory.path("");
@@ -192,6 +195,7 @@ async fn a_sink_that_cannot_run_says_why_and_starts_when_asked() {
 
 /// The host keeps the rows that a sink rejects. They are replayed while the sink runs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn over_http_an_operator_steers_and_a_tenant_looks() {
     let directory = Directory::new(1).await.unwrap();
     directory.write("token", TOKEN).unwrap();
@@ -257,6 +261,7 @@ async fn over_http_an_operator_steers_and_a_tenant_looks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn what_cannot_be_used_is_told_at_the_start() {
     let directory = Directory::new(1).await.unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -287,6 +292,7 @@ async fn what_cannot_be_used_is_told_at_the_start() {
 
 /// Otherwise the one that stands by would take over from the one that is paused.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_pause_holds_in_all_processes_with_the_sink() {
     let directory = Directory::new(1).await.unwrap();
     let process = "take_over_after = '1s'";

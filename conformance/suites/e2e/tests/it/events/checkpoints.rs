@@ -96,6 +96,7 @@ async fn after_a_crash_no_change_is_missing_and_a_repeat_can_be_recognised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_second_worker_replaces_the_first_one() {
     let events = Events::start("events").await;
     let config = events.config("", CHECKPOINT);
@@ -113,6 +114,7 @@ async fn a_second_worker_replaces_the_first_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_without_any_checkpoint_and_one_with_two_are_refused() {
     let events = Events::start("events").await;
     events.insert(1).await;

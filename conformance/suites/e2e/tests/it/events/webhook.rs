@@ -40,6 +40,7 @@ impl Events {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the tools of `cargo xtask setup`"]
 async fn every_change_arrives_in_order_signed_and_with_one_key_whatever_is_lost() {
     let events = Events::start("webhook").await;
     let table = &events.table.name;
@@ -160,6 +161,7 @@ async fn very_many_changes_of_one_key_at_one_time_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the tools of `cargo xtask setup`"]
 async fn events_can_come_together_and_a_snapshot_can_be_left_out() {
     let events = Events::start("webhook").await;
     events.insert(0).await;

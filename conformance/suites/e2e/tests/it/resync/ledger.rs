@@ -105,6 +105,9 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
         "{output}"
     );
 
+    site.refuses(&format!("retire --yes {}", site.webhook()), "foreign-state")
+        .await;
+
     // A rotated token makes another sink id, which may be intended.
     site.directory = first;
     let mut host = site.start(&format!("{run}?token=2"));

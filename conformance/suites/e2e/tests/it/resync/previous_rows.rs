@@ -60,6 +60,11 @@ async fn an_update_is_not_replayed_as_half_of_a_plain_diff() {
     site.take_events();
     let output = site.command("run", 1).await;
     assert!(output.contains("sink.event_format changed"), "{output}");
+    site.refuses("dlq replay --all --yes", "settings-changed")
+        .await;
+    site.command("resnapshot --yes", 0).await;
+    site.run_once().await;
+    drop(site.receiver.take_received());
     let output = site.command("dlq replay --all --yes", 1).await;
     assert!(output.contains("former `event_format`"), "{output}");
     assert!(site.take_events().is_empty());
@@ -421,7 +426,7 @@ async fn a_swap_after_skipped_history_invents_no_transitions() {
 
         site.recreate("AS SELECT k, v FROM data.blue WHERE k < 5")
             .await;
-        logged(&mut host, "resynced", 1).await;
+        site.committed(&mut host).await;
         assert_eq!(summary(&site.take_events()), ["5 delete e -"]);
     }
 }

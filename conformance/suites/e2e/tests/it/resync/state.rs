@@ -30,12 +30,12 @@ impl Site {
     }
 
     /// Runs a Redis sink that has a ledger and one dead letter.
-    async fn with_redis() -> (Self, redis_server::Server) {
+    async fn with_redis(more: &str) -> (Self, redis_server::Server) {
         let site = Self::new().await;
         let redis = redis_server::Server::start(&[]).await.unwrap();
         let url = redis.url();
         site.configure(&format!(
-            "component.file = 'redis'\ncapabilities.redis.main.url = '{url}'"
+            "component.file = 'redis'\ncapabilities.redis.main.url = '{url}'\n{more}"
         ));
         site.edit("[source]", "[source]\non_history_loss = 'resync'");
         site.duplicate_key().await;
@@ -56,7 +56,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn state_follows_its_target_to_a_new_address_and_back() {
-    let (site, mut redis) = Site::with_redis().await;
+    let (site, mut redis) = Site::with_redis("").await;
     let identity = site.identity().await;
     site.edit("redis://127.0.0.1", "redis://localhost");
     assert_eq!(site.dead_letters().await, 1);
@@ -83,7 +83,7 @@ async fn state_follows_its_target_to_a_new_address_and_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
-    let (site, _redis) = Site::with_redis().await;
+    let (site, _redis) = Site::with_redis("").await;
     let first = site.state_file("ledger").await;
     site.edit("redis://127.0.0.1", "redis://localhost");
     site.resyncs_after_deleting(1).await;
@@ -103,7 +103,12 @@ async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
-    let (site, redis) = Site::with_redis().await;
+    use_and_retire_a_clone("").await;
+    use_and_retire_a_clone("ledger.store = 'file:named'").await;
+}
+
+async fn use_and_retire_a_clone(settings: &str) {
+    let (site, redis) = Site::with_redis(settings).await;
     for key in redis.query::<Vec<String>>(&["KEYS", "*"]).await.unwrap() {
         redis
             .query::<()>(&["COPY", &key, &key, "DB", "1"])
@@ -122,13 +127,16 @@ async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
 
     // An empty target is another sink.
     site.edit(&original, &clone);
+    if !settings.is_empty() {
+        site.edit(settings, "");
+    }
     assert_eq!(site.dead_letters().await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn the_identity_outlasts_whatever_replaces_the_checkpoint() {
-    let (site, redis) = Site::with_redis().await;
+    let (site, redis) = Site::with_redis("").await;
     let identity = site.identity().await;
     let exported = site.command("checkpoint export", 0).await;
     let store = async |text: &str| {
@@ -159,6 +167,14 @@ async fn the_identity_outlasts_whatever_replaces_the_checkpoint() {
         assert_eq!(site.identity().await, identity, "{case}");
         assert_eq!(site.dead_letters().await, 1, "{case}");
     }
+
+    site.edit(&redis.url(), &format!("{}/1", redis.url()));
+    fs::write(site.directory.join("old"), exported).unwrap();
+    site.command("checkpoint import --from old --yes", 0).await;
+    assert_eq!(
+        (site.identity().await, site.dead_letters().await),
+        (identity, 1)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,6 +204,23 @@ async fn a_copied_configuration_cannot_take_the_ledger() {
     assert_eq!(site.new_events(), GAP);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_file_takes_its_state_to_a_path_that_it_had_before() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    site.new_events();
+    for (key, from, to) in [(1, "checkpoint", "moved"), (2, "moved", "checkpoint")] {
+        fs::rename(site.file(from), site.file(from).with_extension(to)).unwrap();
+        site.edit(&format!(".{from}\""), &format!(".{to}\""));
+        site.sql(&[&format!("DELETE FROM data.blue WHERE k = {key}")])
+            .await;
+        site.world.lose_history(ORDERS).await.unwrap();
+        site.stop(site.start("run")).await;
+        assert_eq!(site.new_events(), [(key, true)]);
+    }
+}
+
 /// Restarts a sink whose limit allows only one dead letter.
 async fn repeat_a_dead_letter(more: &str) -> Site {
     let site = Site::new().await;
@@ -209,7 +242,7 @@ async fn repeat_a_dead_letter(more: &str) -> Site {
 async fn restarts_do_not_fill_the_file_of_dead_letters() {
     let site = repeat_a_dead_letter("").await;
     let file = fs::read_to_string(site.state_file("dead_letters").await).unwrap();
-    assert_eq!(file.lines().count(), 1);
+    assert_eq!(file.lines().count(), 1, "{file}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,10 +250,13 @@ async fn restarts_do_not_fill_the_file_of_dead_letters() {
 async fn restarts_do_not_fill_the_table_of_dead_letters() {
     let database = postgres_server::database().await.unwrap();
     let url = database.url();
-    repeat_a_dead_letter(&format!(
+    let site = repeat_a_dead_letter(&format!(
         "[dead_letter]\nstore = 'postgres:state'\n[postgres.state]\nurl = '{url}'"
     ))
     .await;
+    // A copy of the configuration cannot retire them.
+    site.edit("namespace = \"", "namespace = \"copy-");
+    site.command("retire --yes", 0).await;
     let client = database.connect().await.unwrap();
     let rows = client
         .query("SELECT FROM mz_wasm_sink_dead_letters", &[])

@@ -47,6 +47,7 @@ impl Deployed {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn views_come_change_and_go_and_no_name_serves_frozen_rows() {
     for kind in BUILT_IN {
         let (mut sink, host) = Deployed::start(kind).await;

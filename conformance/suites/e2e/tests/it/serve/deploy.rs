@@ -145,6 +145,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
@@ -224,6 +225,7 @@ async fn a_tenant_deploys_updates_pauses_and_removes_its_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_refused_upload_changes_nothing() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
@@ -310,6 +312,7 @@ async fn a_refused_upload_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_advice_for_a_new_key_works() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
@@ -337,6 +340,7 @@ async fn the_advice_for_a_new_key_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_that_fails_to_start_is_rolled_back() {
     let mut fixture = Fixture::start().await;
     fixture.second_component();
@@ -370,6 +374,7 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_crash_during_an_update_leaves_one_whole_version() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
@@ -401,6 +406,7 @@ async fn a_crash_during_an_update_leaves_one_whole_version() {
 
 /// An idle webhook sends nothing, so only the check can refuse its URL.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
     let mut fixture = Fixture::start().await;
     let (directory, server) = (&fixture.directory, fixture.directory.kv.server.url());

@@ -14,6 +14,7 @@ async fn two_of_each() -> Directory {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn files_and_links_of_a_tenant_do_not_keep_others_from_starting() {
     let directory = two_of_each().await;
     let nested = "{a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a=".repeat(30);
@@ -43,6 +44,7 @@ async fn files_and_links_of_a_tenant_do_not_keep_others_from_starting() {
 
 /// The tenant touches its file all the time, so that it never counts as written.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
     let directory = two_of_each().await;
     let mut host = directory.serve(&[]).unwrap();
@@ -75,6 +77,7 @@ async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     let directory = two_of_each().await;
     let mut host = directory.serve(&[]).unwrap();

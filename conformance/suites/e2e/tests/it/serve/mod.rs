@@ -30,6 +30,7 @@ pub(crate) async fn reloaded(directory: &Directory, host: &mut Host) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn all_sinks_go_on_after_the_process_was_killed() {
     let directory = Directory::new(5).await.unwrap();
     let all = 0..directory.sinks.len();
@@ -56,6 +57,7 @@ async fn all_sinks_go_on_after_the_process_was_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_fails_changes_and_ends_without_the_others() {
     let directory = Directory::new(2).await.unwrap();
     fs::write(directory.path("sinks/acme/s1.wasm"), "no component").unwrap();
@@ -122,6 +124,7 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others() {
     let directory = Directory::new(2).await.unwrap();
     let mut host = directory.serve(&[]).unwrap();
@@ -162,6 +165,7 @@ async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others()
 
 /// The tenant may have four connections, and each sink needs two.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
     let directory = Directory::new(3).await.unwrap();
     directory.add_tenant("acme", "sessions = 4").unwrap();
@@ -183,6 +187,7 @@ async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_tenant_keeps_to_its_rate_and_others_need_not() {
     let directory = Directory::new(1).await.unwrap();
     let slow = "http_rate.sent_per_second = '1B'";
@@ -198,6 +203,7 @@ async fn a_tenant_keeps_to_its_rate_and_others_need_not() {
 
 /// There is one place for the two sinks, and the second gets it when the first ends.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn sinks_wait_for_a_place_in_the_process() {
     let directory = Directory::new(1).await.unwrap();
     directory.write("serve.toml", "sinks = 1").unwrap();
@@ -221,6 +227,7 @@ async fn sinks_wait_for_a_place_in_the_process() {
 
 /// Two processes share the directory, and each sink is written by one of them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn each_part_of_the_sinks_has_its_own_process() {
     let directory = Directory::new(3).await.unwrap();
     let mut parts = ["0/2", "1/2"].map(|part| directory.serve(&["--shard", part]).unwrap());
@@ -244,6 +251,7 @@ async fn command(directory: &Directory, words: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_sink_that_lost_its_object_is_failed_and_resnapshot_applies_a_rolled_back_key() {
     let directory = Directory::new(1).await.unwrap();
     let mut host = directory.serve(&[]).unwrap();

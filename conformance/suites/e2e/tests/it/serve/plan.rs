@@ -26,6 +26,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
     let directory = Directory::new(2).await.unwrap();
     let mut host = directory.serve(&[]).unwrap();

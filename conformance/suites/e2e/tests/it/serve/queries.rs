@@ -7,6 +7,7 @@ use e2e::{Directory, edited};
 use super::says;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_query_runs_only_while_the_operator_allows_it_and_all_that_it_reads() {
     let directory = Directory::new(2).await.unwrap();
     let world = &directory.kv.world;

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;

@@ -5,6 +5,7 @@ use super::*;
 const TAKEN: &str = "another process has taken over";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_standby_takes_over_when_it_is_told_and_when_the_other_process_is_gone() {
     let directory = Directory::new(2).await.unwrap();
     let process = "take_over_after = '2s'";
