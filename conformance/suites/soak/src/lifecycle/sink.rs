@@ -149,19 +149,25 @@ impl Sink {
             "retry.min_backoff = '20ms'\nretry.max_backoff = '300ms'".into(),
             target.config(self),
         ];
-        let shape = if traits.is_keyed {
-            lines.push("source.key_check = 'trust'".into());
-            format!("key = ['{KEY}']")
+        let (setting, key) = if traits.is_keyed {
+            (
+                "source.key_check = 'trust'",
+                Some(format!("key = ['{KEY}']")),
+            )
         } else {
-            "envelope = 'diff'".to_owned()
+            ("source.envelope = 'diff'", None)
         };
-        let [first, second] =
-            [self.view, SECOND_VIEW].map(|it| format!("object = 'materialize.{it}'"));
-        lines.push(if self.has_second_view {
-            format!("source.views = [{{ {first}, {shape} }}, {{ {second}, {shape} }}]")
+        lines.push(setting.into());
+        let view = |name| -> Vec<_> {
+            let object = format!("object = 'materialize.{name}'");
+            [object].into_iter().chain(key.clone()).collect()
+        };
+        if self.has_second_view {
+            let [first, second] = [self.view, SECOND_VIEW].map(|name| view(name).join(", "));
+            lines.push(format!("source.views = [{{ {first} }}, {{ {second} }}]"));
         } else {
-            format!("source.{first}\nsource.{shape}")
-        });
+            lines.extend(view(self.view).iter().map(|it| format!("source.{it}")));
+        }
         if self.skips_gaps {
             lines.push("source.on_history_loss = 'skip-to-now'\nsource.hold_limit = '15m'".into());
         }
