@@ -48,17 +48,21 @@ impl<T: Target> Scenario<T> {
             self.stop().await?;
         }
 
+        // A new address changes the grants, and `serve` never rolls those back.
+        let keeps_running = self.sink.is_served() && self.worker.is_some() && edit != Edit::Address;
         let code = match edit {
             Edit::Objects | Edit::Grant => return self.revoke(edit, command).await,
             Edit::Address if !traits.is_leased => return self.continue_with(edit, command).await,
             Edit::Setting if traits.sends_events => return self.continue_with(edit, command).await,
             Edit::Component => "component-changed",
-            Edit::Setting => traits.setting_error,
-            Edit::Table | Edit::Address => "settings-changed",
+            // Only `verify` compares the settings before the sink can.
+            Edit::Setting if keeps_running || !command.starts_with("verify") => {
+                traits.setting_error
+            }
+            Edit::Setting | Edit::Table | Edit::Address => "settings-changed",
         };
         let edited = self.sink.toggled(edit);
-        // A new address changes the grants, and `serve` never rolls those back.
-        if self.sink.is_served() && self.worker.is_some() && edit != Edit::Address {
+        if keeps_running {
             self.expect_previous_version(&edited, command, code).await?;
         } else {
             self.end_server();
