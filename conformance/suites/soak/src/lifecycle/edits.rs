@@ -55,10 +55,8 @@ impl<T: Target> Scenario<T> {
             Edit::Address if !traits.is_leased => return self.continue_with(edit, command).await,
             Edit::Setting if traits.sends_events => return self.continue_with(edit, command).await,
             Edit::Component => "component-changed",
-            // Only `verify` compares the settings before the sink can.
-            Edit::Setting if keeps_running || !command.starts_with("verify") => {
-                traits.setting_error
-            }
+            // Commands compare the settings before the sink can.
+            Edit::Setting if keeps_running || command == "run" => traits.setting_error,
             Edit::Setting | Edit::Table | Edit::Address => "settings-changed",
         };
         let edited = self.sink.toggled(edit);
