@@ -222,6 +222,7 @@ async fn look(url: &str, names: &[&str]) -> Shown {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "needs Node and Chromium"]
 async fn every_documented_state_reads_the_same_everywhere() {
     let mut cases = cases();
     let states: BTreeSet<_> = cases.iter().map(|case| case.state).collect();

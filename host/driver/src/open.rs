@@ -26,7 +26,6 @@ pub(crate) struct Opened {
 }
 
 /// The objects of the configuration as they are now, and the text that the target has.
-#[derive(Default)]
 pub(crate) struct Seen {
     pub(crate) environment: Option<String>,
     pub(crate) objects: Vec<ResolvedObject>,
@@ -76,25 +75,14 @@ impl Seen {
     }
 }
 
-/// Looks the objects up and opens the sink. Of the checkpoint, only the environment is checked.
+/// Opens the sink, even if its views are gone. Of the checkpoint, only the environment is checked.
 pub(crate) async fn see(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Seen, SessionError> {
-    let seen = see_any_environment(source, writer, config).await?;
-    seen.check_environment(config)?;
-    Ok(seen)
-}
-
-pub(crate) async fn see_any_environment(
-    source: &mut impl Source,
-    writer: &mut Writer<'_, impl Sink>,
-    config: &SessionConfig,
-) -> Result<Seen, SessionError> {
     use CatalogError::{NoKey, NoKeyColumn, Unknown, UnknownInput};
-    let names = writer.object_names(config)?;
-    let mut seen = match look_up::views(source, &names, config).await {
+    let seen = match see_any_environment(source, writer, config).await {
         Err(SessionError::Catalog(
             error @ (Unknown(_) | UnknownInput(_) | NoKey { .. } | NoKeyColumn { .. }),
         )) => {
@@ -102,30 +90,50 @@ pub(crate) async fn see_any_environment(
             let environment = run(source, statements::ENVIRONMENT).await?.rows.concat();
             Seen {
                 environment: environment.into_iter().flatten().next(),
+                objects: Vec::new(),
                 missing: Some(error),
+                stored: open_with_state(writer, &views).await?,
                 views,
-                ..Seen::default()
             }
         }
-        Err(error) => return Err(error),
-        Ok((objects, views)) => Seen {
-            environment: objects.first().and_then(|it| it.environment.clone()),
-            objects,
-            views,
-            ..Seen::default()
-        },
+        seen => seen?,
     };
-    for found in &seen.objects {
+    seen.check_environment(config)?;
+    Ok(seen)
+}
+
+/// Looks the objects up and opens the sink.
+pub(crate) async fn see_any_environment(
+    source: &mut impl Source,
+    writer: &mut Writer<'_, impl Sink>,
+    config: &SessionConfig,
+) -> Result<Seen, SessionError> {
+    let names = writer.object_names(config)?;
+    let (objects, views) = look_up::views(source, &names, config).await?;
+    for found in &objects {
         // An index hides the object's retention. Without retention, a worker's holds cover both.
         if found.resumable_for() >= config.commit_lag() {
             found.object.check_index()?;
         }
     }
-    let stored = writer.open(&seen.views).await;
-    seen.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
-    let found = writer.find_state(&mut seen.stored).await;
+    Ok(Seen {
+        environment: objects.first().and_then(|it| it.environment.clone()),
+        objects,
+        missing: None,
+        stored: open_with_state(writer, &views).await?,
+        views,
+    })
+}
+
+async fn open_with_state(
+    writer: &mut Writer<'_, impl Sink>,
+    views: &[View],
+) -> Result<Option<String>, SessionError> {
+    let stored = writer.open(views).await;
+    let mut stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
+    let found = writer.find_state(&mut stored).await;
     found.map_err(|error| error.during("checkpoint"))?;
-    Ok(seen)
+    Ok(stored)
 }
 
 /// The views that a sink has written, from its state or else from its checkpoint.
@@ -139,7 +147,7 @@ async fn written_views(
     }
     // A sink may create what it is opened with, so it gets invented views only as a last resort.
     let mut stored = writer.open(&[]).await;
-    if stored.is_err() {
+    if stored.is_err() && writer.has_checkpoint_store() {
         stored = writer.checkpoint().await;
     }
     if stored.is_err() {
@@ -184,7 +192,6 @@ pub(crate) async fn open(
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
     let seen = see_any_environment(source, writer, config).await?;
-    seen.require_objects()?;
     let policy = writer.policy();
     let admit = |stored: &str| {
         let found = Checkpoint::parse(stored, &config.sink_id)?;

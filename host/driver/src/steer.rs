@@ -137,7 +137,6 @@ async fn attempt(
 ) -> Result<Checkpoint, SteerFailure> {
     let writer = &mut Writer::new(sink, None);
     let mut seen = see_any_environment(source, writer, config).await?;
-    seen.require_objects()?;
     seen.refresh(writer).await?;
     if !accepts_environment {
         seen.check_environment(config).map_err(SessionError::from)?;

@@ -120,6 +120,10 @@ impl<'a, S: Sink> Writer<'a, S> {
         }
     }
 
+    pub(crate) fn has_checkpoint_store(&self) -> bool {
+        self.sink.checks_checkpoint_first()
+    }
+
     pub(crate) fn recorded_views(&self) -> Vec<View> {
         self.state.as_ref().map(|it| it.views()).unwrap_or_default()
     }
@@ -309,7 +313,7 @@ impl<S: Retire> Writer<'_, S> {
     pub(crate) async fn has_belongings(&mut self) -> bool {
         let is_empty =
             matches!(self.sink.belongings().await, Ok(Some(things)) if things.is_empty());
-        !(is_empty && self.sink.checks_checkpoint_first())
+        !(is_empty && self.has_checkpoint_store())
     }
 
     pub(crate) async fn retire(&mut self, held: &str, keep_data: bool) -> Result<bool, SinkError> {

@@ -57,6 +57,7 @@ impl Guest {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_command_without_a_reply_is_not_repeated_and_the_next_call_reconnects() {
     let server = Server::start(&[]).await.expect("a server");
     let mut guest = Guest::new(&server, "timeout = '2s'\nmax_request = '1KiB'");
@@ -73,6 +74,7 @@ async fn a_command_without_a_reply_is_not_repeated_and_the_next_call_reconnects(
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_routes_transactions_and_follows_no_redirect_to_a_stranger() {
     let (nodes, stranger) = (
         Server::cluster().await.expect("a cluster"),

@@ -72,6 +72,7 @@ async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_statement_timeout_of_a_role_does_not_apply() {
     let database = database().await.unwrap();
     let (a, b) = (text(1, "a"), text(1, "b"));

@@ -53,7 +53,9 @@ fn the_version_names_the_release_and_the_commit() {
     let head = Command::new("git")
         .args(["--git-dir=../../.git", "rev-parse", "HEAD"])
         .output();
-    if let Some(head) = head.ok().filter(|head| head.status.success()) {
+    if let Some(named) = option_env!("MZ_WASM_SINK_COMMIT").filter(|it| !it.is_empty()) {
+        expected += &format!(" ({named:.7})\n");
+    } else if let Some(head) = head.ok().filter(|head| head.status.success()) {
         expected += &format!(" ({:.7})\n", String::from_utf8_lossy(&head.stdout));
     }
     let version = String::from_utf8(program(&["--version"]).output().unwrap().stdout).unwrap();

@@ -95,6 +95,7 @@ async fn a_commit_after_an_open_or_failed_request_is_reported_and_counted() {
 }
 
 #[tokio::test]
+#[ignore = "needs the test components"]
 async fn a_placeholder_is_replaced_in_basic_authentication_and_never_in_a_url() {
     let basic = |password: &str| format!("Basic {}", STANDARD.encode(format!("me:{password}")));
     for (path, password, sent, is_warned) in [

@@ -338,6 +338,7 @@ async fn a_server_is_reached_only_while_its_authority_is_trusted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn fetch_does_the_same() {
     let server = Server::start().await;
     // It takes long to compile, so the result is shared with the end-to-end tests.

@@ -18,6 +18,7 @@ fn expected(row: &Row) -> &'static str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn wasi_http_does_what_is_granted_and_nothing_else() {
     let server = Server::start().await;
     for table in &TABLES {

@@ -25,7 +25,7 @@ impl Site {
     async fn dead_letters(&self) -> usize {
         self.command("dlq list", 0)
             .await
-            .matches("key-violation")
+            .matches("several rows have this key")
             .count()
     }
 
