@@ -3,7 +3,7 @@
 mod postgres;
 mod sqlite;
 
-pub use postgres::PostgresLedger;
+pub use postgres::{LedgerKeys, PostgresLedger};
 pub use sqlite::FileLedger;
 
 /// Page ids are far below 2^63.

@@ -1,7 +1,10 @@
 //! Ledgers in two PostgreSQL tables that any number of sinks and processes share.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use mz_sink_connect::ConnectSource;
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::ledger::Manifest;
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
@@ -42,11 +45,30 @@ const COMMIT: &str = "WITH updated AS (UPDATE mz_wasm_sink_ledgers SET version =
 const REMOVE: &str = "WITH manifest AS (DELETE FROM mz_wasm_sink_ledgers WHERE sink_id = $1) \
     DELETE FROM mz_wasm_sink_ledger_pages WHERE sink_id = $1";
 
+/// One statement sees one version of the ledger, even while a worker writes to it.
+const COPY: &str = "WITH copied AS (INSERT INTO mz_wasm_sink_ledgers \
+        SELECT $1, version, manifest FROM mz_wasm_sink_ledgers WHERE sink_id = $2 \
+        ON CONFLICT DO NOTHING RETURNING 1) \
+    INSERT INTO mz_wasm_sink_ledger_pages \
+        SELECT $1, id, page FROM mz_wasm_sink_ledger_pages, copied WHERE sink_id = $2";
+
+const LIST: &str = "SELECT sink_id, manifest FROM mz_wasm_sink_ledgers \
+    WHERE split_part(sink_id, '@', 1) = split_part($1, '@', 1)";
+
+/// The values of the column `sink_id` that a sink uses: its id, or `ID@ADDRESS` for a copy.
+#[derive(Clone, Debug)]
+pub struct LedgerKeys {
+    /// What it writes.
+    pub own: String,
+    /// What it reads until its first update, which makes the copy.
+    pub borrowed: Option<String>,
+}
+
 type Param<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// The ledger of one sink in PostgreSQL.
 pub struct PostgresLedger {
-    sink_id: String,
+    keys: Arc<Mutex<LedgerKeys>>,
     connection: Connection,
 }
 
@@ -56,19 +78,51 @@ impl PostgresLedger {
     /// # Panics
     /// Outside of a Tokio runtime.
     pub fn new(sink_id: String, name: String, connect: ConnectSource) -> Self {
+        let keys = LedgerKeys {
+            own: sink_id,
+            borrowed: None,
+        };
+        Self::following(Arc::new(Mutex::new(keys)), name, connect)
+    }
+
+    /// [`Self::new`] with keys that can change.
+    pub fn following(keys: Arc<Mutex<LedgerKeys>>, name: String, connect: ConnectSource) -> Self {
         Self {
-            sink_id,
+            keys,
             connection: Connection::new(Table::Postgres { connection: name }, connect),
         }
     }
 
-    /// Runs a statement with the sink id as `$1`. Returns `None` if the tables do not exist.
+    fn keys(&self) -> MutexGuard<'_, LedgerKeys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The readable manifests of the sink id and of its copies, by key.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be read.
+    pub async fn list(&mut self) -> Result<Vec<(String, Manifest)>, StoreError> {
+        let rows = self.query(LIST, &[]).await?.unwrap_or_default();
+        let parse = |row| {
+            Some((
+                column(row, 0).ok()?,
+                Manifest::parse(column(row, 1).ok()?).ok()?,
+            ))
+        };
+        Ok(rows.iter().filter_map(parse).collect())
+    }
+
+    /// Runs a statement with the ledger's key as `$1`. Returns `None` if the tables do not exist.
     async fn query(
         &mut self,
         sql: &str,
         params: &[Param<'_>],
     ) -> Result<Option<Vec<Row>>, StoreError> {
-        let sink_id: Param<'_> = (&self.sink_id, Type::TEXT);
+        let LedgerKeys { own, borrowed } = self.keys().clone();
+        let key = borrowed
+            .filter(|_| [LOAD, PAGE].contains(&sql))
+            .unwrap_or(own);
+        let sink_id: Param<'_> = (&key, Type::TEXT);
         let own = (sql != CREATE).then_some(sink_id);
         let params: Vec<_> = own.into_iter().chain(params.iter().cloned()).collect();
         let result = match self.connection.client().await {
@@ -134,6 +188,12 @@ impl LedgerStore for PostgresLedger {
 
     fn commit(&mut self, update: Update) -> StoreFuture<'_, bool> {
         Box::pin(async move {
+            let borrowed = self.keys().borrowed.clone();
+            if let Some(borrowed) = borrowed {
+                self.query(REMOVE, &[]).await?;
+                self.query(COPY, &[(&borrowed, Type::TEXT)]).await?;
+                self.keys().borrowed = None;
+            }
             let ranges = update.delete.iter();
             let (lows, highs): (Vec<_>, Vec<_>) = ranges
                 .map(|ids| (signed(ids.start), signed(ids.end)))

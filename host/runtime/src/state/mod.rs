@@ -13,7 +13,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
+use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_connect::ConnectSource;
 use mz_sink_core::ledger::{self, Manifest};
@@ -28,7 +28,7 @@ use crate::failure::Failure;
 use crate::load;
 use home::{Home, Location};
 use record::Record;
-use selection::{Selection, manifest, manifest_in, search};
+use selection::{Selection, ledger_keys, manifest_in, search};
 
 /// Sets `dead_letter.path`, if the configuration names no place, to the most likely default file. If its
 /// folder cannot be written, it stays unset.
@@ -73,6 +73,7 @@ pub struct State {
     spec: SinkSpec,
     /// Follows the selection.
     ledger_file: FileLedger,
+    ledger_keys: Arc<Mutex<LedgerKeys>>,
     ledger_database: Option<(String, ConnectSource)>,
     selection: Arc<Mutex<Selection>>,
 }
@@ -112,6 +113,10 @@ impl State {
         let selection = Selection::new(&home, home.guess(), None);
         let path = selection.ledger.as_ref().map(|it| it.readable().clone());
         Ok(Self {
+            ledger_keys: Arc::new(Mutex::new(LedgerKeys {
+                own: config.sink_id.clone(),
+                borrowed: None,
+            })),
             ledger_database: database.transpose()?,
             ledger_file: FileLedger::new(path.unwrap_or_default(), Vec::new()),
             selection: Arc::new(Mutex::new(selection)),
@@ -191,13 +196,18 @@ impl State {
         files
     }
 
+    fn database(&self) -> Option<PostgresLedger> {
+        let (name, connect) = self.ledger_database.clone()?;
+        Some(PostgresLedger::following(
+            self.ledger_keys.clone(),
+            name,
+            connect,
+        ))
+    }
+
     pub(crate) fn ledger_store(&self) -> Box<dyn LedgerStore> {
-        match self.ledger_database.clone() {
-            Some((name, connect)) => Box::new(PostgresLedger::new(
-                self.config.sink_id.clone(),
-                name,
-                connect,
-            )),
+        match self.database() {
+            Some(database) => Box::new(database),
             None => Box::new(self.ledger_file.clone()),
         }
     }
@@ -265,11 +275,19 @@ impl State {
         let known = claimed.or(found.owner);
         let may_be_shared = self.may_share_ledger();
         let earlier = self.selected().clone();
-        let ledger = match home.ledger(&found, known.unwrap_or(earlier.owner)) {
-            _ if known.is_some() && !may_be_shared => None,
-            Some(file) => manifest_in(Some(file.readable())).await,
-            None => manifest(self.ledger_store()).await,
-        };
+        let (mut ledger, mut rows) = (None, Vec::new());
+        if known.is_none() || may_be_shared {
+            if let Some(mut database) = self.database() {
+                // The worker reports an unusable store, and retries an unreachable one.
+                rows = database.list().await.unwrap_or_default();
+                ledger = rows
+                    .iter()
+                    .find(|it| it.0 == self.config.sink_id)
+                    .map(|it| it.1.clone());
+            } else if let Some(file) = home.ledger(&found, known.unwrap_or(earlier.owner)) {
+                ledger = manifest_in(Some(file.readable())).await;
+            }
+        }
         let stamped = ledger.as_ref().and_then(|ledger| {
             let stamp = ledger
                 .stamp
@@ -294,12 +312,16 @@ impl State {
             owner: selected.owner,
             target: home.target,
         };
+        rows.retain(|_| may_be_shared);
+        let keys = ledger_keys(&rows, &stamp, stored);
         let is_copy = |file: &PathBuf| {
             file.extension()
                 .is_some_and(|it| *it == *home.address.to_string())
         };
         let file = selected.ledger.as_ref();
-        let may_be_shared = may_be_shared && !file.map(Location::readable).is_some_and(is_copy);
+        let may_be_shared = may_be_shared
+            && keys.own == stamp.sink_id
+            && !file.map(Location::readable).is_some_and(is_copy);
         let is_borrowed = file.is_some_and(|it| it.borrowed.is_some());
         selected.is_ledger_private = !may_be_shared || is_borrowed || stored.is_none();
         selected.has_foreign_ledger = ledger.filter(|_| may_be_shared).is_some_and(|ledger| {
@@ -320,6 +342,10 @@ impl State {
         if let Some(ledger) = &selected.ledger {
             self.ledger_file.set_path(ledger.readable());
         }
+        *self
+            .ledger_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = keys;
         *self.selected() = selected;
         Ok(stamp)
     }

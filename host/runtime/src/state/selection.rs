@@ -8,10 +8,10 @@
 
 use std::path::PathBuf;
 
-use mz_sink_checkpoints::ledger::FileLedger;
+use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys};
 use mz_sink_core::ledger::{self, Manifest};
-use mz_sink_core::owner::{Hex, Owner};
-use mz_sink_driver::ledger::LedgerStore;
+use mz_sink_core::owner::{Hex, Owner, Stamp};
+use mz_sink_driver::ledger::LedgerStore as _;
 
 use super::home::{Home, Location};
 use super::record::Record;
@@ -59,13 +59,10 @@ impl Selection {
     }
 }
 
-pub(super) async fn manifest(mut store: Box<dyn LedgerStore>) -> Option<Manifest> {
-    Manifest::parse(&store.load(None).await.ok()??.json).ok()
-}
-
 pub(super) async fn manifest_in(path: Option<&PathBuf>) -> Option<Manifest> {
     let path = path.filter(|it| it.exists())?;
-    manifest(Box::new(FileLedger::new(path.clone(), Vec::new()))).await
+    let mut ledger = FileLedger::new(path.clone(), Vec::new());
+    Manifest::parse(&ledger.load(None).await.ok()??.json).ok()
 }
 
 /// The record of a checkpoint, by the table of this module.
@@ -99,4 +96,42 @@ pub(super) async fn search(home: &Home<'_>, stored: Option<&str>) -> Record {
         }
     }
     found
+}
+
+/// Chooses among the `ledgers` of a sink id in PostgreSQL. The plain id stays with the address that had it
+/// first. No record is needed, because such a sink can move between machines.
+pub(super) fn ledger_keys(
+    ledgers: &[(String, Manifest)],
+    stamp: &Stamp,
+    stored: Option<&str>,
+) -> LedgerKeys {
+    let related: Vec<_> = ledgers
+        .iter()
+        .filter_map(|(key, ledger)| {
+            let other = ledger.stamp.as_ref().filter(|it| it.is_same_sink(stamp))?;
+            Some((key, other.owner, ledger))
+        })
+        .collect();
+    let copy = format!("{}@{}", stamp.sink_id, stamp.owner.address);
+    let is_elsewhere = |owner: Owner| owner != stamp.owner && stored.is_some();
+    let needs_copy = related
+        .iter()
+        .any(|it| *it.0 == copy || (*it.0 == stamp.sink_id && is_elsewhere(it.1)));
+    let own = if needs_copy {
+        copy
+    } else {
+        stamp.sink_id.clone()
+    };
+    let (claimed, tag) = (stored.and_then(Owner::of), stored.and_then(ledger::tag));
+    let best = related.iter().min_by_key(|(key, owner, ledger)| {
+        (
+            !ledger.belongs_to(tag.as_deref()),
+            Some(*owner) != claimed,
+            **key != own,
+        )
+    });
+    LedgerKeys {
+        borrowed: best.map(|it| it.0.clone()).filter(|key| *key != own),
+        own,
+    }
 }

@@ -101,10 +101,16 @@ async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Redis"]
+#[ignore = "needs PostgreSQL and Redis"]
 async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
     use_and_retire_a_clone("").await;
     use_and_retire_a_clone("ledger.store = 'file:named'").await;
+    let database = postgres_server::database().await.unwrap();
+    let url = database.url();
+    use_and_retire_a_clone(&format!(
+        "ledger.store = 'postgres:state'\npostgres.state.url = '{url}'"
+    ))
+    .await;
 }
 
 async fn use_and_retire_a_clone(settings: &str) {
