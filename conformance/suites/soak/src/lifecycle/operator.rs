@@ -139,7 +139,8 @@ impl<T: Target> Scenario<T> {
             if let Some(report) = Report::of_stopped(&status) {
                 return Ok(Some(report));
             }
-            if status["frontier"].as_u64() > Some(present) {
+            // Before its claim, a worker shows the frontier of a checkpoint that it has only read.
+            if status["epoch"].is_u64() && status["frontier"].as_u64() > Some(present) {
                 return Ok(None);
             }
             ensure!(
