@@ -218,15 +218,19 @@ impl Sink {
     /// The rows of the dead letters that count, without their third column.
     pub fn dead_letters(&self) -> Result<Vec<Row>> {
         let mut rows = BTreeMap::new();
-        for letter in self.dead_letter_lines()? {
-            // A snapshot supersedes what earlier ones have rejected for the same key.
-            let identity = if letter["snapshot"] == true {
-                "key"
-            } else {
-                "id"
+        let letters = self.dead_letter_lines()?;
+        let time = |letter: &Value| letter["change"]["ts"].as_u64();
+        for letter in &letters {
+            // A snapshot supersedes what earlier ones have rejected for the same key. Rows without a key
+            // all have the same one.
+            let is_later = |it: &Value| {
+                it["snapshot"] == true && it["key"] == letter["key"] && time(it) > time(letter)
             };
+            if letter["snapshot"] == true && letters.iter().any(is_later) {
+                continue;
+            }
             let row = Row::from_json(&letter["text"], VALUE)?.without_extra();
-            rows.insert(letter[identity].to_string(), row);
+            rows.insert(letter["id"].to_string(), row);
         }
         Ok(rows.into_values().collect())
     }
