@@ -314,9 +314,12 @@ impl State {
         };
         rows.retain(|_| may_be_shared);
         let keys = ledger_keys(&rows, &stamp, stored);
+        let found_stamp = ledger.as_ref().and_then(|it| it.stamp.as_ref());
         let is_copy = |file: &PathBuf| {
-            file.extension()
-                .is_some_and(|it| *it == *home.address.to_string())
+            found_stamp.is_none_or(|it| it.is_same_sink(&stamp))
+                && file
+                    .extension()
+                    .is_some_and(|it| *it == *home.address.to_string())
         };
         let file = selected.ledger.as_ref();
         let may_be_shared = may_be_shared
