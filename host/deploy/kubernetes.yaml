@@ -31,7 +31,7 @@ spec:
       containers:
         - name: mz-wasm-sink
           image: mz-wasm-sink
-          args: ["serve", "--config-dir", "/etc/mz-wasm-sink", "--shard", "$(SHARD)/2", "--listen", "0.0.0.0:6880", "--log-format", "json"]
+          args: ["serve", "--config-dir", "/etc/mz-wasm-sink", "--shard", "$(SHARD)/2", "--listen", "[::]:6880", "--log-format", "json"]
           ports:
             - name: metrics
               containerPort: 6880

@@ -15,7 +15,35 @@ def opened(**methods: Any) -> OpenSink:
     return OpenSink(type("A", (), members | methods), [view("items", {"id": "int64"})])
 
 
+def round_trip(cursor: bytes | str) -> Any:
+    seen: list[Any] = []
+
+    def rows(_sink: Any, _view: Any, after: Any, _limit: int) -> Page:
+        seen.append(after)
+        return Page([], cursor if after is None else None)
+
+    opened(rows=rows).rows()
+    return seen[1]
+
+
 class OptionalExportsTest(unittest.TestCase):
+    def test_a_cursor_comes_back_with_its_type(self) -> None:
+        for cursor in ("é/1", "", b"a", b"\xff\x00", b""):
+            after = round_trip(cursor)
+            self.assertIsInstance(after, type(cursor))
+            self.assertEqual(repr(after), repr(cursor))
+        after = round_trip("a/1")
+        self.assertEqual([f"?{after}", "?" + after], ["?a/1"] * 2)
+        self.assertEqual(after.split("/"), ["a", "1"])
+        self.assertIn(after, {"a/1"})
+
+    def test_a_str_cursor_works_in_sinks_that_expect_bytes(self) -> None:
+        after = round_trip("a/1")
+        self.assertEqual(after.decode(), "a/1")
+        self.assertEqual([after, bytes(after), b"" + after, after + b""], [b"a/1"] * 4)
+        self.assertEqual(after.split(b"/"), [b"a", b"1"])
+        self.assertGreater(b"b", after)
+
     def test_retirement_gets_the_committed_checkpoint(self) -> None:
         seen: list[Any] = []
         sink = opened(

@@ -42,6 +42,7 @@ resources:
     memory: 6Gi
 
 admin:
+  # Pods listen on IPv6 and IPv4, or on IPv4 alone where IPv6 is disabled.
   port: 6880
   # A Secret whose key `token` guards /metrics and the admin API. Default: a generated one. Set this
   # if the chart is rendered without access to the cluster, as by Argo CD.

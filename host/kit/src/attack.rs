@@ -229,10 +229,10 @@ impl<T: Target> Arena<T> {
         // These would find known mistakes again, and give them other names.
         let is_worth = is_right.get() || !options.only.is_empty();
         if is_worth && !seeds.is_empty() && Chosen::of(&options.only, random::ALL).is_any() {
-            add(self.at_random(seeds, options.jobs).await?)?;
+            add(self.at_random(seeds, is_for_events, options.jobs).await?)?;
         }
         for seed in select::seeds(&options.only) {
-            let (scenario, points) = random::scenario(seed);
+            let (scenario, points) = random::scenario(seed, is_for_events);
             let mut chosen = Chosen::of(&options.only, &scenario.name);
             if chosen.is_whole && !points.is_empty() {
                 chosen.points.push(points);
@@ -363,9 +363,10 @@ impl<T: Target> Arena<T> {
         self.many(name, about, runs, jobs).await
     }
 
-    async fn at_random(&self, seeds: std::ops::Range<u64>, jobs: usize) -> Result<Test, Unusable> {
+    async fn at_random(&self, seeds: std::ops::Range<u64>, is_for_events: bool, jobs: usize) -> Result<Test, Unusable> {
         let about = format!("Random changes and faults, from seed {}.", seeds.start);
-        self.many("random".into(), about, seeds.map(random::scenario), jobs)
+        let runs = seeds.map(|seed| random::scenario(seed, is_for_events));
+self.many("random".into(), about, runs, jobs)
             .await
     }
 

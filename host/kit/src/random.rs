@@ -37,7 +37,10 @@ pub(crate) fn seed(name: &str) -> Option<u64> {
 }
 
 /// The scenario of a seed, with its faults.
-pub(crate) fn scenario(seed: u64) -> (Scenario, Vec<Point>) {
+pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>) {
+    // With few keys and values, rows return to earlier states, which exposes stale caches. Events
+    // need distinct values, because the kit recognizes an event by them.
+    let (keys, values) = if is_for_events { (5, 1000) } else { (2 + seed % 2, 2 + seed / 2 % 2) };
     let mut dice = Dice { seed, thrown: 0 };
     let mut text = format!("# Random changes.\n{VIEWS}");
     for batch in 0..3 + dice.below(4) {
@@ -51,7 +54,7 @@ pub(crate) fn scenario(seed: u64) -> (Scenario, Vec<Point>) {
         }
         text += "batch\n";
         for _ in 0..dice.below(7) {
-            let (id, value) = (dice.below(5), dice.below(1000));
+            let (id, value) = (dice.below(keys), dice.below(values));
             text += &match dice.below(6) {
                 0 => format!("- a [{id}]\n"),
                 1 | 2 => format!("= a [{id}, \"text{value:03}\"]\n"),
@@ -79,9 +82,9 @@ mod tests {
     #[test]
     fn a_seed_gives_one_scenario() {
         for seed in 0..200 {
-            assert_eq!(scenario(seed), scenario(seed));
+            assert_eq!(scenario(seed, false), scenario(seed, false));
         }
-        assert_ne!(scenario(1).0.to_string(), scenario(2).0.to_string());
+        assert_ne!(scenario(1, false).0.to_string(), scenario(2, false).0.to_string());
         assert_eq!(
             ["changes", "random", "random-7"].map(seed),
             [None, None, Some(7)]

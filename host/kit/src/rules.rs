@@ -53,8 +53,8 @@ rules! {
         "treat NULL in a key like any other value, or reject the row",
         "a row that is skipped without `reject` is silently lost";
     DELETES = "deletes",
-        "remove a row when its `delete` arrives",
-        "`delete` must remove the same id that `put` wrote. A row whose key changes arrives as a `delete` of the old key and a `put` of the new one; remove it by its key, not by its position";
+        "remove a row when its `delete` arrives, and write it again if it returns",
+        "`delete` must remove the same id that `put` wrote, also from any cache that skips unchanged rows. A row whose key changes arrives as a `delete` of the old key and a `put` of the new one; remove it by its key, not by its position";
     ORDER = "order",
         "apply the changes of a key in the order in which they arrive",
         "the last change of a key wins; do not apply all puts first and then all deletes, or apply them in parallel";

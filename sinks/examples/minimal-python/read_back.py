@@ -8,7 +8,7 @@ from sink import Minimal
 
 
 class Listed(Minimal):
-    def list(self, view: View, after: bytes | None, limit: int) -> Page:
+    def list(self, view: View, after: str | None, limit: int) -> Page:
         url = f"{self.config['url']}?prefix={quote(view.name)}/&limit={limit}"
         response = http.get(f"{url}&after={quote(after)}" if after else url).raise_for_status(404)
         if not response.ok:

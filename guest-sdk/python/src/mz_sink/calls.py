@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
-from mz_sink import exchanges, host
+from mz_sink import cursor, exchanges, host
 from mz_sink.batch import Batch, HostBatch
 from mz_sink.errors import Permanent, SinkError, report_traceback, sink_error
 from mz_sink.http_errors import library_error
@@ -58,7 +58,7 @@ class Calls:
     def rows(self, view: int, after: bytes | None, limit: int) -> tuple[str, bytes | None]:
         def run() -> tuple[str, bytes | None]:
             assert self._context, "the sink was called before it was opened"
-            return _page(self._sink.rows(self._context.views[view], after, limit))
+            return _page(self._sink.rows(self._context.views[view], cursor.decode(after), limit))
 
         return self._call("rows", run)
 
@@ -119,7 +119,7 @@ def _page(page: object) -> tuple[str, bytes | None]:
         found = type(page.next).__name__
         raise Permanent("exception", f"Page.next must be bytes, a str or None, not a {found}")
     rows = page.rows if isinstance(page.rows, str) else json.dumps(list(page.rows))
-    return rows, page.next.encode() if isinstance(page.next, str) else page.next
+    return rows, cursor.encode(page.next)
 
 
 def _texts(texts: Any) -> list[str]:

@@ -166,7 +166,7 @@ class KeyedSink(_SimpleSink):
                 if selected := [change for change in changes if change.op == op]:
                     self._deliver(op, batch, selected)
 
-    def rows(self, view: View, after: bytes | None, limit: int) -> Page:
+    def rows(self, view: View, after: Any, limit: int) -> Page:
         return self._call("list", view, view, after, limit)
 
     def belongings(self) -> list[str]:

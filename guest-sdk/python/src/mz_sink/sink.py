@@ -75,7 +75,7 @@ class Page:
     rows: str | Sequence[Mapping[str, Any]]
     """Objects as in `Change.json_row`, or a JSON array of them."""
     next: bytes | str | None = None
-    """The `after` of the next page; None after the last one."""
+    """The `after` of the next call, which gets it with the same type; None after the last page."""
 
 
 class Sink(Protocol):
@@ -107,9 +107,9 @@ class Sink(Protocol):
 class ReadBack(Protocol):
     """A sink whose target `verify` and `test` can read. Its world exports `read-back`."""
 
-    def rows(self, view: View, after: bytes | None, limit: int) -> Page:
+    def rows(self, view: View, after: Any, limit: int) -> Page:
         """Returns at most `limit` stored rows, in any order. Together, the pages must have every
-        row that was there throughout."""
+        row that was there throughout. `after` is None at first, and then the last `Page.next`."""
         ...
 
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::future::ready;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ impl Drop for Listening {
     }
 }
 
-/// Serves on a TCP address.
+/// Serves on a TCP address. `[::]` falls back to `0.0.0.0` on a system without IPv6.
 ///
 /// # Errors
 /// When the port is in use, or the address is not one of this machine.
@@ -70,7 +70,7 @@ pub async fn serve_tls(admin: Admin, address: SocketAddr, tls: Tls) -> io::Resul
 }
 
 async fn serve(admin: Admin, address: SocketAddr, mut tls: Option<Tls>) -> io::Result<Listening> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = bind(address, TcpListener::bind).await?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let address = format!("{scheme}://{}", listener.local_addr()?);
     let mut server = Server::new(admin);
@@ -90,6 +90,20 @@ async fn serve(admin: Admin, address: SocketAddr, mut tls: Option<Tls>) -> io::R
         address,
         socket: None,
     })
+}
+
+/// `[::]` accepts IPv4 too, so with this fallback one address suits every network.
+async fn bind<L, F: Future<Output = io::Result<L>>>(
+    address: SocketAddr,
+    listen: impl Fn(SocketAddr) -> F,
+) -> io::Result<L> {
+    match listen(address).await {
+        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+            tracing::info!(%error, "cannot listen on IPv6; trying IPv4 only");
+            listen((Ipv4Addr::UNSPECIFIED, address.port()).into()).await
+        }
+        result => result,
+    }
 }
 
 pub(super) fn without_tls(peer: SocketAddr) -> Extensions {
@@ -186,5 +200,32 @@ impl Server {
             let _ = connection.await;
         });
         self.connections.push_back(serving.abort_handle());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_ipv6_wildcard_falls_back_to_ipv4() {
+        for (address, ipv6_error, expected) in [
+            ("[::]:80", None, Some("[::]:80")),
+            ("[::]:80", Some(Errno::AFNOSUPPORT), Some("0.0.0.0:80")),
+            ("[::]:80", Some(Errno::ADDRNOTAVAIL), Some("0.0.0.0:80")),
+            ("[::]:80", Some(Errno::ADDRINUSE), None),
+            ("[::1]:80", Some(Errno::AFNOSUPPORT), None),
+        ] {
+            let listen = |address: SocketAddr| {
+                ready(match ipv6_error {
+                    Some(error) if address.is_ipv6() => Err(io::Error::from(error)),
+                    _ => Ok(address.to_string()),
+                })
+            };
+            let bound = bind(address.parse().unwrap(), listen).await.ok();
+            assert_eq!(bound.as_deref(), expected, "{address}, {ipv6_error:?}");
+        }
     }
 }

@@ -51,7 +51,7 @@ spec:
             - --drain-timeout={{ $drain }}s
             - --deployment=mz-wasm-sink
             - --config-dir=/etc/mz-wasm-sink
-            - --listen=0.0.0.0:{{ int .Values.admin.port }}
+            - "--listen=[::]:{{ int .Values.admin.port }}"
             - --log-format=json
           env:
             - name: POD_NAME

@@ -57,7 +57,7 @@ class KvSink:
     # What follows is optional: read-back for `mz-wasm-sink verify`, and removal for
     # `mz-wasm-sink retire`. wit/world.wit exports both.
 
-    def rows(self, view: View, after: bytes | None, limit: int) -> Page:
+    def rows(self, view: View, after: str | None, limit: int) -> Page:
         query = f"?prefix={quote(f'{view.name}/[', safe='')}&limit={limit}"
         response = self.store.read(f"{query}&after={quote(after, safe='')}" if after else query)
         if not response.ok:

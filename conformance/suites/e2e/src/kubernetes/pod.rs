@@ -95,7 +95,7 @@ impl Cluster {
         self.plane.write_kubeconfig(&kubeconfig, token.trim())?;
 
         let [port] = free_ports()?;
-        let declared = format!("0.0.0.0:{}", container["ports"][0]["containerPort"]);
+        let declared = format!("[::]:{}", container["ports"][0]["containerPort"]);
         let address = format!("127.0.0.1:{port}");
         let mut variables = vec![
             ("KUBECONFIG", kubeconfig.display().to_string()),
@@ -117,7 +117,7 @@ impl Cluster {
         for argument in items(&container["args"]) {
             let mut argument = relocate(string(argument)?)?.replace(&declared, &address);
             ensure!(
-                !argument.contains("0.0.0.0"),
+                !argument.contains("[::]"),
                 "{argument} is not the container's port"
             );
             for (variable, value) in &variables {

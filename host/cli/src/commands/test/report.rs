@@ -93,11 +93,17 @@ impl Shown {
             1 => String::new(),
             runs => format!("{runs} runs, "),
         };
-        let line = format!(
+        let mut line = format!(
             "  {result} {:<26} {runs}{:.0} ms\n",
             one_line(&test.id),
             test.took.as_secs_f64() * 1000.0
         );
+        if let Some(finding) = &test.finding {
+            let _ = writeln!(line, "       {} ({})", one_line(&finding.what), finding.rule.id);
+            if let Some(detail) = finding.details.first() {
+                let _ = writeln!(line, "       {}", one_line(detail));
+            }
+        }
         // A reader that has gone does not end the test.
         let _ = output::print(&line);
     }

@@ -3,7 +3,7 @@
 use super::{EVENTS, KV, Kit, says};
 
 /// Each mistake, and the line of the contract that it breaks.
-const MISTAKES: [(&str, &str); 38] = [
+const MISTAKES: [(&str, &str); 39] = [
     ("checkpoint-first", "checkpoint-last"),
     ("checkpoint-with-first-chunk", "checkpoint-last"),
     ("reads-version-again", "compare"),
@@ -31,6 +31,7 @@ const MISTAKES: [(&str, &str); 38] = [
     ("joins-keys", "whole-key"),
     ("folds-case", "whole-key"),
     ("ignores-deletes", "deletes"),
+    ("caches-deleted-rows", "deletes"),
     ("deletes-by-place", "by-key"),
     ("deletes-last", "order"),
     ("first-change-wins", "order"),
@@ -233,4 +234,15 @@ async fn a_finding_is_small_and_can_be_repeated() {
             id,
         ],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_stale_cache_is_also_found_at_random_and_each_reason_is_printed_at_once() {
+    let only = ["--only", "deletes", "--only", "random"];
+    let ended = kit("caches-deleted-rows").run(&only).await;
+    let (before, _) = ended.output.split_once("FAIL random").expect(&ended.output);
+    for reason in ["1 row is missing in the target (deletes)", "id=5: missing"] {
+        assert!(before.contains(reason), "{}", ended.output);
+    }
 }
