@@ -11,10 +11,16 @@ use anyhow::{Context, Result, bail};
 
 use crate::{cargo_test, conda, guests, process};
 
-/// This version needs the security manager, which Java does not have from version 24 on.
-const PACKAGES: [&str; 2] = ["opensearch=2.19.1", "openjdk=21"];
+/// The folder and package of each version. Only full runs include those after the first.
+const VERSIONS: [(&str, &str); 2] = [
+    ("opensearch", "opensearch=2.19.1"),
+    ("opensearch-3", "opensearch=3.5"),
+];
 
-/// Tests use the server with this URL instead of the emulator.
+/// Version 2 needs the security manager, which Java does not have from version 24 on.
+const JAVA: &str = "openjdk=21";
+
+/// Tests use the server with this URL instead of the emulator. It needs a `path.repo`.
 const URL: &str = "OPENSEARCH_URL";
 
 /// A start must succeed within this time.
@@ -66,19 +72,27 @@ rm -rf -- "$2"
 "#;
 
 /// Runs the tests that can use a real server. If there is none, returns the reason.
-pub fn test() -> Result<Option<&'static str>> {
+pub fn test(is_full: bool) -> Result<Option<&'static str>> {
     if std::env::var_os(URL).is_some() {
         return run_tests(None).map(|()| None);
     }
-    let Some(installed) = conda::install("opensearch", &PACKAGES)? else {
-        return Ok(Some(
-            "it needs OPENSEARCH_URL, or `micromamba` and conda-forge",
-        ));
+    let versions = if is_full {
+        &VERSIONS[..]
+    } else {
+        &VERSIONS[..1]
     };
-    // The server does not start without this folder.
-    fs::create_dir_all(home(&installed).join("plugins"))?;
-    let server = Server::start(&installed)?;
-    run_tests(Some(&server.url)).map(|()| None)
+    for &(folder, package) in versions {
+        let Some(installed) = conda::install(folder, &[package, JAVA])? else {
+            return Ok(Some(
+                "it needs OPENSEARCH_URL, or `micromamba` and conda-forge",
+            ));
+        };
+        // The server does not start without this folder.
+        fs::create_dir_all(home(&installed).join("plugins"))?;
+        let server = Server::start(&installed)?;
+        run_tests(Some(&server.url))?;
+    }
+    Ok(None)
 }
 
 fn run_tests(url: Option<&str>) -> Result<()> {
@@ -124,7 +138,9 @@ impl Server {
             fs::create_dir(folder.join(name))?;
         }
         let place = folder.display();
-        let settings = format!("{SETTINGS}path.data: {place}/data\npath.logs: {place}/logs\n");
+        let settings = format!(
+            "{SETTINGS}path.data: {place}/data\npath.logs: {place}/logs\npath.repo: {place}/tmp\n"
+        );
         fs::write(config.join("opensearch.yml"), settings)?;
         fs::write(config.join("jvm.options"), JAVA_OPTIONS)?;
         fs::write(config.join("log4j2.properties"), LOG)?;

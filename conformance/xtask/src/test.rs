@@ -148,7 +148,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "opensearch",
         about: "the sink and the official clients with a real OpenSearch",
-        run: |_| with_server(opensearch::test()?),
+        run: |options| with_server(opensearch::test(options.full)?),
         is_quick: false,
     },
     Step {

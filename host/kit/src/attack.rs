@@ -363,11 +363,15 @@ impl<T: Target> Arena<T> {
         self.many(name, about, runs, jobs).await
     }
 
-    async fn at_random(&self, seeds: std::ops::Range<u64>, is_for_events: bool, jobs: usize) -> Result<Test, Unusable> {
+    async fn at_random(
+        &self,
+        seeds: std::ops::Range<u64>,
+        is_for_events: bool,
+        jobs: usize,
+    ) -> Result<Test, Unusable> {
         let about = format!("Random changes and faults, from seed {}.", seeds.start);
         let runs = seeds.map(|seed| random::scenario(seed, is_for_events));
-self.many("random".into(), about, runs, jobs)
-            .await
+        self.many("random".into(), about, runs, jobs).await
     }
 
     async fn many(

@@ -40,7 +40,11 @@ pub(crate) fn seed(name: &str) -> Option<u64> {
 pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>) {
     // With few keys and values, rows return to earlier states, which exposes stale caches. Events
     // need distinct values, because the kit recognizes an event by them.
-    let (keys, values) = if is_for_events { (5, 1000) } else { (2 + seed % 2, 2 + seed / 2 % 2) };
+    let (keys, values) = if is_for_events {
+        (5, 1000)
+    } else {
+        (2 + seed % 2, 2 + seed / 2 % 2)
+    };
     let mut dice = Dice { seed, thrown: 0 };
     let mut text = format!("# Random changes.\n{VIEWS}");
     for batch in 0..3 + dice.below(4) {
@@ -84,7 +88,10 @@ mod tests {
         for seed in 0..200 {
             assert_eq!(scenario(seed, false), scenario(seed, false));
         }
-        assert_ne!(scenario(1, false).0.to_string(), scenario(2, false).0.to_string());
+        assert_ne!(
+            scenario(1, false).0.to_string(),
+            scenario(2, false).0.to_string()
+        );
         assert_eq!(
             ["changes", "random", "random-7"].map(seed),
             [None, None, Some(7)]

@@ -9,6 +9,7 @@
 //! | `form` | the settings `routing` and `rename` that the documents were written with |
 //! | `forms` | the same for each view where it differs from `form` |
 //! | `aliases` | the view of each alias from a time with another number of views |
+//! | `indices` | the [`IndexState`] of each active index |
 //! | `awaits_snapshot` | an index cannot be used any more, and an operator has asked for a snapshot |
 //! | `written_at` | milliseconds since 1970 |
 //!
@@ -20,7 +21,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey, digest};
+use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey};
 use mz_sink_guest::{Error, Http, View};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -28,11 +29,12 @@ use serde_json::{Map, Value, json};
 use crate::client::{Client, Trouble};
 use crate::config::{self, Config};
 use crate::fields::MAX_ID_LEN;
-use crate::requests::{Found, existing, parsed, segment};
+use crate::requests::{
+    Found, control_index_name, document_alias, existing, is_control_index, parsed, segment,
+};
+use crate::restores::IndexState;
 use crate::settings;
-
-/// Digits in the name of a control index.
-const NAME_DIGITS: usize = 12;
+use crate::templates::control_mapping;
 
 /// The largest frontier that readers see, for a view that has ended: JavaScript rounds larger numbers.
 const MAX_FRONTIER: u64 = (1 << 53) - 1;
@@ -41,11 +43,6 @@ const MAX_FRONTIER: u64 = (1 << 53) - 1;
 /// rebuilt from a checkpoint.
 pub(crate) const START_AGAIN: &str =
     "run `mz-wasm-sink checkpoint reset`, which starts again with a snapshot";
-
-/// The alias through which the document in a control index is changed.
-fn document_alias(index: &str) -> String {
-    format!("{index}-document")
-}
 
 /// Where the control document is, and which state of it is known.
 #[derive(Clone)]
@@ -62,6 +59,8 @@ pub(crate) struct Document {
     form: Value,
     /// As last read or written; `None` when there is no document.
     known: Option<Found>,
+    /// By index: as last read, with the changes that the next commit stores.
+    pub(crate) states: BTreeMap<String, IndexState>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -78,6 +77,8 @@ struct Content {
     forms: Map<String, Value>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     aliases: BTreeMap<String, String>,
+    #[serde(default)]
+    indices: BTreeMap<String, IndexState>,
     #[serde(default)]
     awaits_snapshot: bool,
     written_at: u64,
@@ -99,6 +100,7 @@ impl Document {
             settings: settings::of_control(&config.settings),
             form: json!({ "routing": config.routing, "rename": config.rename }),
             known: None,
+            states: BTreeMap::new(),
         }
     }
 
@@ -183,6 +185,11 @@ impl Document {
             return Ok(None);
         };
         let content = Content::deserialize(&found.source).ok();
+        match &content {
+            Some(content) => self.states.clone_from(&content.indices),
+            // Deleting the document would not help if the index drops its fields.
+            None => drop(client.control_index(&self.alias)?),
+        }
         let content = content.and_then(|content| self.understood(content));
         content.map(Some).ok_or_else(|| {
             Error::permanent(
@@ -231,6 +238,7 @@ impl Document {
         let path = match &self.known {
             None => {
                 self.create_index(client, next)?;
+                client.prepare_control_index(&self.alias)?;
                 format!(
                     "/{}/_create/{}?require_alias=true",
                     segment(&self.alias),
@@ -323,7 +331,10 @@ impl Document {
                 .unwrap_or(&self.form);
             (own != form).then(|| (view.clone(), own.clone()))
         });
+        let mut indices = self.states.clone();
+        indices.retain(|index, _| next.incarnations.is_active(index));
         Content {
+            indices,
             forms: forms.collect(),
             aliases: self.former_aliases(),
             checkpoint: next.text.clone(),
@@ -351,23 +362,19 @@ impl Document {
         if existing.contains_key(&self.alias) {
             return Err(self.taken("an index has this name, and the sink needs an alias"));
         }
-        let is_control = |index: &String| {
-            let attempt = index.strip_prefix(&format!("{}-", self.alias));
-            attempt.is_some_and(|digits| {
-                digits.len() == NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
-            })
-        };
-        if !existing.keys().all(is_control) {
+        if !existing
+            .keys()
+            .all(|index| is_control_index(index, &self.alias))
+        {
             return Err(self.taken("this alias belongs to an index that no sink created"));
         }
         if !existing.is_empty() {
             return Ok(());
         }
-        let attempt = digest(&next.text);
-        let name = format!("{}-{}", self.alias, &attempt[..NAME_DIGITS]);
+        let name = control_index_name(&self.alias, &next.text);
         let definition = json!({
             "settings": self.settings,
-            "mappings": { "dynamic": false },
+            "mappings": control_mapping(),
             "aliases": {
                 self.alias.clone(): { "is_write_index": true },
                 document_alias(&name): { "is_hidden": true },

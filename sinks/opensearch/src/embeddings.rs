@@ -14,7 +14,7 @@ use crate::client::{Client, Trouble};
 use crate::config::{Config, RefusedRows, invalid};
 use crate::fields::Table;
 use crate::lines::mismatch;
-use crate::requests::{parsed, segment};
+use crate::requests::segment;
 use crate::sink::OpenSearch;
 
 /// How many indices of failed snapshots are kept for their embeddings.
@@ -54,6 +54,10 @@ impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
             }
         }
         Self::open_client(client, context, &transforms)
+    }
+
+    fn diagnose_target(&mut self) -> Result<Vec<String>, Error> {
+        self.check_templates()
     }
 }
 
@@ -95,12 +99,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             self.reuse(index, table, chunk, &mut vectors)?;
         }
         if vectors.missing().next().is_some() {
-            // A fenced worker must not pay for the rest of its batch. The copy keeps this read from
-            // changing the version that the next compare-and-set expects.
-            let stored = self.document.clone().read(&self.client)?.map(|it| it.text);
-            if stored.as_deref() != self.control.text() {
-                return Err(Error::Conflict(stored));
-            }
+            // A fenced worker must not pay for the rest of its batch.
+            self.check_not_fenced()?;
         }
         vectors.compute(self.client.host(), batch)?;
         if self.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some() {
@@ -167,19 +167,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let mut failed = std::mem::take(&mut self.failed[view]);
         failed.retain(|index| !abandoned.contains(index));
         failed.extend(abandoned);
-        failed.sort_by_cached_key(|index| Reverse(self.count(index).unwrap_or(0)));
+        failed.sort_by_cached_key(|index| Reverse(self.client.count_all(index).unwrap_or(0)));
         let others = failed.split_off(failed.len().min(MAX_KEPT));
         self.failed[view] = failed;
         others
             .iter()
             .try_for_each(|index| self.delete(index, Unread::Abandoned))
-    }
-
-    fn count(&self, index: &str) -> Result<u64, Trouble> {
-        self.client.refresh(index)?;
-        let path = format!("/{}/_count", segment(index));
-        let counted: Value = parsed(&self.client.send("GET", &path, Vec::new())?)?;
-        Ok(counted["count"].as_u64().unwrap_or(0))
     }
 }
 

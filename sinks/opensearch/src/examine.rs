@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::client::Trouble;
 use crate::readers::Behind;
+use crate::restores::is_restored;
 use crate::sink::OpenSearch;
 
 /// How often everything is looked at again when another worker has replaced the indices meanwhile.
@@ -95,6 +96,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let stored = self.client.fields(index).map_err(Trouble::of_idempotent)?;
         let Some(stored) = stored else {
             return Ok(Some(self.lost(view, index)));
+        };
+        match self.check_restore(view, index) {
+            Err(error) if is_restored(&error) => return Ok(Some(error)),
+            checked => checked?,
         };
         let mut derived = self.tables[view].embedding_fields().iter().flatten();
         if let Some(field) = derived.find(|field| !stored.contains_key(&field.name)) {

@@ -33,11 +33,14 @@ mod maintenance;
 mod read_back;
 mod readers;
 mod requests;
+mod restores;
 mod retire;
 mod sending;
 mod settings;
 mod sink;
+mod source;
 mod strays;
+mod templates;
 
 pub use config::{Config, Refresh, RefusedRows};
 pub use sink::OpenSearch;

@@ -27,6 +27,12 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
         // Somebody may have moved an alias.
         self.shown.fill(None);
         self.move_aliases()?;
+        // No write checks the index of an idle view.
+        for (view, index) in self.control.incarnations().active.iter().enumerate() {
+            if let Some(index) = index.as_ref().filter(|_| !self.document.awaits_snapshot()) {
+                self.adopt(view, index)?;
+            }
+        }
         convergent::clean_up(self, self.epoch, committed)
     }
 }

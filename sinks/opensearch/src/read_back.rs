@@ -19,6 +19,7 @@ use crate::client::{Refusal, Trouble, of_all_shards};
 use crate::fields::{Elements, Encoding, Field, Table};
 use crate::requests::{existing, parsed, segment};
 use crate::sink::OpenSearch;
+use crate::source::{SourceFilter, plain_json, plain_number};
 
 /// The maximum number of documents that a search returns at once, unless a setting changes it.
 const MAX_PAGE: u32 = 10_000;
@@ -80,10 +81,13 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
             return Err(Error::permanent("no-view", message));
         }
         let limit = max.clamp(1, MAX_PAGE);
+        // The host takes the columns to compare from the first page.
+        let mut source = SourceFilter::default();
         let begun = match after {
             Some(after) => Some(serde_json::from_slice(after)?),
             None => {
                 self.wait_for_readers(view)?;
+                source = self.source_filter(view)?;
                 let begun = existing(self.begin(&self.aliases[view]));
                 begun.map_err(Trouble::of_idempotent)?
             }
@@ -113,10 +117,14 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
         if next.is_none() {
             self.end(&position);
         }
-        let rows: Vec<Value> = hits
+        let mut rows: Vec<Value> = hits
             .iter()
-            .map(|hit| row(&self.tables[view], &hit.source))
+            .map(|hit| row(&self.tables[view], &hit.source, &source))
             .collect();
+        let normalizations = normalizations(&self.tables[view]);
+        if let Some(first) = rows.first_mut().filter(|_| !normalizations.is_empty()) {
+            first["mz:normalize"] = normalizations.into();
+        }
         Ok(Page {
             rows: Value::Array(rows).to_string(),
             next: next.map(|next| serde_json::to_vec(&next)).transpose()?,
@@ -136,6 +144,28 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             self.read_control()?;
         }
         Ok(())
+    }
+
+    /// Which fields readers get. Fails if they lack a part of the key.
+    fn source_filter(&self, view: usize) -> Result<SourceFilter, Error> {
+        let (table, alias) = (&self.tables[view], &self.aliases[view]);
+        let index = self
+            .client
+            .describe(alias)
+            .map_err(Trouble::of_idempotent)?;
+        let source = index.unwrap_or_default().source;
+        let mut key = table
+            .fields
+            .iter()
+            .filter(|it| table.key.contains(&it.column));
+        if key.all(|field| source.keeps(&field.name)) {
+            return Ok(source);
+        }
+        let message = format!(
+            "the documents of `{alias}` cannot be read back, because an index template omits their key \
+             from `_source`: run `mz-wasm-sink check` for details"
+        );
+        Err(Error::permanent("index-template", message))
     }
 
     /// Opens a point in time that has every write so far.
@@ -205,25 +235,55 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 }
 
-fn row(table: &Table, source: &BTreeMap<String, &RawValue>) -> Value {
+/// The columns to compare by value. With vectors or a `_source` filter, the server parses documents and
+/// serializes them again, which reorders keys and respells numbers.
+fn normalizations(table: &Table) -> Map<String, Value> {
+    let of_field = |field: &Field| {
+        let name = match field.encoding {
+            Encoding::Json => "json",
+            Encoding::Nested(_, Elements::Numbers) => "decimal",
+            _ => return None,
+        };
+        Some((table.columns[field.column].name.clone(), json!([name])))
+    };
+    table
+        .fields
+        .iter()
+        .filter(|it| it.is_exact)
+        .filter_map(of_field)
+        .collect()
+}
+
+fn row(table: &Table, source: &BTreeMap<String, &RawValue>, filter: &SourceFilter) -> Value {
     let mut row = Map::new();
-    for field in table.fields.iter().filter(|f| f.is_exact) {
+    for field in table
+        .fields
+        .iter()
+        .filter(|f| f.is_exact && filter.keeps(&f.name))
+    {
         let column = &table.columns[field.column];
         let stored = source.get(&field.name);
-        let value = stored.map_or(Value::Null, |stored| of_column(field, &column.ty, stored));
+        let value = stored.map_or(Value::Null, |stored| of_column(table, field, stored));
         row.insert(column.name.clone(), value);
     }
     Value::Object(row)
 }
 
 /// The value in the form of the contract's JSON rows.
-pub(crate) fn of_column(field: &Field, ty: &ColumnType, stored: &RawValue) -> Value {
+pub(crate) fn of_column(table: &Table, field: &Field, stored: &RawValue) -> Value {
+    let ty = &table.columns[field.column].ty;
     let text = stored.get();
     let value: Value = serde_json::from_str(text).unwrap_or_default();
     match (field.encoding, value) {
+        // The host compares keys exactly. JSON that is too deep was parsed as null.
+        (Encoding::Json, value) if !value.is_null() && table.key.contains(&field.column) => {
+            json!(plain_json(stored).as_deref().map_or(text, RawValue::get))
+        }
         // The exact text, which a parsed value may not have. A null of SQL is not stored.
         (Encoding::Json, _) => json!(text),
-        (Encoding::Number(None), Value::Number(_)) => json!(text),
+        (Encoding::Number(None), Value::Number(_)) => {
+            json!(plain_number(text).as_deref().unwrap_or(text))
+        }
         (Encoding::Number(_), Value::Number(number)) => {
             let magnitude = number.as_u64().or(number.as_i64().map(i64::unsigned_abs));
             match magnitude {

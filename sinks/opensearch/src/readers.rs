@@ -114,6 +114,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 return Err(self.taken(view, &foreign));
             }
             actions.extend(Self::moves(alias, &own, Some(index)));
+            if !own.contains_key(index) {
+                actions.extend(self.template_moves(index, &own)?);
+            }
         }
         for (alias, view) in self.document.former_aliases() {
             let Behind { own, foreign } = self.holders(&alias)?;
@@ -131,6 +134,34 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                     .log(Level::Warn, message, &[("alias", &alias)]);
             }
             actions.extend(Self::moves(&alias, &own, index));
+        }
+        Ok(actions)
+    }
+
+    /// The actions that move the aliases of templates to `index`. They share a request with the alias of
+    /// readers, which leaves `former`, so that they fail with it if they are late.
+    fn template_moves(&self, index: &str, former: &Aliases) -> Result<Vec<Value>, Error> {
+        let retired = self.control.incarnations().retired;
+        let state = self.document.states.get(index);
+        let mut actions = Vec::new();
+        for (alias, given) in state.iter().flat_map(|state| &state.template_aliases) {
+            for holder in self.holders(alias)?.own.keys() {
+                if former.contains_key(holder) || retired.iter().any(|it| it.name == *holder) {
+                    actions.push(json!({ "remove": { "index": holder, "alias": alias } }));
+                }
+            }
+            let mut add =
+                json!({ "index": index, "alias": alias, "filter": definition()["filter"] });
+            if let Some(filter) = given.get("filter") {
+                add["filter"]["bool"]["filter"] = json!([filter]);
+            }
+            // With `is_write_index`, the server would refuse to create the next index.
+            for name in ["index_routing", "search_routing", "is_hidden"] {
+                if let Some(value) = given.get(name) {
+                    add[name] = value.clone();
+                }
+            }
+            actions.push(json!({ "add": add }));
         }
         Ok(actions)
     }

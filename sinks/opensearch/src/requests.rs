@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::convergent::digest;
 use mz_sink_guest::{Http, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble, of_all_shards, unexpected};
+use crate::source::SourceFilter;
 
 /// Everything in a name that has a meaning in a path.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
@@ -20,6 +22,27 @@ const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
 /// Escapes a name for a path.
 pub(crate) fn segment(name: &str) -> String {
     utf8_percent_encode(name, IN_PATH).to_string()
+}
+
+/// Digits in the name of a control index.
+const NAME_DIGITS: usize = 12;
+
+/// The name of a new control index, for its first checkpoint.
+pub(crate) fn control_index_name(alias: &str, checkpoint: &str) -> String {
+    format!("{alias}-{}", &digest(checkpoint)[..NAME_DIGITS])
+}
+
+pub(crate) fn is_control_index(index: &str, alias: &str) -> bool {
+    index
+        .strip_prefix(&format!("{alias}-"))
+        .is_some_and(|digits| {
+            digits.len() == NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+        })
+}
+
+/// The alias through which the document in a control index is changed.
+pub(crate) fn document_alias(index: &str) -> String {
+    format!("{index}-document")
 }
 
 /// The name of [`Owner`] in the `_meta` of a mapping.
@@ -61,6 +84,16 @@ struct Mappings {
     properties: Map<String, Value>,
     #[serde(rename = "_meta", default)]
     meta: Map<String, Value>,
+}
+
+/// The properties of an index that restores and templates affect.
+#[derive(Default)]
+pub(crate) struct Described {
+    pub(crate) name: String,
+    /// Its UUID and history UUID.
+    pub(crate) identity: String,
+    pub(crate) aliases: Aliases,
+    pub(crate) source: SourceFilter,
 }
 
 /// A document that was read, and what identifies this state of it.
@@ -160,6 +193,46 @@ impl<H: Http> Client<H> {
         let found: BTreeMap<String, Mapped> = parsed(&response)?;
         let found = found.into_values().next().unwrap_or_default();
         Ok(Some(found.mappings.properties))
+    }
+
+    /// Describes an index, or the one behind an alias. `None` if there is none.
+    pub(crate) fn describe(&self, name: &str) -> Result<Option<Described>, Trouble> {
+        let path = format!(
+            "/{}?filter_path=*.aliases,*.mappings._source,*.settings.index.uuid,*.settings.index.history",
+            segment(name)
+        );
+        let Some(response) = existing(self.send("GET", &path, Vec::new()))? else {
+            return Ok(None);
+        };
+        let mut found: BTreeMap<String, Value> = parsed(&response)?;
+        let Some((name, index)) = found.pop_first() else {
+            return Ok(None);
+        };
+        let settings = &index["settings"]["index"];
+        let uuid = settings["uuid"].as_str().ok_or_else(unexpected)?;
+        let history = settings["history"]["uuid"].as_str().unwrap_or_default();
+        Ok(Some(Described {
+            name,
+            identity: format!("{uuid}/{history}"),
+            aliases: Aliases::deserialize(&index["aliases"]).unwrap_or_default(),
+            source: SourceFilter(index["mappings"]["_source"].clone()),
+        }))
+    }
+
+    /// Counts the documents that match, including the latest writes.
+    pub(crate) fn count(&self, index: &str, query: &Value) -> Result<u64, Trouble> {
+        self.refresh(index)?;
+        // Unlike `_count`, a search lets `of_all_shards` notice shards that are still being restored.
+        let search = json!({ "size": 0, "track_total_hits": true, "query": query });
+        let response = self.ask("POST", &format!("/{}/_search", segment(index)), &search)?;
+        let found: Value = parsed(&of_all_shards(response)?)?;
+        found["hits"]["total"]["value"]
+            .as_u64()
+            .ok_or_else(unexpected)
+    }
+
+    pub(crate) fn count_all(&self, index: &str) -> Result<u64, Trouble> {
+        self.count(index, &json!({ "match_all": {} }))
     }
 
     /// All indices of the server that such a sink has created, each with its owner.

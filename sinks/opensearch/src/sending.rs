@@ -4,7 +4,8 @@
 //! The batch is netted: it has each key only once. So the order in which requests arrive does not
 //! matter.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Backoff, Parts, Place, RejectedRow, Rejections, Unsent, Window};
@@ -17,6 +18,7 @@ use crate::fields::Table;
 use crate::lines::{self, Kind};
 use crate::readers::rows_alias;
 use crate::requests::segment;
+use crate::restores::Written;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
@@ -74,7 +76,7 @@ pub(crate) struct Sending<'a, H: Http> {
     /// Measured on the last request, so that the next one is allocated with the right size.
     bytes_per_row: usize,
     /// The views that have rows in the batch.
-    views: BTreeSet<usize>,
+    views: BTreeMap<usize, Written>,
 }
 
 impl<'a, H: Http + Clock + Log> Sending<'a, H> {
@@ -100,17 +102,27 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             window: Window::new(config.requests_in_flight as usize),
             queue: VecDeque::new(),
             bytes_per_row: 0,
-            views: BTreeSet::new(),
+            views: BTreeMap::new(),
         }
     }
 
     /// Sends all rows and returns when every item is stored or rejected. Returns the views that have
-    /// rows in the batch.
-    pub(crate) fn run<B: Batch>(mut self, batch: &mut B) -> Result<BTreeSet<usize>, Unsent> {
+    /// rows in the batch. `check` is called before the first row of each is sent.
+    pub(crate) fn run<B: Batch>(
+        mut self,
+        batch: &mut B,
+        mut check: impl FnMut(usize) -> Result<(), Error>,
+    ) -> Result<BTreeMap<usize, Written>, Unsent> {
         while let Some(chunk) = batch.next(self.pull_bytes)? {
             let chunk = Rc::new(chunk);
-            self.views.insert(chunk.view());
             let rows = self.with_key(&chunk, batch)?;
+            if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
+                check(chunk.view())?;
+                entry.insert(Written {
+                    documents: 0,
+                    min_timestamp: u64::MAX,
+                });
+            }
             self.queue.push_back(Work {
                 chunk,
                 rows,
@@ -244,7 +256,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         };
         let outcomes = match outcomes(&response, work.rows.len(), &self.tables[view]) {
             Ok(None) => {
-                self.rejections[view].accepted();
+                self.stored(&work.chunk, &work.rows);
                 self.window.succeeded();
                 return Ok(());
             }
@@ -258,7 +270,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let (mut left, mut last) = (Vec::new(), None);
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
-                Outcome::Done => self.rejections[view].accepted(),
+                Outcome::Done => self.stored(&work.chunk, &[row]),
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
@@ -283,6 +295,15 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 self.window.succeeded();
                 Ok(())
             }
+        }
+    }
+
+    fn stored(&mut self, chunk: &Chunk, rows: &[u32]) {
+        self.rejections[chunk.view()].accepted();
+        if let Some(written) = self.views.get_mut(&chunk.view()) {
+            let timestamps = rows.iter().map(|row| chunk.timestamps()[*row as usize]);
+            written.min_timestamp = timestamps.fold(written.min_timestamp, u64::min);
+            written.documents += rows.len() as u64;
         }
     }
 

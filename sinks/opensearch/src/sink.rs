@@ -16,6 +16,7 @@ use crate::examine::Obstacles;
 use crate::fields::{self, Table};
 use crate::readers::{add_rows_alias, rows_alias};
 use crate::requests::Owner;
+use crate::restores::{IndexState, Written};
 use crate::sending::Sending;
 use crate::settings;
 
@@ -165,7 +166,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
             "mappings": mapping,
             "aliases": { rows_alias(&name): { "is_hidden": true } },
         });
-        if let Err(trouble) = self.client.create_index(&name, &definition) {
+        let created = self.client.create_index(&name, &definition);
+        if let Err(trouble) = created.and_then(|_| self.register(&name)) {
             // The answer may be lost.
             self.discard(&name);
             return Err(trouble.of_idempotent());
@@ -181,12 +183,22 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         let sending = Sending::new(&self.client, &self.tables, places, &self.config);
         let embedders = self.tables.iter().map(|table| table.embedders.as_slice());
         let embed = |chunk, batch: &mut B| self.embed(&chunk, places, batch);
-        let views = Extended::new(batch, embedders, embed).with(|batch| sending.run(batch))?;
+        let mut identities = vec![None; places.len()];
+        let check = |view: usize| -> Result<(), Error> {
+            if let Some(place) = places[view].as_ref().filter(|place| !place.is_new) {
+                identities[view] = self.check_before_write(view, &place.name)?;
+            }
+            Ok(())
+        };
+        let views =
+            Extended::new(batch, embedders, embed).with(|batch| sending.run(batch, check))?;
         if self.purpose == Purpose::Repair {
             self.delete_strays(batch, places)?;
         }
-        if self.config.refresh == Refresh::Batch {
-            for place in views.iter().filter_map(|view| places[*view].as_ref()) {
+        for (view, written) in views {
+            let Some(place) = &places[view] else { continue };
+            self.record(place, identities[view].take(), written);
+            if self.config.refresh == Refresh::Batch {
                 self.refresh(&place.name)?;
             }
         }
@@ -322,6 +334,33 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(())
     }
 
+    /// Fails if another checkpoint is stored than the known one.
+    pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
+        // The copy keeps this read from changing the version that the next compare-and-set expects.
+        let stored = self.document.clone().read(&self.client)?.map(|it| it.text);
+        if stored.as_deref() != self.control.text() {
+            return Err(Error::Conflict(stored));
+        }
+        Ok(())
+    }
+
+    /// Records a new index, and hides it from the aliases of templates until it is complete.
+    fn register(&mut self, name: &str) -> Result<(), Trouble> {
+        let mut index = self.client.describe(name)?.unwrap_or_default();
+        index.aliases.remove(&rows_alias(name));
+        self.client.detach(name, &index.aliases)?;
+        index
+            .aliases
+            .retain(|alias, _| !self.aliases.contains(alias));
+        let state = IndexState {
+            identity: index.identity,
+            last_batch: Some(Written::default()),
+            template_aliases: index.aliases,
+        };
+        self.document.states.insert(name.into(), state);
+        Ok(())
+    }
+
     /// Makes a batch visible. It tries more than once, because a failure means that the whole batch is
     /// written again, which can be a large snapshot.
     fn refresh(&self, index: &str) -> Result<(), Error> {
@@ -364,10 +403,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 continue;
             }
             self.document.check_form(view)?;
-            if let Some(name) = &index
-                && !self.exists(view, name)?
-            {
-                return Err(convergent::missing(self, view, name));
+            if let Some(name) = &index {
+                if !self.exists(view, name)? {
+                    return Err(convergent::missing(self, view, name));
+                }
+                self.adopt(view, name)?;
             }
             self.complete[view] = index;
         }

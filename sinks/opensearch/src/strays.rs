@@ -185,7 +185,7 @@ fn values(
 ) -> Option<Vec<String>> {
     let value = |field: &&Field| {
         let stored = source.get(&field.name)?;
-        match of_column(field, &table.columns[field.column].ty, stored) {
+        match of_column(table, field, stored) {
             Value::Null => None,
             Value::String(text) => Some(text),
             other => Some(other.to_string()),

@@ -10,7 +10,7 @@ use crate::error::{Refusal, Result};
 use crate::filter_path::FilterPath;
 use crate::parameters::Parameters;
 use crate::server::{Options, Product};
-use crate::{aliases, bulk, by_query, documents, indices, pits, search};
+use crate::{aliases, bulk, by_query, documents, indices, pits, search, snapshots, templates};
 
 /// What all requests share.
 pub(crate) struct Service {
@@ -173,6 +173,9 @@ fn dispatch(request: &mut Request<'_>, parts: &[&str]) -> Result<Reply> {
         ("GET" | "POST", ["_count"]) => search::count(request, "_all"),
         ("DELETE", ["_search", "point_in_time"]) if is_opensearch => pits::delete(request),
         ("DELETE", ["_pit"]) if !is_opensearch => pits::delete(request),
+        (_, ["_snapshot", repository, path @ ..]) => snapshots::handle(request, repository, path),
+        (_, ["_index_template", path @ ..]) => templates::handle(request, false, path),
+        (_, ["_template", path @ ..]) => templates::handle(request, true, path),
         (_, [first, _, ..]) if first.starts_with('_') && *first != "_all" => no_handler(request),
         ("PUT", [index]) => indices::create(request, index),
         ("DELETE", [index]) => indices::delete(request, index),

@@ -13,6 +13,7 @@ use crate::pits::Pits;
 use crate::query::Query;
 use crate::settings::{Block, Settings};
 use crate::shard::{Document, Shard};
+use crate::templates::Templates;
 
 /// The indices by name.
 pub(crate) type Indices = BTreeMap<String, Index>;
@@ -22,6 +23,9 @@ pub(crate) type Indices = BTreeMap<String, Index>;
 pub(crate) struct Cluster {
     indices: RwLock<Indices>,
     pits: Mutex<Pits>,
+    pub(crate) templates: Mutex<Templates>,
+    /// The indices of each snapshot, by repository.
+    pub(crate) repositories: Mutex<BTreeMap<String, BTreeMap<String, Indices>>>,
 }
 
 impl Cluster {
@@ -62,7 +66,9 @@ impl Alias {
 #[derive(Debug)]
 pub(crate) struct Index {
     pub(crate) name: String,
-    uuid: String,
+    pub(crate) uuid: String,
+    /// Set by a restore over the closed index.
+    pub(crate) history_uuid: Option<String>,
     pub(crate) settings: Settings,
     pub(crate) mapping: Mapping,
     pub(crate) aliases: BTreeMap<String, Alias>,
@@ -78,11 +84,22 @@ impl Index {
         Self {
             name: name.to_owned(),
             uuid: format!("emulated-index-{number:07}"),
+            history_uuid: None,
             shards: shards.collect(),
             settings,
             mapping,
             aliases: BTreeMap::new(),
             is_closed: false,
+        }
+    }
+
+    /// An open copy with a new UUID.
+    pub(crate) fn copy(&self) -> Self {
+        let shards = self.shards.iter().map(|it| Mutex::new(locked(it).clone()));
+        Self {
+            shards: shards.collect(),
+            aliases: self.aliases.clone(),
+            ..Self::new(&self.name, self.settings.clone(), self.mapping.clone())
         }
     }
 
@@ -156,6 +173,9 @@ impl Index {
     pub(crate) fn to_json(&self) -> Value {
         let mut settings = self.settings.to_json();
         settings["index"]["uuid"] = json!(self.uuid);
+        if let Some(uuid) = &self.history_uuid {
+            settings["index"]["history"] = json!({ "uuid": uuid });
+        }
         settings["index"]["provided_name"] = json!(self.name);
         json!({
             "aliases": self.aliases_json(),
@@ -170,8 +190,8 @@ impl Index {
     }
 }
 
-fn locked(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Finds the index for writes through a name: an index, or an alias with one index for writes.

@@ -13,6 +13,7 @@ use crate::indices::{create_for_documents, shards};
 use crate::parameters::Parameters;
 use crate::server::Product;
 use crate::shard::{Done, Written};
+use crate::source;
 use crate::version::{Condition, PRIMARY_TERM};
 
 /// The longest id, in bytes.
@@ -62,7 +63,9 @@ impl Write<'_> {
             index.mapping.check(id, source, product)?;
         }
         let gc_deletes = index.settings.gc_deletes()?;
-        let source = self.source.map(Into::into);
+        let stored =
+            |it| source::stored(it, &index.mapping.source, index.settings.derives_vectors());
+        let source = self.source.map(stored).transpose()?;
         let mut shard = index.shard(id, routing);
         let written = shard.write(id, routing, source, self.condition, gc_deletes);
         written.map_err(|why| Refusal::conflict(&index.name, id, why))

@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use crate::aliases::alias;
 use crate::api::{Reply, Request};
-use crate::cluster::{Index, Indices};
+use crate::cluster::{Index, Indices, locked};
 use crate::error::{Refusal, Result};
 use crate::mapping::Mapping;
 use crate::names::{Wildcards, check_alias, check_index, resolve};
@@ -25,7 +25,7 @@ const DONE: &str = "acknowledged";
 pub(crate) fn create(request: &mut Request<'_>, name: &str) -> Result<Reply> {
     request.parameters.ignore(&WAITING);
     request.finish()?;
-    let body = request.object()?;
+    let body = locked(&request.service.cluster.templates).apply(name, request.object()?);
     let (mut settings, mut mapping) = (Settings::default(), Mapping::default());
     let mut given_aliases = Map::new();
     for (key, value) in body {

@@ -32,6 +32,7 @@
 //! | a read right after an index was created | never 503 |
 //! | when `index.refresh_interval` has passed | the next search refreshes |
 //! | settings that do not exist in the real server | accepted |
+//! | templates | no component templates; `_source` filters select only top-level fields |
 //! | `_shards` in responses | always one copy, successful |
 
 mod aliases;
@@ -53,7 +54,10 @@ mod search;
 mod server;
 mod settings;
 mod shard;
+mod snapshots;
 mod sort;
+mod source;
+mod templates;
 mod version;
 
 pub use emulator::{Fault, FaultRule, ItemFault, Match, RequestCount, RequestSummary};

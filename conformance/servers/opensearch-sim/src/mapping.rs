@@ -33,6 +33,10 @@ pub(crate) struct Mapping {
     pub(crate) requires_routing: bool,
     /// What the creator of the index notes.
     meta: Option<Value>,
+    /// The `_source` parameter, or null.
+    pub(crate) source: Value,
+    /// Whether documents are stored without being parsed.
+    is_disabled: bool,
 }
 
 /// Parameters of a definition that cannot be changed later.
@@ -54,6 +58,8 @@ impl Mapping {
                     self.given = Some(json!(value.to_string().trim_matches('"')));
                 }
                 "_routing" => self.requires_routing = value["required"] == true,
+                "_source" => self.source = value.clone(),
+                "enabled" => self.is_disabled = *value == false,
                 "_meta" => self.meta = Some(value.clone()),
                 "properties" => {
                     for (name, definition) in value.as_object().into_iter().flatten() {
@@ -99,6 +105,9 @@ impl Mapping {
             Refusal::new(400, parsing, format!("{place}failed to parse"))
                 .because("json_parse_exception", error.to_string())
         })?;
+        if self.is_disabled {
+            return Ok(());
+        }
         for (name, value) in document.0 {
             let Some(field) = self.fields.get(&*name) else {
                 if name.starts_with('_') && METADATA.contains(&&*name) {
@@ -134,6 +143,9 @@ impl Mapping {
         }
         if let Some(meta) = &self.meta {
             mapping.insert("_meta".into(), meta.clone());
+        }
+        if !self.source.is_null() {
+            mapping.insert("_source".into(), self.source.clone());
         }
         if self.requires_routing {
             mapping.insert("_routing".into(), json!({ "required": true }));

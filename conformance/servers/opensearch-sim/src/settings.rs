@@ -114,6 +114,15 @@ impl Settings {
         self.is_on("hidden")
     }
 
+    /// Whether vectors are left out of the stored source, as by default since OpenSearch 3.
+    pub(crate) fn derives_vectors(&self) -> bool {
+        self.is_on("knn")
+            && self
+                .0
+                .get("knn.derived_source.enabled")
+                .is_none_or(|it| it == "true")
+    }
+
     fn is_on(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|text| text == "true")
     }

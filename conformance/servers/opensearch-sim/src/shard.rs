@@ -16,7 +16,7 @@ pub(crate) struct Document {
     pub(crate) source: Box<str>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Latest {
     Live(Arc<Document>),
     /// Only the version is left, until `index.gc_deletes` has passed.
@@ -27,7 +27,7 @@ enum Latest {
     },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     latest: Latest,
     /// What a search sees.
@@ -53,7 +53,7 @@ pub(crate) struct Written {
 }
 
 /// The documents of one shard.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Shard {
     entries: HashMap<Arc<str>, Entry, foldhash::fast::FixedState>,
     next_seq_no: u64,

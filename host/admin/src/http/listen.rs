@@ -98,7 +98,10 @@ async fn bind<L, F: Future<Output = io::Result<L>>>(
     listen: impl Fn(SocketAddr) -> F,
 ) -> io::Result<L> {
     match listen(address).await {
-        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+        Err(error)
+            if address.ip() == Ipv6Addr::UNSPECIFIED
+                && error.kind() != io::ErrorKind::AddrInUse =>
+        {
             tracing::info!(%error, "cannot listen on IPv6; trying IPv4 only");
             listen((Ipv4Addr::UNSPECIFIED, address.port()).into()).await
         }

@@ -7,6 +7,8 @@ mod maintenance;
 mod mappings;
 mod operators;
 mod ownership;
+mod restores;
 mod stale_workers;
 mod support;
+mod templates;
 mod values;

@@ -99,7 +99,12 @@ impl Shown {
             test.took.as_secs_f64() * 1000.0
         );
         if let Some(finding) = &test.finding {
-            let _ = writeln!(line, "       {} ({})", one_line(&finding.what), finding.rule.id);
+            let _ = writeln!(
+                line,
+                "       {} ({})",
+                one_line(&finding.what),
+                finding.rule.id
+            );
             if let Some(detail) = finding.details.first() {
                 let _ = writeln!(line, "       {}", one_line(detail));
             }

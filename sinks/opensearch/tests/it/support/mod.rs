@@ -116,6 +116,13 @@ impl Search {
         (response.status, json)
     }
 
+    /// The same for a request that must succeed.
+    pub fn ok(&self, method: &str, path: &str, body: Value) -> Value {
+        let (status, response) = self.ask(method, path, body);
+        assert!(status < 300, "{method} {path}: {response}");
+        response
+    }
+
     /// What readers of an alias see, by id.
     pub fn seen(&self, alias: &str) -> BTreeMap<String, Value> {
         let (status, found) = self.ask("POST", &format!("/{alias}/_search?size=1000"), json!({}));
@@ -167,9 +174,16 @@ impl Search {
 impl Drop for Search {
     fn drop(&mut self) {
         if self.alias != ALIAS {
-            let path = self.named("/docs*?expand_wildcards=all");
-            // A test that has passed does not fail because of this.
-            let _ = self.net.ask("DELETE", &path, String::new());
+            for path in [
+                "/docs*?expand_wildcards=all",
+                "/_index_template/docs*",
+                "/_template/docs*",
+                "/_snapshot/docs/backup",
+                "/_snapshot/docs",
+            ] {
+                // A test that has passed does not fail because of this.
+                let _ = self.net.ask("DELETE", &self.named(path), String::new());
+            }
         }
     }
 }

@@ -135,7 +135,32 @@ async fn the_sink_for_opensearch_resends_failed_items_and_requests() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_worker_that_goes_on_late_can_be_killed() {
-    is_right("kv-rust", KV, &["--only", "random-1996"]).await;
+    let scenario = r#"# Few changes.
+view a (id bigint not null, text text) key (id)
+view b (part text not null, id bigint not null, number numeric) key (part, id)
+batch
+= b ["p1", 3, 141]
+then
+- a [0]
+then
+= a [2, "text750"]
+- b ["p0", 2]
+batch
+- a [0]
+batch
+- b ["p0", 2]
+- a [1]
+- a [0]
+= a [1, "text037"]
+- b ["p0", 4]
+"#;
+    let folder = e2e::folder().unwrap();
+    std::fs::write(folder.path().join("few.txt"), scenario).unwrap();
+    let (folder, id) = (
+        folder.path().to_str().unwrap(),
+        "few/stale@3+crash-before@21",
+    );
+    is_right("kv-rust", KV, &["--scenarios", folder, "--only", id]).await;
     // Here it is killed at another of its calls while it stands still.
     let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");
     is_right("webhook", &url, &["--only", "random-1246"]).await;

@@ -105,7 +105,7 @@ async fn every_request(stage: Stage, requests: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_start_may_be_killed_at_any_request() {
-    every_request(Stage::Start, 17).await;
+    every_request(Stage::Start, 19).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,7 +115,7 @@ async fn a_batch_of_changes_may_be_killed_at_any_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_snapshot_may_be_killed_at_any_request() {
-    every_request(Stage::NewSnapshot, 17).await;
+    every_request(Stage::NewSnapshot, 19).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

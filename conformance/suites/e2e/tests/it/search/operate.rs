@@ -221,3 +221,79 @@ async fn a_sink_can_be_retired_although_its_control_index_was_deleted() {
         "{again}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_index_stops_the_sink_until_a_resnapshot() {
+    let search = Search::start().await.unwrap();
+    let table = table(&search, 5).await;
+    let mut host = search.host(&table).unwrap();
+    let index = search.caught_up(&table, &mut host).await.unwrap().namespace;
+    let ask = async |method: &str, path: &str, body: &Value| {
+        search.ask(method, path, body).await.unwrap().unwrap();
+    };
+    let repository = format!("/_snapshot/{}", search.alias);
+    let definition = json!({ "type": "fs", "settings": { "location": search.alias } });
+    ask("PUT", &repository, &definition).await;
+    let (only, wait) = (json!({ "indices": index }), "wait_for_completion=true");
+    ask("PUT", &format!("{repository}/backup?{wait}"), &only).await;
+    run(&search, &table, &["DELETE FROM t WHERE k = 1"]).await;
+    search.caught_up(&table, &mut host).await.unwrap();
+    ask("DELETE", &format!("/{index}"), &json!({})).await;
+    ask(
+        "POST",
+        &format!("{repository}/backup/_restore?{wait}"),
+        &only,
+    )
+    .await;
+    run(&search, &table, &["DELETE FROM t WHERE k = 2"]).await;
+    let restored = ["index-restored", "resnapshot"];
+    host.end(PATIENCE).await.unwrap().assert(1, &restored);
+    check_fails(&search, &restored).await;
+    command(&search, "resnapshot -- --yes").await.assert_clean();
+    let mut host = search.host(&table).unwrap();
+    search.caught_up(&table, &mut host).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_that_the_server_rewrites_are_compared_by_value() {
+    let mut search = Search::start().await.unwrap();
+    let plugins = search.ask("GET", "/_nodes/plugins", &json!({})).await;
+    if !plugins.is_ok_and(|it| json!(it).to_string().contains("opensearch-knn")) {
+        search = Search::emulated().await.unwrap();
+    }
+    let columns = [
+        ("k", "jsonb"),
+        ("j", "jsonb"),
+        ("n", "numeric"),
+        ("f", "double precision"),
+        ("a", "numeric[]"),
+        ("e", "real[]"),
+    ];
+    let table = search.world.table(&columns).await.unwrap();
+    let json = r#"{"b":0.00001,"price":[12345678.5],"q":1}"#;
+    let insert = format!(
+        "INSERT INTO t VALUES ('{json}', '{json}', 0.0000000001, 0.00001, '{{0.00001}}', '{{1,2}}')"
+    );
+    run(&search, &table, &[&insert]).await;
+    let fields = "fields.n.type = 'double'\nfields.a.type = 'double'\n\
+                  fields.e = { type = 'knn_vector', dimension = 2, method = { name = 'hnsw', engine = 'lucene' } }\n";
+    let mut host = search
+        .host_with(&(search.config(&table).unwrap() + fields))
+        .unwrap();
+    while search
+        .documents()
+        .await
+        .unwrap()
+        .is_none_or(|it| it.is_empty())
+    {
+        assert!(host.runs().unwrap(), "{}", host.output());
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    command(&search, "verify").await.assert_clean();
+    let update = format!("/{}/_update/{json}?refresh=true", search.alias);
+    let edit = json!({ "doc": { "j": { "b": 0.00002 } } });
+    search.ask("POST", &update, &edit).await.unwrap().unwrap();
+    command(&search, "verify")
+        .await
+        .assert(1, &["different values in j"]);
+}

@@ -77,7 +77,9 @@ impl Target for OpenSearch {
     }
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
-        let document = json!({ KEY: key, value_field(sink): "tampered" });
+        // Without a timestamp, a backup with this document could seem to lack the last batch.
+        let document =
+            json!({ KEY: key, value_field(sink): "tampered", "mz_timestamp": 1_u64 << 42 });
         self.put(&qualified("items", sink), &key.to_string(), &document)
             .await
     }

@@ -1,0 +1,114 @@
+//! Detects an index that was restored from a backup older than the checkpoint.
+//!
+//! A restore changes the identity of an index: its UUID if it was deleted first, and its history UUID
+//! if it was closed. That alone is harmless, because the checkpoint may come from the same backup. So
+//! an index with a new identity is accepted if it has the last batch that the checkpoint covers. Newer
+//! documents would pass for that batch, so the check precedes every write of rows.
+
+use mz_sink_guest::convergent::Place;
+use mz_sink_guest::{Clock, Error, Http, Log};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::client::Trouble;
+use crate::fields::TIMESTAMP;
+use crate::requests::Aliases;
+use crate::sink::OpenSearch;
+
+/// What the control document records about an active index.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct IndexState {
+    pub(crate) identity: String,
+    /// `None` if an earlier release wrote it. Then no restore is accepted.
+    pub(crate) last_batch: Option<Written>,
+    /// The aliases from index templates, which the index gets when readers move to it.
+    #[serde(skip_serializing_if = "Aliases::is_empty")]
+    pub(crate) template_aliases: Aliases,
+}
+
+/// The documents, including tombstones, that a batch stored in one index.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Written {
+    pub(crate) documents: u64,
+    pub(crate) min_timestamp: u64,
+}
+
+impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// Returns the identity of an active index, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// `index-restored` if it may lack committed changes.
+    pub(crate) fn check_restore(&self, view: usize, index: &str) -> Result<Option<String>, Error> {
+        let found = self
+            .client
+            .describe(index)
+            .map_err(Trouble::of_idempotent)?;
+        let Some(identity) = found.map(|found| found.identity) else {
+            return Ok(None);
+        };
+        let state = self.document.states.get(index);
+        let Some(state) = state.filter(|state| state.identity != identity) else {
+            return Ok(Some(identity));
+        };
+        if let Some(last) = state.last_batch {
+            let query = json!({ "range": { TIMESTAMP: { "gte": last.min_timestamp } } });
+            let count = self.client.count(index, &query);
+            if count.map_err(Trouble::of_idempotent)? >= last.documents {
+                return Ok(Some(identity));
+            }
+        }
+        Err(Error::permanent(
+            RESTORED,
+            format!(
+                "index `{index}` of view `{}` was restored from a backup or replaced, and may lack \
+                 changes that the checkpoint covers: run `mz-wasm-sink resnapshot`",
+                self.tables[view].view
+            ),
+        ))
+    }
+
+    /// The same for a running worker, whose checkpoint may have been restored too.
+    pub(crate) fn check_before_write(
+        &self,
+        view: usize,
+        index: &str,
+    ) -> Result<Option<String>, Error> {
+        let checked = self.check_restore(view, index);
+        if checked.as_ref().is_err_and(is_restored) {
+            self.check_not_fenced()?;
+        }
+        checked
+    }
+
+    /// Checks an active index, and has the next commit store its identity.
+    pub(crate) fn adopt(&mut self, view: usize, index: &str) -> Result<(), Error> {
+        if let Some(identity) = self.check_before_write(view, index)? {
+            self.document
+                .states
+                .entry(index.into())
+                .or_default()
+                .identity = identity;
+        }
+        Ok(())
+    }
+
+    /// Has the next commit store what a batch wrote. `identity` is from the check before that.
+    pub(crate) fn record(&mut self, place: &Place, identity: Option<String>, written: Written) {
+        let state = self.document.states.entry(place.name.clone()).or_default();
+        if let Some(identity) = identity {
+            state.identity = identity;
+        }
+        // A replayed dead letter can be older than the last batch.
+        let is_later = |last: Written| last.min_timestamp <= written.min_timestamp;
+        if written.documents > 0 && state.last_batch.is_none_or(is_later) {
+            state.last_batch = Some(written);
+        }
+    }
+}
+
+const RESTORED: &str = "index-restored";
+
+pub(crate) fn is_restored(error: &Error) -> bool {
+    matches!(error, Error::Permanent(failure) if failure.code == RESTORED)
+}
