@@ -26,6 +26,7 @@ metadata:
   name: orders
   namespace: acme
 spec:
+  version: 2
   component: { builtin: postgres }
   source: { object: materialize.acme.orders, key: [id] }
   sink: { schema: public }

@@ -1,7 +1,7 @@
 //! Dead letters in a PostgreSQL table that any number of sinks and processes share.
 //!
 //! A row holds one line of the dead-letter file, so both stores have the same format. Workers delete only
-//! superseded rows, and commands only rows that they have read, so neither locks out the other.
+//! superseded or resolved rows, and commands only rows that they have read, so neither locks out the other.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
 use mz_sink_core::dead_letter::index::{self, Index};
-use mz_sink_core::dead_letter::{Entry, Letters, ReadError, Refused};
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused};
+use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{DeadLetters, LogDeadLetters};
 use tokio::runtime::{Builder, Runtime};
@@ -29,6 +30,9 @@ const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter
 
 const READ: &str =
     "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
+
+const SEARCH: &str =
+    "SELECT letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 AND strpos(letter, $2) > 0";
 
 const DELETE: &str = "DELETE FROM mz_wasm_sink_dead_letters \
     WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' '))";
@@ -185,6 +189,16 @@ impl DeadLetterTable {
         Ok(live)
     }
 
+    fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<(), Error> {
+        let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION])?;
+        let select = |row: &Row| resolved.select(row.try_get::<_, &str>(0).ok()?.as_bytes());
+        let ids: Vec<_> = rows.iter().filter_map(select).map(|it| it.id).collect();
+        if !ids.is_empty() {
+            self.query(DELETE, &[&ids.join(" ")])?;
+        }
+        Ok(())
+    }
+
     fn query_if_exists(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
         match self.query(sql, values) {
             Err(error) if error.is_missing_table() => Ok(Vec::new()),
@@ -319,5 +333,10 @@ impl DeadLetters for TableDeadLetters {
         }
         self.log.keep(refused)?;
         Ok(line.len() as u64)
+    }
+
+    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
+        let (table, _) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.clear_violations(resolved).map_err(io::Error::other)
     }
 }

@@ -32,8 +32,7 @@ const GIB: u64 = 1 << 30;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct File {
-    #[serde(rename = "version")]
-    pub(super) _version: Option<i64>,
+    pub(super) version: Option<i64>,
     pub(super) sink_id: String,
     #[serde(default)]
     pub(super) materialize: MaterializeSection,

@@ -138,6 +138,8 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    /// Selects the defaults of `source`.
+    version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
@@ -255,6 +257,7 @@ impl Config {
             .collect();
         Ok(Self {
             sink_id: file.sink_id,
+            version: file.version.unwrap_or(1),
             memory_budget: file.materialize.memory_budget,
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
@@ -349,7 +352,7 @@ impl Config {
     /// All settings by name, and where each comes from. This reads the file again.
     pub fn settings(&self) -> Vec<tenants::Setting> {
         let text = std::fs::read_to_string(&self.file).unwrap_or_default();
-        tenants::collect("", &[(&self.file, &text)])
+        tenants::collect(self.version, "", &[(&self.file, &text)])
     }
 
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.

@@ -12,7 +12,7 @@ use super::expand::{Notes, expand};
 use super::{postgres, shape};
 
 /// The newest format that this program knows.
-const VERSION: i64 = 1;
+pub(crate) const VERSION: i64 = 2;
 
 /// An error or a warning about one field.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -133,12 +133,12 @@ fn paste_hint(text: &str, span: Option<Range<usize>>) -> &'static str {
 
 fn check_version(table: &toml::Table) -> Result<(), String> {
     match table.get("version").map(toml::Value::as_integer) {
-        None | Some(Some(VERSION)) => Ok(()),
+        None | Some(Some(1..=VERSION)) => Ok(()),
         Some(Some(newer)) if newer > VERSION => Err(format!(
-            "the file has version {newer}, but this mz-wasm-sink supports version {VERSION}; use a \
-             newer mz-wasm-sink"
+            "the file has version {newer}, but this mz-wasm-sink supports up to version {VERSION}; \
+             use a newer mz-wasm-sink"
         )),
-        Some(_) => Err(format!("must be {VERSION}")),
+        Some(_) => Err(format!("must be 1 or {VERSION}")),
     }
 }
 

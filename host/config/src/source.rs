@@ -158,15 +158,15 @@ pub(crate) struct SourceSection {
     on_history_loss: Option<HistoryLossSetting>,
     /// How to treat a key that Materialize has not proved unique.
     #[schemars(schema_with = "variants::<KeyCheck>")]
-    key_check: KeyCheck,
+    key_check: Option<KeyCheck>,
     #[schemars(schema_with = "variants::<KeyViolation>")]
     on_key_violation: KeyViolation,
     /// What to do when a view produces an error.
     #[schemars(schema_with = "variants::<OnViewError>")]
-    on_view_error: OnViewError,
+    on_view_error: Option<OnViewError>,
     /// What to do when the columns of an object change.
     #[schemars(schema_with = "variants::<OnSchemaChange>")]
-    on_schema_change: OnSchemaChange,
+    on_schema_change: Option<OnSchemaChange>,
     on_new_columns: NewColumns,
     refollow: bool,
 }
@@ -244,8 +244,12 @@ impl Config {
     pub fn source_settings(&self) -> Settings {
         let (section, views) = (&self.source_section, self.source.views());
         let objects = views.iter().map(|it| ObjectRef::from_released(&it.object));
+        let (key_check, on_change, on_view_error) = match self.version {
+            1 => (KeyCheck::Warn, OnSchemaChange::Stop, OnViewError::Stall),
+            _ => (KeyCheck::Watch, OnSchemaChange::Follow, OnViewError::Wait),
+        };
         let mut schema = SchemaPolicy::default();
-        schema.on_change = section.on_schema_change;
+        schema.on_change = section.on_schema_change.unwrap_or(on_change);
         Settings {
             objects: objects.collect(),
             allowed_objects: self.allowed_objects.clone(),
@@ -259,7 +263,7 @@ impl Config {
                 HistoryLoss::Resnapshot => OnHistoryLoss::Resnapshot,
                 HistoryLoss::SkipToNow => OnHistoryLoss::SkipToNow,
             },
-            on_view_error: section.on_view_error,
+            on_view_error: section.on_view_error.unwrap_or(on_view_error),
             schema,
             holds: match (section.hold_limit, section.allow_short_retention) {
                 (Some(limit), _) => Holds::UpTo(limit),
@@ -267,7 +271,8 @@ impl Config {
                 (None, Some(_)) => Holds::Never,
             },
             retry_attempts: self.retry.attempts,
-            key_check: section.key_check,
+            key_check: section.key_check.unwrap_or(key_check),
+            keeps_duplicated_keys: self.version > 1,
             stream_above: Some(STREAM_ABOVE),
             memory_budget: Some(self.memory_budget),
             runner: self.runner,
@@ -277,7 +282,8 @@ impl Config {
     /// How a sink with this guarantee deals with short history, keys and view errors.
     pub fn source_policy(&self, guarantee: Guarantee) -> SourcePolicy {
         let mut settings = self.source_settings();
-        // A driver that was written for this function makes no reservations.
+        // A driver that was written for this function makes no reservations, and clears no dead letters.
+        settings.keeps_duplicated_keys = false;
         settings.memory_budget = None;
         SinkSpec::resolve(settings, guarantee, Vec::new()).into()
     }
@@ -286,6 +292,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tenants::{Documents, Serve, SinkName};
 
     fn policy(guarantee: Guarantee, settings: &str) -> SourcePolicy {
         let text = format!(
@@ -293,6 +300,60 @@ mod tests {
         );
         let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
         config.source_policy(guarantee)
+    }
+
+    #[test]
+    fn the_version_selects_the_defaults_and_explicit_settings_win() {
+        let explicit = "version = 2\nsource.key_check = 'trust'\nsource.on_schema_change = 'stop'\n\
+                        source.on_view_error = 'stop'";
+        for (top, expected, shown) in [
+            ("", "(Warn, Stop, Stall, false)", "warn stop stop 1"),
+            (
+                "version = 1",
+                "(Warn, Stop, Stall, false)",
+                "warn stop stop 1",
+            ),
+            (
+                "version = 2",
+                "(Watch, Follow, Wait, true)",
+                "watch follow wait 2",
+            ),
+            (explicit, "(Trust, Stop, Stall, true)", "trust stop stop 2"),
+        ] {
+            let own = format!("{top}\ncomponent.file = 'builtin:webhook'\nsource.object = 'd.s.t'");
+            let url = "materialize.url = 'postgres://h'";
+            let text = format!("{own}\nsink_id = 's'\n{url}");
+            let alone = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
+
+            // The version of a tenant's file does not apply to its sinks.
+            let tenant = format!("version = 2\nobjects = ['d.s.*']\n{url}");
+            let name = SinkName {
+                tenant: "a".into(),
+                sink: "s".into(),
+            };
+            let documents = Documents {
+                tenants: [("a".into(), tenant)].into(),
+                sinks: [(name.clone(), own)].into(),
+            };
+            let listing = documents.listing("/none".as_ref(), Serve::default(), |_| None);
+            let sink = listing.sinks[&name].as_ref().expect("valid");
+            for it in [&alone, &sink.config].map(Config::source_settings) {
+                let found = (
+                    it.key_check,
+                    it.schema.on_change,
+                    it.on_view_error,
+                    it.keeps_duplicated_keys,
+                );
+                assert_eq!(format!("{found:?}"), expected, "{top}");
+            }
+            let settings = sink.settings();
+            let values =
+                ["key_check", "on_schema_change", "on_view_error", "version"].map(|name| {
+                    let setting = settings.iter().find(|it| it.name.ends_with(name));
+                    setting.expect(name).value.replace('"', "")
+                });
+            assert_eq!(values.join(" "), shown, "{top}");
+        }
     }
 
     #[test]

@@ -184,8 +184,8 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
             &format!("{LEAST}source.on_history_loss = 'now'"),
             "source.on_history_loss: unknown variant",
         ),
-        ("version = 2\nnew = 1", "version: the file has version 2"),
-        ("version = 0", "version: must be 1"),
+        ("version = 3\nnew = 1", "version: the file has version 3"),
+        ("version = 0", "version: must be 1 or 2"),
         ("sink_id = 'a b'\nsource.object = 't'", "sink_id: must be"),
         ("sink_id = 's'\nsource.object = 't'", "set MATERIALIZE_URL"),
         (

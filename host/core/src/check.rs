@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use crate::catalog::{Object, ResolvedObject, Table};
-use crate::recovery::{Keyword, SinkSpec};
+use crate::recovery::SinkSpec;
 use crate::session::{KeyCheck, SessionConfig, SessionError, ViewConfig};
 use crate::statements::identifier;
 use crate::types::View;
@@ -159,9 +159,7 @@ impl SinkSpec {
         let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
         match self.settings.key_check {
             _ if found.proves(key) => ok("proved unique by Materialize"),
-            KeyCheck::Watch if !self.declares(Keyword::PreviousRows) => {
-                ok("watched for duplicates")
-            }
+            _ if self.watches_key(found, key) => Finding::ok("key-proof", &name, watched_key(key)),
             KeyCheck::Trust => ok("trusted to be unique"),
             KeyCheck::Warn | KeyCheck::Watch => {
                 Finding::bad("key-proof", &name, Level::Warning, unproved_key(key))
@@ -170,12 +168,24 @@ impl SinkSpec {
     }
 }
 
+/// The cost of watching a key, and the opt-out. Internal.
+#[doc(hidden)]
+pub fn watched_key(key: &[String]) -> String {
+    format!(
+        "the key ({}) is watched for duplicates, because Materialize has not proved it unique. That \
+         takes a second subscription, and cluster memory for every key; if there can be no \
+         duplicates, opt out with source.key_check = \"trust\" (--set source.key_check=trust)",
+        key.join(", ")
+    )
+}
+
 /// The warning about a key that is neither proved nor watched.
 pub fn unproved_key(key: &[String]) -> String {
     format!(
         "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
          from the target; use GROUP BY or DISTINCT ON in the view, or set source.key_check = \
-         \"watch\" to detect duplicates (not with previous rows), or \"trust\" if there can be none",
+         \"watch\" to detect duplicates (with previous rows, also version = 2), \
+         or \"trust\" if there can be none",
         key.join(", ")
     )
 }

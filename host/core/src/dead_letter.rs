@@ -24,6 +24,10 @@ pub const FORMAT: u32 = 2;
 #[doc(hidden)]
 pub const IN_RESYNC: &str = " (in a resync)";
 
+/// The category of a duplicated key. Internal.
+#[doc(hidden)]
+pub const KEY_VIOLATION: &str = "key-violation";
+
 /// A row that never reaches the target.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused<'a> {

@@ -37,7 +37,11 @@ pub fn idempotency_key(
 
 /// Names what a change is about, whenever it happens: the SHA-256 of sink id, view name and key.
 pub fn correlation_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
-    hash(&(sink_id, &view.name, key(view, chunk, row)))
+    correlation_key_of(sink_id, view, &key(view, chunk, row))
+}
+
+pub(crate) fn correlation_key_of(sink_id: &str, view: &View, key: &[Option<String>]) -> String {
+    hash(&(sink_id, &view.name, key))
 }
 
 /// The key for people: a JSON array of its values in Materialize's own text form.
@@ -46,7 +50,7 @@ pub fn key_text(view: &View, chunk: &Chunk, row: usize) -> String {
 }
 
 /// The values of the key columns in Materialize's own text form.
-fn key(view: &View, chunk: &Chunk, row: usize) -> Vec<Option<String>> {
+pub(crate) fn key(view: &View, chunk: &Chunk, row: usize) -> Vec<Option<String>> {
     let text_of = |column: &usize| match chunk.columns[*column].get(row) {
         Value::Null => None,
         value => {

@@ -21,6 +21,8 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use entry::{Presence, State, Version, last_presence, reduce};
@@ -29,6 +31,7 @@ pub use manifest::{Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{Layout, RowCodec};
 
+use crate::duplicates::DuplicateKeys;
 use crate::evolution::Annotations;
 pub use crate::planted::{LedgerBug, has_ledger_bug};
 use crate::types::{Frontier, Timestamp};
@@ -55,6 +58,8 @@ pub struct Plan {
     pub resync_of: Vec<u32>,
     /// Whether a row differs if it only has more columns than when it was delivered.
     pub sends_added_columns: bool,
+    /// For each watched view in `snapshot_of`, the keys that must not be deleted.
+    pub duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
 /// How a write relates to what the ledger holds.

@@ -25,6 +25,8 @@ mod compat;
 pub mod cut;
 pub mod dead_letter;
 pub mod decode;
+#[doc(hidden)]
+pub mod duplicates;
 pub mod evolution;
 pub mod hold;
 pub mod json;

@@ -19,10 +19,12 @@ use crate::slice::BucketOrdinals;
 use crate::types::{CLOSED, Frontier, Timestamp};
 
 mod error;
+mod start;
 #[cfg(test)]
 mod tests;
 
 pub use error::StreamError;
+pub use start::{Start, resume_as_of};
 
 /// A chunk is sealed when it reaches this many bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -71,17 +73,6 @@ impl Segment {
     }
 }
 
-/// Where a stream starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// With the snapshot, at an AS OF that the server chooses.
-    Snapshot,
-    /// With the snapshot at this AS OF.
-    SnapshotAt(Timestamp),
-    /// After everything below this frontier.
-    Resume(Frontier),
-}
-
 /// The changes of one view that are not yet in a batch.
 #[derive(Debug)]
 pub struct Held {
@@ -123,20 +114,14 @@ pub enum Accepted {
     KeyViolation(Arc<Chunk>),
 }
 
-impl Start {
-    /// Whether the stream begins with the snapshot.
-    pub fn is_snapshot(self) -> bool {
-        !matches!(self, Self::Resume(_))
-    }
-
-    /// The stream's AS OF; `None` if the server chooses it.
-    pub fn as_of(self) -> Option<Timestamp> {
-        match self {
-            Self::Snapshot => None,
-            Self::SnapshotAt(as_of) => Some(as_of),
-            Self::Resume(frontier) => Some(resume_as_of(frontier)),
-        }
-    }
+/// What a key watch has made of a row. The other rows keep their ordinals, and so their idempotency keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Change,
+    /// It takes an ordinal, but the sink does not get it.
+    Withheld,
+    /// The server has not sent it. Its key identifies it within its timestamp, so its ordinal is fixed.
+    Substitute,
 }
 
 impl Held {
@@ -214,6 +199,15 @@ impl Held {
         decoder: &Decoder,
         row: &(impl Fields + ?Sized),
     ) -> Result<Accepted, StreamError> {
+        self.accept_as(Role::Change, decoder, row)
+    }
+
+    pub(crate) fn accept_as(
+        &mut self,
+        role: Role,
+        decoder: &Decoder,
+        row: &(impl Fields + ?Sized),
+    ) -> Result<Accepted, StreamError> {
         let (mut time, is_violation) = match decoder.decode(row, &mut self.open)? {
             Decoded::Progress(time) => {
                 return self.progress(self.read_early.map_or(time, |(_, as_of)| time.max(as_of)));
@@ -261,10 +255,17 @@ impl Held {
             self.buckets.reset();
         }
         if let Some(ordinal) = self.open.ordinals.last_mut() {
-            *ordinal = decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?;
+            *ordinal = match role {
+                Role::Substitute => BucketOrdinals::FIRST - 1,
+                _ => decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?,
+            };
         }
         self.next_ordinal = self.next_ordinal.saturating_add(1);
         self.last = time;
+        if role == Role::Withheld {
+            self.open.pop();
+            return Ok(accepted);
+        }
         // Measuring goes through all columns, so it is not done for every row. But a few large rows
         // must not make the chunk too large.
         let size = |i| row.get(i).map_or(0, <[u8]>::len);
@@ -476,17 +477,4 @@ impl Held {
         let chunk = segment.chunk.take()?;
         Some((segment.id, chunk, segment.bytes))
     }
-}
-
-/// The AS OF with which a consumer resumes without a snapshot if it holds everything below
-/// `frontier`. It is one less, because without a snapshot the server sends changes strictly after
-/// AS OF. Only this function may subtract this 1.
-pub fn resume_as_of(frontier: Frontier) -> Timestamp {
-    if planted::is(Planted::ResumeAtFrontier) {
-        return frontier;
-    }
-    if planted::is(Planted::ResumeTooEarly) {
-        return frontier.saturating_sub(2);
-    }
-    frontier.saturating_sub(1)
 }

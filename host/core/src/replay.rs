@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::chunk::Chunk;
-use crate::dead_letter::Entry;
+use crate::dead_letter::{Entry, KEY_VIOLATION};
 use crate::decode::{DecodeError, Decoded, Decoder, Fields};
 use crate::evolution::Annotations;
 use crate::keys;
@@ -270,6 +270,8 @@ pub struct ViewReplay {
     missing: BTreeSet<String>,
     /// Keys, and whether one of their dead letters is of the last committed time.
     wanted: BTreeMap<String, bool>,
+    /// Keys that a watch found duplicated at the last committed time. The stream shows that as an update.
+    just_duplicated: BTreeSet<String>,
     rows: Chunk,
     stays: BTreeMap<String, Stays>,
 }
@@ -296,7 +298,11 @@ impl ViewReplay {
             }
             *wanted.entry(entry.key.clone()).or_default() |= time == last;
         }
+        let just_duplicated = entries
+            .iter()
+            .filter(|it| it.category == KEY_VIOLATION && it.change.time == last);
         Ok(Self {
+            just_duplicated: just_duplicated.map(|it| it.key.clone()).collect(),
             sink_id: sink_id.into(),
             index,
             envelope,
@@ -361,6 +367,8 @@ impl ViewReplay {
             return Ok(());
         };
         self.missing.remove(&key);
+        let is_violation =
+            is_violation || (time == self.last && self.just_duplicated.contains(&key));
         let was_violation = self.stays.contains_key(&key);
         let stays = match time < self.last {
             true => None,

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::keys;
 
 use appender::Appender;
@@ -35,6 +36,13 @@ pub trait DeadLetters: Send + Sync {
     ) -> io::Result<u64> {
         let _ = server_message;
         self.keep(refused)
+    }
+
+    /// Durably removes the dead letters of key violations that have ended. Internal.
+    #[doc(hidden)]
+    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
+        let _ = resolved;
+        Ok(())
     }
 }
 
@@ -109,6 +117,11 @@ impl DeadLetters for FileDeadLetters {
         self.log.keep(refused)?;
         Ok(line.len() as u64)
     }
+
+    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        file.clear_violations(resolved)
+    }
 }
 
 /// Counts what is kept.
@@ -132,5 +145,9 @@ impl DeadLetters for Counted {
             .keep_with_server_message(refused, server_message)?;
         self.progress.dead_lettered(refused.category);
         Ok(bytes)
+    }
+
+    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
+        self.kept_by.clear_violations(resolved)
     }
 }

@@ -17,7 +17,7 @@ use crate::open::{Opened, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
-use read::{PageReader, read_all};
+use read::{PageReader, for_current_rows, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
@@ -196,7 +196,7 @@ async fn write_rows(
         &opened.admission,
         writes.info(&chunks),
         chunks,
-        config,
+        &for_current_rows(config, options, replayed.iter().flat_map(|it| &it.entries)),
         &views,
     );
     let rows = match form.map(|it| it.kind) {

@@ -184,6 +184,18 @@ impl<B: RowBlock> Run<B> {
                     Some(Event::DeadLettered(kept.map_err(|e| e.to_string())))
                 });
             }
+            Command::ClearViolations(resolved) => {
+                let dead_letters = self.prepare.dead_letters.clone();
+                self.disk.send(0, move || {
+                    // No row is lost, and the next resync or replay removes them.
+                    if let Err(error) = dead_letters.clear_violations(&resolved) {
+                        tracing::warn!(
+                            "cannot clear the dead letters of keys that are unique again: {error}"
+                        );
+                    }
+                    Some(Event::DeadLettered(Ok(())))
+                });
+            }
             Command::Forget { ids } => {
                 let spill = self.prepare.spill.clone();
                 spill.discard(&ids);

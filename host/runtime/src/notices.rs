@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::Change;
-use mz_sink_core::check::unproved_key;
+use mz_sink_core::check::{unproved_key, watched_key};
 use mz_sink_core::ledger::Status;
 use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
@@ -34,6 +34,9 @@ pub fn logger(
         }
         Notice::KeyNotProved { object, key } => {
             tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
+        }
+        Notice::KeyWatched { object, key } => {
+            tracing::info!(%sink_id, %object, "{}", one_line(&watched_key(key)));
         }
         Notice::HoldingHistory { object, policy } => tracing::info!(
             %sink_id,

@@ -109,11 +109,11 @@ impl Worker {
         self.deployment.loaded()
     }
 
-    /// The number of connections to Materialize.
+    /// The number of connections to Materialize that count towards `sessions`.
     pub fn connections(&self) -> usize {
         self.deployment
             .spec()
-            .connections(&self.deployment.session())
+            .charged_connections(&self.deployment.session())
     }
 
     /// What the component uses of its limits.

@@ -45,9 +45,10 @@ impl<'de> Deserialize<'de> for OfOperator {
 #[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct SinkFile {
-    #[serde(rename = "version")]
-    #[schemars(skip)]
-    _version: Option<i64>,
+    /// With 2, the sink by default watches an unproved key, follows schema changes and waits for a
+    /// failing view. Default: 1.
+    #[schemars(range(min = 1, max = parse::VERSION))]
+    version: Option<i64>,
     /// Whether the sink runs.
     #[serde(default = "yes")]
     enabled: bool,
@@ -241,7 +242,7 @@ impl SinkFile {
             .store
             .get_or_insert_with(|| LedgerStore::File(folder.join("ledger")));
         let file = file::File {
-            _version: None,
+            version: self.version,
             sink_id: format!("{}.{}", name.tenant, name.sink),
             materialize: serve.materialize.with(tenant.materialize),
             source: self.source,

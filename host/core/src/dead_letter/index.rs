@@ -7,8 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Entry;
+use super::{Entry, KEY_VIOLATION};
 use crate::types::Timestamp;
+
+/// The message of a [`tombstone`].
+const RESOLVED: &str = "the key is unique again";
 
 /// A summary of a store, without its rows.
 #[derive(Debug, Default)]
@@ -25,13 +28,21 @@ pub fn parse(line: &[u8]) -> Option<Entry> {
     super::entry(str::from_utf8(line).ok()?.trim_end(), 0).ok()
 }
 
+/// A line that supersedes a key violation and does not count itself, for a file that cannot be rewritten
+/// while other workers append to it. Older releases ignore it, because it repeats an id.
+pub fn tombstone(entry: &Entry) -> Option<String> {
+    let mut members: serde_json::Map<_, _> = serde_json::from_str(&entry.line).ok()?;
+    members.insert("message".into(), RESOLVED.into());
+    Some(format!("{}\n", serde_json::Value::Object(members)))
+}
+
 fn hash(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
 /// Names the dead letters of which only the latest count. A rejected change is never replaced.
 fn series(entry: &Entry) -> Option<(u128, bool)> {
-    let is_violation = entry.category == "key-violation";
+    let is_violation = entry.category == KEY_VIOLATION;
     (entry.snapshot || is_violation).then(|| (hash(&entry.key), is_violation))
 }
 
@@ -42,8 +53,17 @@ fn size(entry: &Entry) -> u64 {
 impl Index {
     /// Counts a stored entry. Returns whether its id is new.
     pub fn add(&mut self, entry: &Entry) -> bool {
-        self.live_bytes = self.live_bytes_with(entry);
         self.stored_bytes += size(entry);
+        if let Some(series @ (_, true)) = series(entry)
+            && entry.message == RESOLVED
+        {
+            if !self.is_superseded(entry) {
+                let after = (entry.change.time.saturating_add(1), 0);
+                self.live_bytes -= self.latest.insert(series, after).map_or(0, |it| it.1);
+            }
+            return false;
+        }
+        self.live_bytes = self.live_bytes_with(entry);
         let is_new = self.ids.insert(hash(&entry.id));
         if let Some(series) = series(entry).filter(|_| is_new && !self.is_superseded(entry)) {
             let time = entry.change.time;

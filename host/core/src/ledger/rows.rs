@@ -259,6 +259,12 @@ impl RowCodec {
         Ok(())
     }
 
+    /// The key with these values in the view's key columns. `None` if it has other columns too.
+    pub fn key_of_values(&self, view: &View, values: &[Option<String>]) -> Option<Vec<u8>> {
+        let texts = view.key_names().into_iter().zip(values.iter().cloned());
+        self.key_of_texts(view, &texts.collect())
+    }
+
     /// The key of a dead letter, from its values by column. `None` if it lacks a key column.
     pub fn key_of_texts(
         &self,

@@ -62,6 +62,9 @@ pub struct Settings {
     pub holds: Holds,
     pub retry_attempts: u32,
     pub key_check: KeyCheck,
+    /// Whether a watched key stays in the target while it is duplicated, and its dead letter is cleared
+    /// afterwards. Version 1 of the configuration deletes the key, and keeps the dead letter.
+    pub keeps_duplicated_keys: bool,
     /// Snapshots of more bytes are written while they are read.
     pub stream_above: Option<u64>,
     pub memory_budget: Option<MemoryBudget>,
@@ -165,8 +168,36 @@ impl SinkSpec {
         self.connections(config) + usize::from(self.settings.stream_above.is_some())
     }
 
-    pub(crate) fn watches_keys(&self, config: &SessionConfig) -> bool {
+    /// Those of [`Self::connections`] that count towards a quota. The watch of version 2 does not: it is
+    /// a default, and only a lookup shows whether it is needed.
+    pub fn charged_connections(&self, config: &SessionConfig) -> usize {
+        if self.keeps_duplicated_keys() {
+            config.connections()
+        } else {
+            self.connections(config)
+        }
+    }
+
+    pub(crate) fn keeps_duplicated_keys(&self) -> bool {
+        self.settings.key_check == KeyCheck::Watch && self.settings.keeps_duplicated_keys
+    }
+
+    fn watches_keys(&self, config: &SessionConfig) -> bool {
+        if self.declares(Keyword::PreviousRows) {
+            return self.keeps_duplicated_keys();
+        }
         self.settings.key_check == KeyCheck::Watch && config.envelope == Envelope::Upsert
+    }
+
+    /// Whether a key that the sink [relies on](Self::relies_on_key) is watched.
+    pub(crate) fn watches_key(&self, found: &ResolvedObject, key: &[String]) -> bool {
+        let can_watch = if self.settings.keeps_duplicated_keys {
+            // Both subscriptions start at a held time, and a default must not fail for lack of one.
+            !found.object.has_own_timeline
+        } else {
+            !self.declares(Keyword::PreviousRows)
+        };
+        self.settings.key_check == KeyCheck::Watch && can_watch && !found.proves(key)
     }
 
     /// Whether a duplicated key of this view could make the target wrong.

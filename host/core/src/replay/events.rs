@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Replayed, Stays, kept};
 use crate::chunk::Chunk;
-use crate::dead_letter::{Entry, IN_RESYNC};
+use crate::dead_letter::{Entry, IN_RESYNC, KEY_VIOLATION};
 use crate::pairing;
 use crate::types::{Envelope, View};
 
@@ -100,7 +100,7 @@ pub fn take(
     pairs_rows: bool,
 ) -> Vec<Replayed> {
     entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
-    let is_event = |it: &mut Entry| !matches!(it.category.as_str(), "key-violation" | kept::WRONG);
+    let is_event = |it: &mut Entry| !matches!(it.category.as_str(), KEY_VIOLATION | kept::WRONG);
     let mut runs: Vec<(EventForm, Chunk, Vec<Entry>)> = Vec::new();
     let (mut left, mut stays) = (Vec::new(), BTreeMap::new());
     for entry in entries.extract_if(.., is_event) {

@@ -9,6 +9,7 @@ use crate::batch::{BatchInfo, SinkError};
 use crate::budget::Demand;
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
 use crate::chunk::Chunk;
+use crate::duplicates::ResolvedViolations;
 use crate::hold::HoldTarget;
 use crate::ledger::{self, Gap};
 use crate::release::{Segment, SegmentId, Start};
@@ -161,6 +162,9 @@ pub enum Command {
     /// Disk: write rows durably to the dead-letter log. This must finish before the next disk
     /// command, which may delete those of the rows that were spilled.
     DeadLetter(Box<DeadLetter>),
+    /// Disk: remove these dead letters, and respond with [`Event::DeadLettered`]. Internal.
+    #[doc(hidden)]
+    ClearViolations(ResolvedViolations),
     /// Report something to people and metrics.
     Tell(Notice),
     /// The end: close the sink if it is open. Nothing follows.
@@ -282,6 +286,9 @@ pub enum Notice {
         /// The columns.
         key: Vec<String>,
     },
+    /// Materialize has not proved the configured key unique, so it is watched. Internal.
+    #[doc(hidden)]
+    KeyWatched { object: String, key: Vec<String> },
     /// The object retains too little history, so the host holds it while it runs.
     HoldingHistory {
         /// The object.

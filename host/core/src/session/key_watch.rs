@@ -1,4 +1,4 @@
-//! Corrects an upsert stream whose key is not always unique.
+//! Corrects a stream whose key is not always unique.
 //!
 //! ```text
 //!   upsert rows ──> queue ──rewrite──> release
@@ -9,9 +9,13 @@
 //! The server's envelope sees one timestamp at a time: it reports a second row of a key as an
 //! update, and that row's removal as a delete. Every change in the number of rows of a key produces
 //! exactly one row in the upsert stream, so rewriting those rows is enough, and keeps their
-//! ordinals. A row waits until the duplicates are known for its time.
+//! ordinals. A row waits until the duplicates are known for its time. [`first_row`] corrects the diff
+//! stream of a sink with previous rows.
+
+mod first_row;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::command::{Command, SourceEvent};
 use super::connection::{Connection, SourceError, Step};
@@ -19,8 +23,11 @@ use super::{Now, SessionConfig, SessionError};
 use crate::catalog::{Object, Table};
 use crate::classify::{ErrorClass, Phase, classify};
 use crate::decode::{DecodeError, Fields};
+use crate::duplicates::{DuplicateKeys, Key};
+use crate::release::Role;
 use crate::statements;
 use crate::types::{CLOSED, Frontier, Timestamp};
+use first_row::FirstRows;
 
 /// Positions in both streams. The key columns follow the protocol's, in the order of the key.
 const TIMESTAMP: usize = 0;
@@ -34,7 +41,27 @@ const MAX_BYTES: usize = 64 << 20;
 /// The most keys in one query for surviving rows.
 const KEYS_PER_QUERY: usize = 100;
 
-type Key = Vec<Option<String>>;
+/// The lookup connection is closed once the stream is this far past its last query.
+const LOOKUP_IDLE_MS: u64 = 10_000;
+
+/// A row in the object's column order.
+type Values = Vec<Option<String>>;
+
+/// What the sink gets while a key has several rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WatchMode {
+    Delete,
+    /// Nothing, so that the target keeps its row.
+    Withhold,
+    /// The changes of the key's [first row](first_row).
+    FirstRow,
+}
+
+pub(super) enum Output {
+    Row(OwnedRow, Role),
+    /// A key of a diff stream has changed, and has several rows.
+    Violation(Timestamp, Key),
+}
 
 /// A row that outlives its block.
 pub(super) struct OwnedRow(Vec<Option<Vec<u8>>>);
@@ -52,8 +79,10 @@ impl Fields for OwnedRow {
 pub(super) struct KeyWatch {
     object: Object,
     key: Vec<String>,
+    mode: WatchMode,
     subscription: Connection,
     lookup: Connection,
+    queried_at: Timestamp,
     as_of: Timestamp,
     /// Duplicates are known for all times below this.
     frontier: Frontier,
@@ -65,9 +94,13 @@ pub(super) struct KeyWatch {
     duplicated: BTreeSet<Key>,
     /// The keys that had several rows until just before `time`.
     recovered: BTreeSet<Key>,
-    /// The only row of a recovered key, in the object's column order, if it has one.
-    survivors: BTreeMap<Key, Option<Vec<Option<String>>>>,
-    is_querying: bool,
+    /// The only row of a recovered key, if it has one.
+    survivors: BTreeMap<Key, Option<Values>>,
+    /// When keys became unique, until [`Self::take_resolved`].
+    resolved: BTreeMap<Key, Timestamp>,
+    first_rows: FirstRows,
+    /// The number of lookups without a response.
+    queries: usize,
     key_bytes: usize,
     queue: VecDeque<(Timestamp, OwnedRow)>,
     /// Whether the upsert stream waits for the first duplicates.
@@ -89,6 +122,7 @@ impl KeyWatch {
     pub(super) fn start(
         object: &Object,
         key: Vec<String>,
+        mode: WatchMode,
         as_of: Timestamp,
         first: usize,
         out: &mut VecDeque<Command>,
@@ -102,8 +136,10 @@ impl KeyWatch {
         Self {
             object: object.clone(),
             key,
+            mode,
             subscription,
             lookup: Connection::new(first + 1),
+            queried_at: 0,
             as_of,
             frontier: 0,
             transitions: VecDeque::new(),
@@ -111,7 +147,9 @@ impl KeyWatch {
             duplicated: BTreeSet::new(),
             recovered: BTreeSet::new(),
             survivors: BTreeMap::new(),
-            is_querying: false,
+            resolved: BTreeMap::new(),
+            first_rows: FirstRows::default(),
+            queries: 0,
             key_bytes: 0,
             queue: VecDeque::new(),
             is_deferred: false,
@@ -131,12 +169,30 @@ impl KeyWatch {
 
     /// Returns true once, when the deferred stream may start.
     pub(super) fn take_deferred(&mut self) -> bool {
-        self.frontier > self.as_of && std::mem::take(&mut self.is_deferred)
+        let may_start = self.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
+        if may_start {
+            self.advance(self.as_of);
+            if self.mode == WatchMode::FirstRow {
+                // The rows of a streamed snapshot do not pass through the watch.
+                self.first_rows.changed.clone_from(&self.duplicated);
+            }
+        }
+        may_start
+    }
+
+    /// The duplicated keys, unless they are deleted from the target.
+    pub(super) fn duplicates(&self) -> Option<DuplicateKeys> {
+        (self.mode != WatchMode::Delete).then(|| DuplicateKeys(Arc::new(self.duplicated.clone())))
+    }
+
+    /// The keys that have become unique since the last call, and when.
+    pub(super) fn take_resolved(&mut self) -> BTreeMap<Key, Timestamp> {
+        std::mem::take(&mut self.resolved)
     }
 
     /// Whether rows are waiting, so that the upsert stream must pause.
     pub(super) fn is_blocked(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || self.queries > 0
     }
 
     /// Takes an event of one of the two connections.
@@ -157,8 +213,18 @@ impl KeyWatch {
         };
         match step {
             Step::Ended => self.frontier = CLOSED,
-            Step::Response(table) => self.store_survivors(table)?,
+            Step::Response(table) => {
+                self.queries = self.queries.saturating_sub(1);
+                if self.mode == WatchMode::FirstRow {
+                    self.store_first_rows(table);
+                } else {
+                    self.store_survivors(table)?;
+                }
+            }
             Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) => {}
+        }
+        if !self.is_blocked() && self.frontier.saturating_sub(self.queried_at) > LOOKUP_IDLE_MS {
+            self.lookup.disconnect(out);
         }
         Ok(())
     }
@@ -196,7 +262,8 @@ impl KeyWatch {
         let time = self.time_of(row)?;
         let is_clean =
             self.transitions.is_empty() && self.duplicated.is_empty() && self.recovered.is_empty();
-        if self.queue.is_empty() && (is_progress(row) || (is_clean && time < self.frontier)) {
+        let is_next = self.queue.is_empty() && self.first_rows.changed.is_empty();
+        if is_next && (is_progress(row) || (is_clean && time < self.frontier)) {
             return Ok(true);
         }
         let values = (0..row.len()).map(|at| row.get(at).map(<[u8]>::to_vec));
@@ -204,18 +271,31 @@ impl KeyWatch {
         Ok(false)
     }
 
-    /// The next corrected row, if it is known. `names` are the columns of the upsert stream.
+    /// The next corrected row, if it is known. `names` are the columns of the stream.
     pub(super) fn pop(
         &mut self,
         names: &[String],
+        is_ended: bool,
         out: &mut VecDeque<Command>,
-    ) -> Option<OwnedRow> {
+    ) -> Option<Output> {
+        if let Some(output) = self.pop_substitute(names, is_ended, out) {
+            return Some(output);
+        }
+        if self.queries > 0 {
+            return None;
+        }
         let (time, row) = self.queue.front()?;
         if is_progress(row) {
-            return self.queue.pop_front().map(|(_, row)| row);
+            return self
+                .queue
+                .pop_front()
+                .map(|(_, row)| Output::Row(row, Role::Change));
         }
-        if *time >= self.frontier || self.is_querying {
+        if *time >= self.frontier {
             return None;
+        }
+        if self.mode == WatchMode::FirstRow {
+            return self.pop_diff();
         }
         let key = self.key_of(row);
         self.advance(*time);
@@ -224,19 +304,38 @@ impl KeyWatch {
             return None;
         }
         let (_, mut row) = self.queue.pop_front()?;
+        let mut role = Role::Change;
         let state = match self.survivors.remove(&key) {
             Some(Some(values)) => {
-                for (slot, name) in row.0.iter_mut().zip(names).skip(KEY) {
-                    *slot = self.value(&values, name).map(String::into_bytes);
-                }
+                self.fill(&mut row, &values, names);
                 "upsert"
             }
             Some(None) => "delete",
-            None if self.duplicated.contains(&key) => "key_violation",
-            None => return Some(row),
+            None if self.duplicated.contains(&key) => {
+                // A snapshot omits or marks the key in every mode.
+                if self.mode == WatchMode::Withhold && self.time > self.as_of {
+                    role = Role::Withheld;
+                }
+                "key_violation"
+            }
+            None => return Some(Output::Row(row, role)),
         };
         row.0[CHANGE] = Some(state.into());
-        Some(row)
+        Some(Output::Row(row, role))
+    }
+
+    fn fill(&self, row: &mut OwnedRow, values: &[Option<String>], names: &[String]) {
+        for (slot, name) in row.0.iter_mut().zip(names).skip(KEY) {
+            *slot = self.value(values, name).map(String::into_bytes);
+        }
+    }
+
+    fn query(&mut self, keys: &[Key], as_of: Timestamp, out: &mut VecDeque<Command>) {
+        let relation = statements::by_id(&self.object.id, &self.object.full_name);
+        let sql = statements::rows_by_key(&relation, &self.key, keys, as_of);
+        self.lookup.query(sql, Phase::Declare, out);
+        self.queries += 1;
+        self.queried_at = self.frontier;
     }
 
     fn advance(&mut self, time: Timestamp) {
@@ -254,6 +353,7 @@ impl KeyWatch {
             // Both of the key's transitions were counted.
             self.key_bytes = self.key_bytes.saturating_sub(2 * size(&key));
             self.duplicated.remove(&key);
+            self.resolved.insert(key.clone(), at);
             if at == time {
                 self.recovered.insert(key);
             }
@@ -267,10 +367,7 @@ impl KeyWatch {
             .filter(|key| self.recovered.contains(key))
             .take(KEYS_PER_QUERY)
             .collect();
-        let relation = statements::by_id(&self.object.id, &self.object.full_name);
-        let sql = statements::rows_by_key(&relation, &self.key, &keys, self.time);
-        self.lookup.query(sql, Phase::Declare, out);
-        self.is_querying = true;
+        self.query(&keys, self.time, out);
         for key in keys {
             self.recovered.remove(&key);
             self.survivors.insert(key, None);
@@ -279,13 +376,12 @@ impl KeyWatch {
 
     fn store_survivors(&mut self, table: Table) -> Result<(), SessionError> {
         for row in table.rows {
-            let key: Key = self.key.iter().map(|name| self.value(&row, name)).collect();
+            let key = self.key_in(&row);
             match self.survivors.get_mut(&key) {
                 Some(slot @ None) => *slot = Some(row),
                 _ => return Err(self.invalid(&self.key.join(", "), "unique key")),
             }
         }
-        self.is_querying = false;
         Ok(())
     }
 
@@ -297,6 +393,13 @@ impl KeyWatch {
             .iter()
             .position(|(column, _)| column.name == name)?;
         row.get(at)?.clone()
+    }
+
+    fn key_in(&self, values: &[Option<String>]) -> Key {
+        self.key
+            .iter()
+            .map(|name| self.value(values, name))
+            .collect()
     }
 
     fn key_of(&self, row: &(impl Fields + ?Sized)) -> Key {

@@ -167,7 +167,10 @@ impl Session {
         let is_ready = |c: &Command| self.letters == 0 || !c.is_write();
         let next = self.commands.iter().position(is_ready)?;
         let command = self.commands.remove(next)?;
-        self.letters += usize::from(matches!(command, Command::DeadLetter(_)));
+        self.letters += usize::from(matches!(
+            command,
+            Command::DeadLetter(_) | Command::ClearViolations(_)
+        ));
         Some(command)
     }
 

@@ -9,6 +9,7 @@
 
 mod admission;
 mod backlog;
+mod duplicates;
 mod failure;
 mod gaps;
 mod names;
@@ -36,13 +37,14 @@ use crate::release::{Held, STREAMED, Segment};
 use crate::types::{Frontier, Timestamp, View};
 use admission::Estimates;
 use backlog::Backlog;
+pub(super) use duplicates::key_violation;
 use gaps::Expired;
 use rebuild::Rebuild;
 use resolve::{Lookups, Resolving};
 use retry::SourceRetries;
 use snapshot::Loads;
 use stream::ViewStream;
-pub(super) use stream::{key_violation, stream_error};
+pub(super) use stream::stream_error;
 
 #[derive(Debug)]
 enum Phase {
@@ -325,6 +327,7 @@ impl Reader {
         if !reload.is_rebuild {
             self.expired.take(&taken.snapshot_of, &mut reload);
         }
+        self.take_duplicates(&taken, &mut reload, out);
         Some((taken, lower, reload))
     }
 

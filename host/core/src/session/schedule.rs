@@ -47,6 +47,7 @@ impl Session {
         let interval = if at_once {
             Duration::ZERO
         } else if self.reader.backlog.has_closed_rows()
+            || self.reader.backlog.has_withheld_below(closed)
             || reaches_hold
             || self.reader.unblocks_rebuild(closed)
             || self.reader.is_scheduled()

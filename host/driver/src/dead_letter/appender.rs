@@ -5,6 +5,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Wri
 use std::path::{Path, PathBuf};
 
 use mz_sink_core::dead_letter::index::{self, Index};
+use mz_sink_core::duplicates::ResolvedViolations;
 
 use super::file::{self, LetterFileError};
 
@@ -69,6 +70,25 @@ impl Appender {
         }
         // One call for the whole line: lines of several workers do not mix.
         self.file.write_all(line)?;
+        self.file.sync_data()?;
+        self.catch_up()
+    }
+
+    /// Appends a tombstone for each of these dead letters.
+    pub(super) fn clear_violations(&mut self, resolved: &ResolvedViolations) -> io::Result<()> {
+        self.catch_up()?;
+        let mut tombstones = String::new();
+        read_lines(&self.file, 0, |line| {
+            let entry = resolved
+                .select(line)
+                .filter(|it| !self.index.is_superseded(it));
+            tombstones.extend(entry.as_ref().and_then(index::tombstone));
+            Ok(())
+        })?;
+        if tombstones.is_empty() {
+            return Ok(());
+        }
+        self.file.write_all(tombstones.as_bytes())?;
         self.file.sync_data()?;
         self.catch_up()
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{Access, BatchRows};
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::duplicates::DuplicateKeys;
 use mz_sink_core::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
 use mz_sink_core::release::CHUNK_BYTES;
 use mz_sink_core::types::{Frontier, Timestamp, View};
@@ -30,6 +31,8 @@ pub(super) struct ViewRows<'a> {
     pub(super) layout: Layout,
     /// `buffer.memory`.
     pub(super) memory: usize,
+    /// With their time, if this is the snapshot of a watched view.
+    pub(super) duplicates: Option<(&'a DuplicateKeys, Timestamp)>,
 }
 
 impl ViewRows<'_> {
@@ -71,6 +74,7 @@ impl ViewRows<'_> {
                 sorter.push(self.log, &key, version).await?;
             }
         }
+        self.doubt_duplicates(&mut sorter).await?;
         sorter.finish(self.log).await
     }
 
@@ -113,6 +117,10 @@ impl ViewRows<'_> {
         let mut all = (table.layout != self.layout).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());
         let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);
+        self.doubt_duplicates(&mut marks).await?;
+        if let Some(all) = &mut all {
+            self.doubt_duplicates(all).await?;
+        }
 
         let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
         let passes = (entries * FINGERPRINT_BYTES).div_ceil(2 * self.memory.max(1) as u64);
@@ -240,8 +248,10 @@ impl ViewRows<'_> {
         (committed, time): (Frontier, Timestamp),
         spool: &mut Spool,
     ) -> Result<Vec<Run>, Error> {
-        let runs = [table.runs.clone(), self.record().await?].concat();
+        let mut runs = [table.runs.clone(), self.record().await?].concat();
         let (mut marks, mut by_time) = (self.sorter(), self.sorter());
+        marks.runs = self.collapse_duplicates(&runs, committed).await?;
+        runs.extend(marks.runs.iter().cloned());
         let mut scan = Scan::open(self.log, &runs, Some(committed)).await?;
         let (mut next_ordinal, mut positioned) = (0_u32, Vec::new());
         while scan.advance(self.log).await? {

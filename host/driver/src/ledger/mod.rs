@@ -9,6 +9,7 @@
 mod compare;
 mod convert;
 mod doubt;
+mod duplicates;
 mod log;
 mod memory;
 mod record;

@@ -239,6 +239,10 @@ impl Ledger {
             view,
             layout: layout.clone(),
             memory: self.memory,
+            duplicates: plan
+                .duplicates
+                .get(&index)
+                .map(|keys| (keys, write.info.upper.saturating_sub(1))),
         };
         let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
         let (mut table, marks) = if plan.mode == Mode::Rebuild {

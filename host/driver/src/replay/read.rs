@@ -6,7 +6,7 @@ use std::time::Duration;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{self, CatalogError, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::{Start, resume_as_of};
 use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
@@ -68,6 +68,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         if entries.is_empty() {
             continue;
         }
+        let config = &for_current_rows(config, options, &entries);
         // The checkpoint may already record settings that only the snapshot makes true of the target.
         let mut pending = opened.found.views.iter().filter(|it| it.needs_snapshot);
         if !sends_events && pending.any(|it| it.name == view.name) {
@@ -142,6 +143,19 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         }
     }
     Ok(replayed)
+}
+
+/// A key violation stands for its key's current row, which only the upsert envelope finds.
+pub(super) fn for_current_rows<'a>(
+    config: &SessionConfig,
+    options: ReplayOptions,
+    entries: impl IntoIterator<Item = &'a Entry>,
+) -> SessionConfig {
+    let mut config = config.clone();
+    if options.pairs_rows && entries.into_iter().any(|it| it.category == KEY_VIOLATION) {
+        config.envelope = Envelope::Upsert;
+    }
+    config
 }
 
 fn unread(error: SinkError) -> SessionError {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
 
 use super::store::table;
@@ -77,5 +78,9 @@ impl DeadLetters for WorkerDeadLetters {
     ) -> io::Result<u64> {
         self.open()?
             .keep_with_server_message(refused, server_message)
+    }
+
+    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
+        self.open()?.clear_violations(resolved)
     }
 }

@@ -22,6 +22,7 @@ use super::{Command, Notice, Now, SessionConfig, SessionError, SourceEvent};
 use crate::budget::{MemoryBudget, SnapshotPlan};
 use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, Phase, classify, is_login_rejected};
+use crate::duplicates::DuplicateKeys;
 use crate::release::{STREAMED, Segment, SegmentId, Start};
 use crate::retry::Retries;
 use crate::server_error::ServerError;
@@ -35,6 +36,8 @@ pub(super) struct LoadPlan {
     pub(super) views: Arc<[View]>,
     /// For each view. One that needs no snapshot has size zero.
     pub(super) relations: Vec<(Relation, Size)>,
+    /// For each view, the keys whose row comes from the key watch; `None` until the watch knows them.
+    pub(super) omitted: Vec<Option<DuplicateKeys>>,
     pub(super) read_at: Timestamp,
     /// The time that the rows stand for, which is later for scheduled views.
     pub(super) as_of: Timestamp,
@@ -154,6 +157,11 @@ impl Load {
         Some(parts.into_iter().map(|part| (view, part)).collect())
     }
 
+    /// Sets the omitted keys of a view that waits for them.
+    pub(super) fn omit(&mut self, view: usize, keys: &DuplicateKeys) {
+        self.plan.omitted[view].get_or_insert_with(|| keys.clone());
+    }
+
     /// The view and slice to read; `None` at the end.
     fn current(&self) -> Option<(usize, Slice)> {
         self.slices.get(self.finished.len()).copied()
@@ -251,6 +259,7 @@ impl Load {
         if let Some((view, slice)) = current
             && self.state == State::BetweenSlices
             && ahead <= disk_margin
+            && self.plan.omitted[view].is_some()
         {
             if self.plan.budget.is_none() {
                 return self.open_slice(out);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{Load, Tally};
 use crate::chunk::Chunk;
 use crate::decode::{Decoded, Decoder, Fields};
+use crate::keys;
 use crate::release::{CHUNK_BYTES, StreamError};
 use crate::session::connection::SourceError;
 use crate::session::reader::{key_violation, stream_error};
@@ -35,6 +36,9 @@ impl Load {
         let open = self
             .open
             .get_or_insert_with(|| Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty)));
+        let omitted = self.plan.omitted[index]
+            .as_ref()
+            .filter(|it| !it.0.is_empty());
         let tally = &mut self.tally;
         let before = tally.position;
         for row in rows {
@@ -53,6 +57,10 @@ impl Load {
             }
             open.timestamps[at] = self.plan.as_of;
             tally.multiplicity = tally.multiplicity.saturating_add(open.count(at));
+            if omitted.is_some_and(|it| it.0.contains(&keys::key(view, open, at))) {
+                open.pop();
+                continue;
+            }
             if is_violation {
                 let letter =
                     key_violation(Arc::new(open.slice(at..at + 1)), &self.plan.views, config)?;

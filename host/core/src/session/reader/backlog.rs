@@ -15,6 +15,8 @@ pub(in crate::session) struct Backlog {
     /// Upper frontier of the last batch that the writer got, or of what was committed before.
     pub(in crate::session) lower: Option<Frontier>,
     pub(in crate::session) changes_read: u64,
+    /// The time of the last key violation, which may have left no row.
+    pub(super) withheld_at: Option<Timestamp>,
     spilled: BTreeMap<SegmentId, (usize, u64)>,
 }
 
@@ -38,6 +40,12 @@ impl Backlog {
 
     pub(in crate::session) fn has_closed_rows(&self) -> bool {
         cut::has_closed_rows(&self.held)
+    }
+
+    /// `dlq replay` refuses a dead letter until its time is committed, so that commit is not idle.
+    pub(in crate::session) fn has_withheld_below(&self, closed: Frontier) -> bool {
+        self.withheld_at
+            .is_some_and(|time| self.lower <= Some(time) && time < closed)
     }
 
     pub(super) fn spilled_bytes_of(&self, view: usize) -> u64 {

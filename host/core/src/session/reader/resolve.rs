@@ -260,16 +260,15 @@ impl Reader {
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
                 let is_valid = found.view(None, &view.key, self.config.envelope).is_ok();
-                let is_unchecked = match self.spec.settings.key_check {
-                    KeyCheck::Warn => true,
-                    KeyCheck::Watch => !self.spec.watches_keys(&self.config),
-                    KeyCheck::Trust => false,
-                };
-                let warns = is_valid && is_unchecked && !found.proves(&view.key);
-                warns.then(|| Notice::KeyNotProved {
-                    object,
-                    key: view.key.clone(),
-                })
+                let (settings, key) = (&self.spec.settings, view.key.clone());
+                if !is_valid || settings.key_check == KeyCheck::Trust || found.proves(&key) {
+                    None
+                } else if self.spec.watches_key(found, &key) {
+                    let is_default = settings.keeps_duplicated_keys;
+                    is_default.then_some(Notice::KeyWatched { object, key })
+                } else {
+                    Some(Notice::KeyNotProved { object, key })
+                }
             };
             for notice in held.into_iter().chain(key) {
                 if !self.lookups.reported.contains(&notice) {

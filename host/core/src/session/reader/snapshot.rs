@@ -12,6 +12,7 @@ use super::{Outcome, Phase, Plan, Reader};
 use crate::classify::{self, ErrorClass, classify};
 use crate::recovery::Keyword;
 use crate::session::connection::{SourceError, Step};
+use crate::session::key_watch::WatchMode;
 use crate::session::load::{Load, LoadPlan};
 use crate::session::{Command, Notice, Now, SessionError};
 use crate::slice::{self, Relation, Size};
@@ -143,7 +144,10 @@ impl Reader {
                 size,
             )
         };
+        let omitted =
+            |view| (self.watch_mode(view) != Some(WatchMode::FirstRow)).then(Default::default);
         let plan = LoadPlan {
+            omitted: (0..self.views.len()).map(omitted).collect(),
             views: self.views.clone(),
             relations: (0..self.views.len()).map(relation).collect(),
             read_at,

@@ -71,7 +71,7 @@ impl Reader {
         let is_one_snapshot = self.streams.len() == 1
             && plan.from.is_none()
             && !plan.is_streamed
-            && !self.watches_key(0);
+            && self.watch_mode(0).is_none();
         let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan);
         if let Some(read_at) = plan.read_at {
             self.start_at(now, plan, read_at, out);
@@ -268,19 +268,16 @@ impl Reader {
             scan.pace(budget, &self.objects[view], self.estimates.looked_up, bytes);
         }
         self.streams[view].scan = Some(scan);
-        let watch_from = start.as_of().filter(|_| self.watches_key(view));
+        let watch = start.as_of().zip(self.watch_mode(view));
         let connection = self.watch_connection(view);
         let stream = &mut self.streams[view];
-        stream.watch = watch_from.map(|as_of| KeyWatch::start(object, key, as_of, connection, out));
+        stream.duplicates = None;
+        stream.watch =
+            watch.map(|(as_of, mode)| KeyWatch::start(object, key, mode, as_of, connection, out));
         match &mut stream.watch {
             Some(watch) if start.is_snapshot() => watch.defer(),
             _ => self.open_piece(view, out),
         }
-    }
-
-    fn watches_key(&self, view: usize) -> bool {
-        self.spec.watches_keys(&self.config)
-            && !self.objects[view].proves(&self.views[view].key_names())
     }
 
     /// A view's frontier has advanced. If its snapshot is now whole, the next one may begin.

@@ -1,22 +1,20 @@
 //! Routes the rows and events of each view's connections.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use super::admission::Readable;
 use super::{Outcome, Phase, Reader};
-use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, classify};
 use crate::decode::{Decoder, Fields};
+use crate::duplicates::DuplicateKeys;
 use crate::recovery::Keyword;
-use crate::release::{Accepted, Segment, StreamError};
+use crate::release::{Accepted, Role, StreamError};
 use crate::scan::{NarrowError, Scan};
-use crate::session::command::{Command, DeadLetter, Notice, SourceEvent};
+use crate::session::command::{Command, Notice, SourceEvent};
 use crate::session::connection::{Connection, SourceError, Step};
-use crate::session::key_watch::KeyWatch;
+use crate::session::key_watch::{KeyWatch, Output};
 use crate::session::reservation::Reservation;
-use crate::session::{Now, OnKeyViolation, SessionConfig, SessionError};
-use crate::types::View;
+use crate::session::{Now, SessionConfig, SessionError};
 
 /// The subscription of one view.
 #[derive(Debug)]
@@ -24,6 +22,8 @@ pub(super) struct ViewStream {
     pub(super) connection: Connection,
     pub(super) scan: Option<Scan>,
     pub(super) watch: Option<KeyWatch>,
+    /// Those of the snapshot. They outlive the watch, which may end before the snapshot is taken.
+    pub(super) duplicates: Option<DuplicateKeys>,
     pub(super) reservation: Reservation,
     /// Whether the current piece of the scan has yet to ask for its reservation.
     pub(super) is_due: bool,
@@ -41,6 +41,7 @@ impl ViewStream {
             connection: Connection::new(index),
             scan: None,
             watch: None,
+            duplicates: None,
             reservation: Reservation::new(index),
             is_due: false,
             readable: Readable::Held,
@@ -128,11 +129,16 @@ impl Reader {
                 self.open_piece(view, out);
                 if let Some(row) = progress {
                     self.watch_or_accept(view, &row, out)?;
+                    self.drain_watch(view, out)?;
                 }
             }
             (Ok(Step::Ended), _) => {
                 stream.reservation.release(out);
-                self.end_if_drained(view, out)?;
+                if stream.watch.is_some() {
+                    self.drain_watch(view, out)?;
+                } else {
+                    self.end_if_drained(view, out)?;
+                }
             }
             (Ok(Step::Quiet), _) => self.quiet(view, out),
             (Ok(_), _) => {}
@@ -206,7 +212,7 @@ impl Reader {
     ) -> Result<(), SourceError> {
         let watch = self.streams[view].watch.as_mut();
         if watch.map_or(Ok(true), |watch| watch.passes(row))? {
-            self.accept(view, row, out)?;
+            self.accept(view, row, Role::Change, out)?;
         }
         Ok(())
     }
@@ -219,11 +225,18 @@ impl Reader {
                 return Ok(());
             };
             if watch.take_deferred() {
+                stream.duplicates = watch.duplicates();
+                if let Some((load, keys)) =
+                    self.loads.current.as_mut().zip(stream.duplicates.as_ref())
+                {
+                    load.omit(view, keys);
+                }
                 self.open_piece(view, out);
                 continue;
             }
-            match watch.pop(&stream.names, out) {
-                Some(row) => self.accept(view, &row, out)?,
+            match watch.pop(&stream.names, stream.connection.is_ended(), out) {
+                Some(Output::Row(row, role)) => self.accept(view, &row, role, out)?,
+                Some(Output::Violation(time, key)) => self.report_key(view, time, &key, out)?,
                 None => return self.end_if_drained(view, out),
             }
         }
@@ -233,6 +246,7 @@ impl Reader {
         &mut self,
         view: usize,
         row: &(impl Fields + ?Sized),
+        role: Role,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         let stream = &mut self.streams[view];
@@ -246,16 +260,17 @@ impl Reader {
                 stream.decoder.insert(decoder)
             }
         };
-        let accepted = self.backlog.held[view].accept(decoder, row);
+        let accepted = self.backlog.held[view].accept_as(role, decoder, row);
         match accepted.map_err(|error| broken(error.at(decoder, row)))? {
             Accepted::Nothing => {}
             Accepted::Held => self.backlog.changes_read += 1,
             Accepted::Advanced(_) => {
                 self.retries.recovered();
+                self.clear_resolved(view, out);
                 self.has_advanced(view, out);
             }
             Accepted::KeyViolation(chunk) => {
-                out.push_back(key_violation(chunk, &self.views, &self.config)?);
+                self.report_violation(chunk, out)?;
                 self.backlog.changes_read += 1;
             }
         }
@@ -283,6 +298,7 @@ impl Reader {
         if !is_drained(&self.streams[view]) {
             return Ok(());
         }
+        self.clear_resolved(view, out);
         if let Some(watch) = self.streams[view].watch.take() {
             watch.stop(out);
         }
@@ -296,28 +312,6 @@ impl Reader {
         }
         Ok(())
     }
-}
-
-/// The dead letter for a duplicated key, or the error if the policy is to stall.
-pub(in crate::session) fn key_violation(
-    chunk: Arc<Chunk>,
-    views: &Arc<[View]>,
-    config: &SessionConfig,
-) -> Result<Command, SessionError> {
-    if config.on_key_violation == OnKeyViolation::Stall {
-        return Err(SessionError::KeyViolation {
-            object: config.views[chunk.view as usize].object.clone(),
-            time: chunk.timestamps[0],
-        });
-    }
-    Ok(Command::DeadLetter(Box::new(DeadLetter {
-        views: views.clone(),
-        segments: vec![Segment::alone(chunk)],
-        category: "key-violation".into(),
-        message: "several rows have this key, so none of them is written: \
-                  source.key must be unique"
-            .into(),
-    })))
 }
 
 pub(in crate::session) fn stream_error(

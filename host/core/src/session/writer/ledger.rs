@@ -1,9 +1,10 @@
 //! Ties the ledger to the checkpoint: which writes it records, and which tag each one carries.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{InFlight, Outcome, Purpose, State, Writer};
 use crate::batch::BatchInfo;
+use crate::duplicates::DuplicateKeys;
 use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
 use crate::recovery::Keyword;
 use crate::session::command::{Command, Notice};
@@ -19,6 +20,8 @@ pub(in crate::session) struct Reload {
     pub(in crate::session) cause: Option<GapCause>,
     /// Whether the rows are only for the ledger.
     pub(in crate::session) is_rebuild: bool,
+    /// See [`Plan::duplicates`].
+    pub(in crate::session) duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +136,7 @@ impl Writer {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
             resync_of: reload.resync_of,
+            duplicates: reload.duplicates,
             // A receiver that stores rows would otherwise lack the column until each row changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),
         })

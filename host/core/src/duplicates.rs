@@ -1,0 +1,69 @@
+//! What a key watch reports to the ledger and to the dead-letter store. Internal to the host; not a
+//! stable API.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::dead_letter::{Entry, KEY_VIOLATION, index};
+use crate::keys;
+use crate::types::{Timestamp, View};
+
+/// The values of a view's key columns, in Materialize's text form.
+pub type Key = Vec<Option<String>>;
+
+/// The keys that have several rows at the time of a snapshot.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct DuplicateKeys(pub Arc<BTreeSet<Key>>);
+
+/// Leaves out row values.
+impl std::fmt::Debug for DuplicateKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} keys", self.0.len())
+    }
+}
+
+/// Selects the key violations of one view that have ended.
+#[derive(Debug)]
+pub struct ResolvedViolations {
+    sink_id: String,
+    view: String,
+    all_before: Timestamp,
+    /// By correlation key.
+    unique_since: BTreeMap<String, Timestamp>,
+}
+
+impl ResolvedViolations {
+    /// All before a snapshot at `time`, which reports the remaining duplicates again.
+    pub fn before_snapshot(sink_id: &str, view: &View, time: Timestamp) -> Self {
+        Self {
+            sink_id: sink_id.into(),
+            view: view.name.clone(),
+            all_before: time,
+            unique_since: BTreeMap::new(),
+        }
+    }
+
+    /// Those of keys that became unique at the given times.
+    pub(crate) fn of_keys(sink_id: &str, view: &View, keys: BTreeMap<Key, Timestamp>) -> Self {
+        let hashed = |(key, time): (Key, _)| (keys::correlation_key_of(sink_id, view, &key), time);
+        Self {
+            unique_since: keys.into_iter().map(hashed).collect(),
+            ..Self::before_snapshot(sink_id, view, 0)
+        }
+    }
+
+    /// Parses a stored line if it is one of them.
+    pub fn select(&self, line: &[u8]) -> Option<Entry> {
+        // Searching a large store is much cheaper than parsing it.
+        if !str::from_utf8(line).ok()?.contains(KEY_VIOLATION) {
+            return None;
+        }
+        index::parse(line).filter(|entry| {
+            let end = self.unique_since.get(&entry.key);
+            entry.category == KEY_VIOLATION
+                && entry.sink_id == self.sink_id
+                && entry.view == self.view
+                && entry.change.time < *end.unwrap_or(&self.all_before)
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! Keeps a snapshot or a resync of a watched view from deleting a key that the view still has.
+
+use mz_sink_core::ledger::{Layout, Run, State, Version};
+use mz_sink_core::types::Frontier;
+
+use super::Error;
+use super::compare::ViewRows;
+use super::log::Sorter;
+use super::scan::Scan;
+
+/// The bytes of a row's rank: whether its count is negative, and whether the view has it.
+const RANK_BYTES: usize = 2;
+
+impl ViewRows<'_> {
+    /// Marks the keys that an upsert snapshot omits, because the target keeps whichever row it has.
+    pub(super) async fn doubt_duplicates(&mut self, marks: &mut Sorter) -> Result<(), Error> {
+        let Some((keys, time)) = self.duplicates.filter(|_| !self.layout.has_whole_rows()) else {
+            return Ok(());
+        };
+        let codec = self.codec();
+        for values in keys.0.iter() {
+            if let Some(key) = codec.key_of_values(self.view, values) {
+                let version = Version::new(time, State::Rejected);
+                marks.push(self.log, &key, version).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns entries that reduce the delivered rows of each key to one. `runs` include the snapshot.
+    ///
+    /// Several rows of a key may have been sent before it was watched. Retracting one would delete the key
+    /// at the receiver. An outdated row is the one that stays, so that the key gets an update.
+    pub(super) async fn collapse_duplicates(
+        &mut self,
+        runs: &[Run],
+        committed: Frontier,
+    ) -> Result<Vec<Run>, Error> {
+        let Some((_, time)) = self.duplicates else {
+            return Ok(Vec::new());
+        };
+        let identity = Layout::identifying(self.view);
+        let (mut by_key, mut ranked) = (self.sorter(), Vec::new());
+        let mut scan = Scan::open(self.log, runs, Some(committed)).await?;
+        while scan.advance(self.log).await? {
+            let (mut delivered, mut is_current) = (0_i64, false);
+            for version in &scan.versions {
+                match version.state {
+                    _ if version.time == time => is_current = true,
+                    State::Counted { diff, .. } => delivered = delivered.saturating_add(diff),
+                    _ => {}
+                }
+            }
+            if delivered == 0 {
+                continue;
+            }
+            ranked.clear();
+            self.layout.convert(&scan.key, &identity, &mut ranked)?;
+            // The length of the key takes the place of an ordinal.
+            let (diff, ordinal) = (delivered, ranked.len() as u32);
+            ranked.extend([u8::from(delivered < 0), u8::from(is_current)]);
+            ranked.extend(&scan.key);
+            let version = Version::new(0, State::Counted { diff, ordinal });
+            by_key.push(self.log, &ranked, version).await?;
+        }
+
+        let by_key = by_key.finish(self.log).await?;
+        let mut scan = Scan::open(self.log, &by_key, None).await?;
+        let (mut corrections, mut previous) = (self.sorter(), Vec::new());
+        while scan.advance(self.log).await? {
+            let Some(State::Counted { diff, ordinal }) = scan.versions.first().map(|it| it.state)
+            else {
+                continue;
+            };
+            let (key, rest) = scan.key.split_at(ordinal as usize);
+            let diff = i64::from(key != previous && diff > 0).saturating_sub(diff);
+            key.clone_into(&mut previous);
+            if diff != 0 {
+                // An entry at time 0 is never repeated as an event. Equal entries would count once.
+                let ordinal = time as u32;
+                let version = Version::new(0, State::Counted { diff, ordinal });
+                corrections
+                    .push(self.log, &rest[RANK_BYTES..], version)
+                    .await?;
+            }
+        }
+        corrections.finish(self.log).await
+    }
+}
