@@ -2,17 +2,17 @@
 //! be known.
 //!
 //! ```text
-//!   seal: SHA-256 of origin and code (32 bytes) | code
+//!   seal: XXH3 of origin and code (16 bytes) | code
 //! ```
 
 use std::hash::{Hash, Hasher};
 
-use sha2::{Digest, Sha256};
 use wasmtime::Engine;
 use wasmtime::component::Component;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// Length of the seal before the code.
-const SEAL: usize = 32;
+const SEAL: usize = 16;
 
 /// What code is made from: the digest of a component, and the compiler with its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ impl Origin {
     pub(crate) fn new(engine: &Engine, digest: &str) -> Self {
         let mut hasher = std::hash::DefaultHasher::new();
         engine.precompile_compatibility_hash().hash(&mut hasher);
+        // Releases with another seal can share the cache directory.
+        SEAL.hash(&mut hasher);
         let digest = digest.trim_start_matches("sha256:");
         Self(format!("{digest}-{:016x}", hasher.finish()))
     }
@@ -33,8 +35,7 @@ impl Origin {
     }
 
     fn seal(&self, code: &[u8]) -> [u8; SEAL] {
-        let hasher = Sha256::new().chain_update(&self.0).chain_update(code);
-        hasher.finalize().into()
+        (xxh3_128(self.0.as_bytes()) ^ xxh3_128(code)).to_le_bytes()
     }
 }
 

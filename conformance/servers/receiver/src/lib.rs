@@ -16,10 +16,12 @@ mod fault;
 mod record;
 mod server;
 mod signatures;
+#[cfg(feature = "tls")]
 mod untrusted;
 
 pub use fault::Fault;
 pub use record::{Event, Record, Wrong};
 pub use server::{Received, Server};
 pub use signatures::check_signatures;
+#[cfg(feature = "tls")]
 pub use untrusted::Untrusted;
