@@ -69,6 +69,7 @@ pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError
             }
         }
         // Sinks get only the message.
+        reported.message += &format!(" (at {target})");
         if reported.code.as_deref() == Some(UNKNOWN_DATABASE) {
             reported.message += &format!("; create it, or correct the database in {url}");
         }

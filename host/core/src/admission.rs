@@ -92,6 +92,18 @@ pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), C
     })
 }
 
+/// Refuses a request for snapshots that leaves a view with the rows of another component.
+///
+/// # Errors
+/// [`SteerError::NeedsAllViews`].
+pub fn admit_snapshots(requested: &Checkpoint, policy: &SchemaPolicy) -> Result<(), SteerError> {
+    if requested.frontier.is_none() || requested.views.iter().all(|view| view.needs_snapshot) {
+        return Ok(());
+    }
+    let checked = Annotations::of(requested).check_component(&policy.settings);
+    checked.map_err(SteerError::NeedsAllViews)
+}
+
 /// Makes checkpoints record what a component declares, so that another one cannot inherit them.
 pub fn bind_component(policy: &mut SchemaPolicy, name: &str, guarantee: Guarantee, leased: bool) {
     policy.settings.component = Some(Component::new(name, guarantee, leased));

@@ -55,6 +55,10 @@ pub enum SteerError {
          `mz-wasm-sink checkpoint export`"
     )]
     NotExported,
+    /// The sink would still refuse the views that were not selected.
+    #[doc(hidden)]
+    #[error("every view needs a new snapshot, so --view cannot be used: {0}")]
+    NeedsAllViews(CatalogError),
 }
 
 /// Who writes, and what is higher than everything that was counted so far.

@@ -84,6 +84,7 @@ pub async fn run_with<S: Source>(
         names: source_options.names,
         ledger: source_options.ledger,
         budget: source_options.budget,
+        is_once: false,
         prior: policy.has_connected.then_some(PriorRun::Connected),
     };
     policy.keeps_ledger &= services.ledger.is_some();

@@ -24,9 +24,12 @@ pub async fn request_snapshot(
     deployment: &Deployment,
     views: &[String],
 ) -> Result<String, Failure> {
+    let policy = schema_policy(&deployment.config, &deployment.inspection);
     let asked = update(deployment, |stored, configured| {
         let found = parse(deployment, stored)?;
-        accept_changes(&found, &configured, views, operator())
+        let requested = accept_changes(&found, &configured, views, operator())?;
+        admission::admit_snapshots(&requested, &policy)?;
+        Ok(requested)
     });
     Ok(snapshot_summary(deployment, &asked.await?))
 }
@@ -107,6 +110,9 @@ async fn update_with(
     steered.await.map_err(|error| match &error {
         SteerFailure::Session(cause) => session_failure(cause),
         SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
+        SteerFailure::Steer(SteerError::NeedsAllViews(_)) => {
+            Failure::failed("component-changed", error)
+        }
         SteerFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("checkpoint", error),
     })

@@ -175,7 +175,7 @@ pub async fn load_component(
     engine: Option<&Engine>,
 ) -> Result<LoadedComponent, Failure> {
     CAPABILITIES.check_sections(config)?;
-    let file = fetch::file(component, Some(config)).await?;
+    let (file, _temporary) = fetch::scoped(component, Some(config)).await?;
     let component = load::component(&file, config, engine)?;
     let inspection = component
         .inspect()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mz_sink_config::{ComponentPlace, Config, Image, Registry};
 use mz_sink_http::AddressRules;
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
+use tempfile::TempDir;
 
 use crate::failure::Failure;
 use crate::load;
@@ -15,8 +16,19 @@ use crate::load;
 /// # Errors
 /// Returns an error if it cannot be fetched.
 pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<PathBuf, Failure> {
+    let (file, temporary) = scoped(place, config).await?;
+    drop(temporary.map(TempDir::keep));
+    Ok(file)
+}
+
+/// [`file()`], with the temporary directory that holds it if the cache cannot be written. Internal.
+#[doc(hidden)]
+pub async fn scoped(
+    place: &ComponentPlace,
+    config: Option<&Config>,
+) -> Result<(PathBuf, Option<TempDir>), Failure> {
     let image = match place {
-        ComponentPlace::File(path) => return Ok(path.clone()),
+        ComponentPlace::File(path) => return Ok((path.clone(), None)),
         ComponentPlace::Image(image) => image,
     };
     let options = options(image, config)?;
@@ -25,19 +37,29 @@ pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<Pat
         url: proxy.url().clone(),
         applies_to: Arc::new(move |host| proxy.applies_to(host)),
     });
-    let fetched = mz_sink_registry::fetch_via(options, proxy).await;
-    fetched.map(|fetched| fetched.file).map_err(|error| {
-        let code = match error {
-            FetchError::TooLarge { .. } => "component-limit",
-            _ => "registry",
-        };
-        let text = format!("{image}: {error}");
-        if error.may_pass() {
-            Failure::failed(code, text)
-        } else {
-            Failure::usage(code, text)
-        }
-    })
+    let mut fetched = mz_sink_registry::fetch_via(options.clone(), proxy.clone()).await;
+    let mut temporary = None;
+    if let Err(error @ FetchError::Folder { .. }) = &fetched
+        && let Ok(directory) = TempDir::new()
+    {
+        tracing::warn!("{image} is not cached: {error}");
+        let folder = temporary.insert(directory).path().to_owned();
+        fetched = mz_sink_registry::fetch_via(Options { folder, ..options }, proxy).await;
+    }
+    fetched
+        .map(|fetched| (fetched.file, temporary))
+        .map_err(|error| {
+            let code = match error {
+                FetchError::TooLarge { .. } => "component-limit",
+                _ => "registry",
+            };
+            let text = format!("{image}: {error}");
+            if error.may_pass() {
+                Failure::failed(code, text)
+            } else {
+                Failure::usage(code, text)
+            }
+        })
 }
 
 fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {

@@ -23,7 +23,19 @@ pub(crate) fn check(deployment: &Deployment) -> Vec<Finding> {
     findings(&deployment.config, None, requirements::of(deployment))
 }
 
-/// The same for a prepared worker, whose secrets are not read again.
+/// The targets that the settings name: the URL, or `None` for a database, and the level of a failure.
+pub(crate) fn targets(deployment: &Deployment) -> Vec<(Option<String>, Level)> {
+    let target = |requirement: Requirement| match requirement.target {
+        Target::Http(access) => (Some(access.url), requirement.level),
+        Target::Postgres(_) | Target::Redis(_) => (None, requirement.level),
+    };
+    requirements::of(deployment)
+        .into_iter()
+        .map(target)
+        .collect()
+}
+
+/// [`check`] for a prepared worker, whose secrets are not read again.
 pub fn check_worker(worker: &mut Worker) -> Vec<Finding> {
     let client = worker.http_client();
     let deployment = worker.deployment();

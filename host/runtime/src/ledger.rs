@@ -1,6 +1,7 @@
 //! Looks at the ledger of a sink's [state](crate::state). Internal to the host; not a stable API.
 
 use mz_sink_core::ledger::{self, Manifest};
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::ledger::{LedgerStore, StoreError};
 
 use crate::deployment::Deployment;
@@ -49,6 +50,23 @@ impl SinkLedger {
         let stored = self.store.load(tag.as_deref()).await.ok().flatten();
         let manifest = stored.and_then(|stored| Manifest::parse(&stored.json).ok());
         manifest.is_some_and(|it| !it.tables.is_empty() && it.belongs_to(tag.as_deref()))
+    }
+
+    /// Why an event sink would not start with this ledger and this checkpoint.
+    pub(crate) async fn refuses_events(
+        &mut self,
+        checkpoint: Option<&str>,
+    ) -> Option<SessionError> {
+        let tag = checkpoint.and_then(ledger::tag);
+        match self.store.load(tag.as_deref()).await {
+            Ok(Some(stored)) if checkpoint.is_none() => {
+                let manifest = Manifest::parse(&stored.json).ok()?;
+                let has_sent = !manifest.tables.is_empty() && !manifest.belongs_to(None);
+                has_sent.then_some(SessionError::CheckpointMissing)
+            }
+            Err(StoreError::Unusable(why)) if tag.is_some() => Some(SessionError::Ledger(why)),
+            _ => None,
+        }
     }
 
     /// Whether it is a file that does not exist.

@@ -76,7 +76,7 @@ fn load(
     let (compiler, limits) = (compiler(&limits)?, structure(&limits));
     let engine = match shared {
         Some(engine) => Ok(engine.with_limits(compiler, limits)),
-        None => Engine::new(EngineOptions {
+        None => new_engine(EngineOptions {
             cache_dir: component.cache_dir.or_else(default_cache_dir),
             cache_size: component.cache_size,
             compiler,
@@ -116,6 +116,25 @@ fn load(
         }
         _ => Failure::usage(error.code(), error),
     })
+}
+
+/// [`Engine::new`] that does without a cache directory which it cannot write. One that it could write
+/// but cannot trust stays an error, which keeps root from leaving files in a service's state. Internal.
+#[doc(hidden)]
+pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
+    match Engine::new(options.clone()) {
+        Err(LoadError::CacheDirectory { path, reason })
+            if tempfile::tempfile_in(&path).is_err() =>
+        {
+            let path = path.display();
+            tracing::warn!("compiling without the cache directory {path}, because {reason}");
+            Engine::new(EngineOptions {
+                cache_dir: None,
+                ..options
+            })
+        }
+        engine => engine,
+    }
 }
 
 fn structure(limits: &config::ComponentLimits) -> ComponentLimits {

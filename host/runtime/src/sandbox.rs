@@ -3,10 +3,20 @@
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire};
+use mz_sink_http::HttpClient;
 use mz_sink_sandbox::PluginSink;
 
 /// A component in the sandbox.
 pub struct Sandboxed(pub PluginSink);
+
+impl Sandboxed {
+    pub(crate) fn http_client(&mut self) -> Option<HttpClient> {
+        let mut client = None;
+        let capabilities = self.0.capabilities_mut();
+        capabilities.update(|http: &mut HttpClient| client = Some(http.clone()));
+        client
+    }
+}
 
 impl mz_sink_driver::Sink for Sandboxed {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
@@ -55,6 +56,7 @@ pub struct Worker {
     dead_letters: Arc<WorkerDeadLetters>,
     progress: Arc<Progress>,
     observer: Option<JoinHandle<()>>,
+    once: Option<Arc<AtomicBool>>,
 }
 
 impl Worker {
@@ -84,6 +86,7 @@ impl Worker {
             dead_letters: Arc::new(WorkerDeadLetters::new(config, deployment.state()?.clone())?),
             progress: context.progress.take().unwrap_or_default(),
             observer: None,
+            once: None,
             spill,
             sink,
             deployment,
@@ -97,11 +100,15 @@ impl Worker {
         self.sink.sink.0.interpose(interposer);
     }
 
+    /// Makes the run end once it has committed through Materialize's current timestamp, and then
+    /// set `has_finished`. Internal.
+    #[doc(hidden)]
+    pub fn set_once(&mut self, has_finished: Arc<AtomicBool>) {
+        self.once = Some(has_finished);
+    }
+
     pub(crate) fn http_client(&mut self) -> Option<HttpClient> {
-        let mut client = None;
-        let capabilities = self.sink.sink.0.capabilities_mut();
-        capabilities.update(|http: &mut HttpClient| client = Some(http.clone()));
-        client
+        self.sink.sink.http_client()
     }
 
     /// The component, for the next worker.
@@ -181,6 +188,7 @@ impl Worker {
         let spec = self.deployment.spec();
         let mut upstream = self.context.upstream.services(&self.deployment);
         upstream.ledger = ledger;
+        upstream.is_once = self.once.is_some();
         let connected = first.epoch.map(|_| PriorRun::Connected);
         upstream.prior = connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
         let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
@@ -226,10 +234,15 @@ impl Worker {
             near_limits = near_limits(&usage),
             "{}",
             match outcome {
+                Outcome::Finished if self.once.is_some() => "stopped: the sink has caught up",
                 Outcome::Finished => "stopped: everything up to the end of the stream is committed",
                 _ => "stopped",
             }
         );
+        if let Some(has_finished) = self.once.as_ref().filter(|_| outcome == Outcome::Finished) {
+            has_finished.store(true, Ordering::Relaxed);
+            report_dead_letters(&state.config(), end.dead_letters);
+        }
         match outcome {
             Outcome::Finished | Outcome::ShutDown => Ok(()),
             Outcome::Failed(error @ SessionError::CheckpointMissing) => {
@@ -245,6 +258,19 @@ impl Worker {
             Outcome::Failed(error) => Err(Failure::failed(error.code(), error)),
         }
     }
+}
+
+/// Includes those of earlier runs, because their rows are still missing from the target.
+fn report_dead_letters(config: &Config, rejected: u64) {
+    let stored = match crate::dead_letters::list(config) {
+        Ok(None) if rejected > 0 => "they are not stored; set dead_letter.path".to_owned(),
+        Ok(Some(stored)) if !stored.is_empty() => {
+            format!("{} stored; see `mz-wasm-sink dlq list`", stored.len())
+        }
+        Ok(_) => return,
+        Err(failure) => format!("the stored ones cannot be read: {failure}"),
+    };
+    tracing::warn!(sink_id = %config.sink_id, "dead letters: {rejected} in this run, and {stored}");
 }
 
 /// `category=count` of each, if there is any.

@@ -82,7 +82,7 @@ impl Launcher {
     /// minutes, so a component that needs none does not wait for them.
     async fn load(&self, sink: &Arc<TenantSink>) -> Result<LoadedComponent, Failure> {
         // Fetch without a permit, because a registry can be slow. Loading then hits the cache.
-        fetch::file(&sink.component, Some(&sink.config)).await?;
+        fetch::scoped(&sink.component, Some(&sink.config)).await?;
         let load = |engine: Engine| {
             let sink = sink.clone();
             move || {

@@ -38,6 +38,8 @@ mod tests;
 mod versions;
 mod watcher;
 
+#[doc(hidden)]
+pub use admin::tokens as admin_tokens;
 pub use deploy::WritableDirectory;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;

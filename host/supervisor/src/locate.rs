@@ -166,8 +166,8 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
         None => Err(Failure::usage(
             "unknown-sink",
             format!(
-                "no sink {name} is running, and it is neither a file nor a built-in sink ({}); for a \
-                 stopped sink, pass --config or --config-dir",
+                "no sink {name} is running on this machine, and it is neither a file nor a built-in \
+                 sink ({}); for a stopped sink, pass --config or --config-dir",
                 Builtin::names()
             ),
         )),

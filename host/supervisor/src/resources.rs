@@ -88,7 +88,7 @@ impl SharedResources {
     /// for so many sinks.
     pub fn new(serve: &Serve, threads: Handle) -> Result<Self, Failure> {
         let sinks = serve.sinks.get();
-        let engine = Engine::new(EngineOptions {
+        let engine = mz_sink_runtime::load::new_engine(EngineOptions {
             pool: Some(sinks.saturating_mul(INSTANCES)),
             cache_dir: Some(serve.cache_dir.clone()),
             cache_size: serve.cache_size,

@@ -31,7 +31,7 @@ pub struct HttpSetupError(String);
 /// Sends what is granted. Clones share connections and limits.
 #[derive(Clone)]
 pub struct HttpClient {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     /// The rate limit that all sinks of the tenant share.
     tenant: RateLimiter,
     trace_headers: Option<TraceHeaders>,

@@ -159,7 +159,8 @@ impl Shared {
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
             HttpError::NotSent(format!(
-                "the server's name was not resolved within {timeout:?}"
+                "{} was not resolved within {timeout:?}",
+                address(url)
             ))
         })??;
         let mut headers = ready.headers.clone();
@@ -181,9 +182,12 @@ impl Shared {
         };
         // It is not known here whether anything was sent, so the server may have processed the
         // request.
-        timeout_at(ends, exchange)
-            .await
-            .map_err(|_| HttpError::MaybeSent(format!("no answer within {timeout:?}")))?
+        timeout_at(ends, exchange).await.map_err(|_| {
+            HttpError::MaybeSent(format!(
+                "no answer within {timeout:?} from {}",
+                address(url)
+            ))
+        })?
     }
 
     /// Reads the response in parts, as long as the limits allow more.
@@ -246,10 +250,20 @@ impl Shared {
         })
     }
 
-    /// What went wrong, without the URL and without secrets.
+    /// What went wrong, without the path and without secrets.
     fn failure(&self, error: reqwest::Error, url: &Url) -> HttpError {
         let not_sent = error.is_connect() || error.is_builder();
-        let text = self.keyring.current().mask(url).text(describe(error));
+        let mut text = describe(error.with_url(url.clone()));
+        // The guest reads this, so the proxy is named by its setting.
+        if self
+            .routes
+            .get(&url.origin())
+            .and_then(Route::proxy)
+            .is_some()
+        {
+            text.insert_str(0, "through grants.proxy: ");
+        }
+        let text = self.keyring.current().mask(url).text(text);
         match not_sent {
             true => HttpError::NotSent(text),
             false => HttpError::MaybeSent(text),
@@ -269,10 +283,21 @@ fn refuses_credentials(response: &Response, is_signed: bool) -> bool {
     }
 }
 
-/// Describes an error with its causes and advice, but without the URL.
+/// The host and the port. The rest of a URL can hold row values.
+fn address(url: &Url) -> String {
+    let port = url.port_or_known_default().unwrap_or_default();
+    format!("{}:{port}", url.host_str().unwrap_or_default())
+}
+
+/// Describes an error with the server's address, its causes and advice.
 pub(super) fn describe(error: reqwest::Error) -> String {
+    let server = error.url().map(address);
     let error = error.without_url();
-    let mut text = error.to_string();
+    let mut text = match server {
+        Some(server) if error.is_connect() => format!("cannot connect to {server}"),
+        Some(server) => format!("{error} ({server})"),
+        None => error.to_string(),
+    };
     let mut source = error.source();
     while let Some(inner) = source {
         text += &format!(": {inner}");

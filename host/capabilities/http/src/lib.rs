@@ -22,6 +22,7 @@ mod denial;
 mod endpoint_override;
 mod exchange;
 mod faults;
+mod handshake;
 mod headers;
 mod host;
 mod identity;
@@ -54,6 +55,8 @@ pub use config::{check_secrets, rate};
 pub use config_error::PolicyError;
 pub use denial::{Denial, Denied};
 pub use endpoint_override::EndpointOverride;
+#[doc(hidden)]
+pub use handshake::Handshake;
 pub use keyring::{KeyStore, Keys};
 pub use mask::{Mask, MaskError, Search};
 pub use message::{HttpError, Request, Response};

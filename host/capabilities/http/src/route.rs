@@ -98,13 +98,7 @@ impl Route {
         let Found {
             addresses,
             fresh_for,
-        } = match self.look_up().await {
-            Err(HttpError::NotSent(_)) if self.proxy.is_some() => Found {
-                addresses: Vec::new(),
-                fresh_for: UNRESOLVED,
-            },
-            found => found?,
-        };
+        } = self.resolve().await?;
         let fresh_until = Instant::now() + fresh_for;
         if let Some(way) = &mut *way
             && way.addresses.iter().all(|used| addresses.contains(used))
@@ -113,7 +107,10 @@ impl Route {
             return Ok(way.client.clone());
         }
         let addresses = Arc::from(addresses);
-        let client = self.connect_to(Arc::clone(&addresses), Arc::clone(&roots))?;
+        let client = self
+            .builder(Arc::clone(&addresses), Arc::clone(&roots))?
+            .build();
+        let client = client.map_err(|error| HttpError::NotSent(error.to_string()))?;
         *way = Some(Way {
             addresses,
             roots,
@@ -121,6 +118,26 @@ impl Route {
             client: client.clone(),
         });
         Ok(client)
+    }
+
+    /// The settings of [`Self::client`], for connections outside of its pool.
+    pub(super) async fn unpooled(&self) -> Result<reqwest::ClientBuilder, HttpError> {
+        let addresses = self.resolve().await?.addresses;
+        self.builder(addresses.into(), self.roots.current().await)
+    }
+
+    pub(super) fn proxy(&self) -> Option<&EgressProxy> {
+        self.proxy.as_ref()
+    }
+
+    async fn resolve(&self) -> Result<Found, HttpError> {
+        Ok(match self.look_up().await {
+            Err(HttpError::NotSent(_)) if self.proxy.is_some() => Found {
+                addresses: Vec::new(),
+                fresh_for: UNRESOLVED,
+            },
+            found => found?,
+        })
     }
 
     /// The addresses of the server that are allowed.
@@ -168,11 +185,11 @@ impl Route {
         }
     }
 
-    fn connect_to(
+    fn builder(
         &self,
         addresses: Arc<[SocketAddr]>,
         roots: Arc<RootCertStore>,
-    ) -> Result<reqwest::Client, HttpError> {
+    ) -> Result<reqwest::ClientBuilder, HttpError> {
         let mut tls = tls(roots).map_err(|error| HttpError::NotSent(error.to_string()))?;
         if let Some(own) = &self.tls {
             own.apply(&mut tls);
@@ -187,7 +204,7 @@ impl Route {
             }
             None => builder.dns_resolver(Checked(addresses)),
         };
-        builder
+        Ok(builder
             .tls_backend_preconfigured(tls)
             .redirect(redirect::Policy::none())
             // Another crate may switch these features on. Limits are for the bytes that are
@@ -197,9 +214,7 @@ impl Route {
             .no_zstd()
             .no_deflate()
             .connect_timeout(CONNECT)
-            .tcp_nodelay(true)
-            .build()
-            .map_err(|error| HttpError::NotSent(error.to_string()))
+            .tcp_nodelay(true))
     }
 }
 

@@ -43,7 +43,12 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
                     .collect();
                 findings.extend(evaluate(&name, &topology, &infos));
             }
-            Err(error) => findings.push(Finding::bad(CHECK, &name, Level::Error, error)),
+            Err(mut error) => {
+                if let Some(addresses) = endpoint.observed().addresses() {
+                    error = format!("{addresses}: {error}");
+                }
+                findings.push(Finding::bad(CHECK, &name, Level::Error, error));
+            }
         }
         if user(&endpoint).0.is_none_or(|user| user == "default") {
             let text = "the sink connects as the default user, which usually has full access; create a dedicated user with the ACL below";

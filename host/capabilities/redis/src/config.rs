@@ -103,8 +103,27 @@ pub(crate) struct Resolved {
 pub(crate) struct Observed {
     /// The primaries, if it is a cluster. They are tried if the configured node is down.
     pub(crate) primaries: Vec<Address>,
+    /// The sentinels and the server of the last attempt to connect.
+    pub(crate) contacted: Vec<Address>,
     /// The ACL rules that the sink has declared.
     pub(crate) acl: Vec<String>,
+}
+
+impl Observed {
+    /// The addresses that a connection error can be about. The guest must not see them.
+    pub(crate) fn addresses(&self) -> Option<String> {
+        let others = self
+            .primaries
+            .iter()
+            .filter(|it| !self.contacted.contains(it));
+        let all: Vec<_> = self
+            .contacted
+            .iter()
+            .chain(others)
+            .map(Address::to_string)
+            .collect();
+        (!all.is_empty()).then(|| all.join(", "))
+    }
 }
 
 /// A named connection.

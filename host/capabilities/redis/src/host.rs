@@ -101,6 +101,14 @@ impl Link<'_> {
         Ok(replies)
     }
 
+    async fn is_sharded(&mut self) -> Result<bool, RedisError> {
+        let session = self.take_session().await?;
+        let is_sharded = session.is_sharded(&self.endpoint).await;
+        let is_sharded = is_sharded.map_err(RedisError::NotSent)?;
+        *self.session = Some(session);
+        Ok(is_sharded)
+    }
+
     /// Runs the request, or fails it as the test kit says.
     async fn run_with_faults(&mut self, request: Request, interposer: &dyn Interposer) -> Replies {
         let commands = || request.commands.cmd_iter();
@@ -234,7 +242,9 @@ impl RedisHost<'_> {
             .and_then(|slot| slot.finished.take());
         let replies =
             finished.unwrap_or_else(|| Err(RedisError::Invalid("no pipeline was started".into())));
-        let (replies, permit) = replies.map_err(|error| named(name, error))?.into_parts();
+        let (replies, permit) = replies
+            .map_err(|error| self.named(name, error))?
+            .into_parts();
         Ok(self.hand_over(replies, permit))
     }
 
@@ -265,23 +275,36 @@ impl RedisHost<'_> {
             Some(interposer) => link.run_with_faults(request, &*interposer).await,
             None => link.run(&request).await,
         };
-        let (mut replies, permit) = replies.map_err(|error| named(name, error))?.into_parts();
+        let (mut replies, permit) = replies
+            .map_err(|error| self.named(name, error))?
+            .into_parts();
         if is_transaction {
             if reply::code(&replies[0]) == Some("NOPERM") {
                 let message = "the user may not run MULTI, so the commands ran without a transaction; add +multi +exec to its ACL";
-                return Err(named(name, RedisError::OutcomeUnknown(message.into())));
+                return Err(self.named(name, RedisError::OutcomeUnknown(message.into())));
             }
             replies = reply::of_transaction(replies);
         }
         Ok(self.hand_over(replies, permit))
     }
-}
 
-fn named(name: &str, mut error: RedisError) -> RedisError {
-    error
-        .message_mut()
-        .insert_str(0, &format!("Redis connection `{name}`: "));
-    error
+    /// Names the connection for the guest, and its address for the operator.
+    fn named(&self, name: &str, mut error: RedisError) -> RedisError {
+        if matches!(
+            error,
+            RedisError::NotSent(_) | RedisError::OutcomeUnknown(_)
+        ) && let Some(endpoint) = self.endpoints.get(name)
+            && let Some(addresses) = endpoint.observed().addresses()
+        {
+            self.host
+                .reporter()
+                .explain(format!("`{name}` connects to {addresses}"));
+        }
+        error
+            .message_mut()
+            .insert_str(0, &format!("Redis connection `{name}`: "));
+        error
+    }
 }
 
 type HostResult<T> = wasmtime::Result<Result<T, RedisError>>;
@@ -318,15 +341,8 @@ impl wire::Host for RedisHost<'_> {
     async fn is_cluster(&mut self, connection: String) -> HostResult<bool> {
         let is_cluster = async {
             let mut link = self.link(&connection).await?;
-            let session = link
-                .take_session()
-                .await
-                .map_err(|error| named(&connection, error))?;
-            let is_sharded = session.is_sharded(&link.endpoint).await;
-            let is_sharded =
-                is_sharded.map_err(|error| named(&connection, RedisError::NotSent(error)))?;
-            *link.session = Some(session);
-            Ok(is_sharded)
+            let is_sharded = link.is_sharded().await;
+            is_sharded.map_err(|error| self.named(&connection, error))
         };
         Ok(is_cluster.await)
     }

@@ -28,6 +28,11 @@ impl Session {
         let resolved = resolved
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
+        let sentinels = resolved
+            .sentinels
+            .iter()
+            .map(|(address, _)| address.clone());
+        endpoint.observed().contacted = sentinels.collect();
         let (address, login) = if resolved.sentinels.is_empty() {
             (
                 resolved.address.clone(),
@@ -36,6 +41,7 @@ impl Session {
         } else {
             ask_sentinels(&resolved, budget).await?
         };
+        endpoint.observed().contacted.push(address.clone());
         let mut result = Self::open(&address, &login, budget).await;
         let mut known = endpoint.observed().primaries.clone();
         known.retain(|other| *other != address);

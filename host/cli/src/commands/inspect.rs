@@ -48,7 +48,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
     };
     let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
-    let file = runtime.block_on(fetch::file(&place, config.as_ref()))?;
+    let (file, _temporary) = runtime.block_on(fetch::scoped(&place, config.as_ref()))?;
     let component = load::component_only(&file, config.as_ref())?;
     let inspection = ask(&component)?;
     if arguments.json {

@@ -1,6 +1,8 @@
 //! `mz-wasm-sink run`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use mz_sink_runtime::Builtin;
@@ -29,6 +31,9 @@ pub struct Arguments {
     config: Option<PathBuf>,
     #[command(flatten)]
     endpoints: Endpoints,
+    /// Commit through Materialize's current timestamp, then exit. For exports and cron.
+    #[arg(long)]
+    once: bool,
     /// How to report progress on standard error.
     #[arg(long, value_enum, default_value_t)]
     progress: Style,
@@ -68,12 +73,22 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
         (LogFormat::Json, Style::Auto) => Style::Events,
         (_, style) => style,
     };
-    let show =
-        |worker: &mut Worker| worker.spawn_observer(progress::show(worker.progress(), style));
+    let has_finished = arguments.once.then(Arc::<AtomicBool>::default);
+    let on_start = |worker: &mut Worker| {
+        worker.spawn_observer(progress::show(worker.progress(), style));
+        if let Some(has_finished) = &has_finished {
+            worker.set_once(has_finished.clone());
+        }
+    };
     block_on(async {
         let shutdown = signals::watch(config.limits.stop_within)?;
-        run_single(&component, config, log, shutdown, show).await
-    })
+        run_single(&component, config, log, shutdown, on_start).await
+    })?;
+    if has_finished.is_some_and(|it| !it.load(Ordering::Relaxed)) {
+        let text = "a signal stopped the sink before it had caught up; run it again to continue";
+        return Err(Failure::failed("interrupted", text));
+    }
+    Ok(())
 }
 
 fn is_unconfigured_builtin(component: Option<&ComponentPlace>) -> bool {

@@ -18,5 +18,7 @@ pub struct RunContext {
     pub shares_catalog: bool,
     /// Whether it executes `Command::WatchNames`.
     pub watches_names: bool,
+    /// Whether the session ends once it has caught up, and waits for no view or target to recover.
+    pub is_once: bool,
     pub prior: Option<PriorRun>,
 }

@@ -13,9 +13,13 @@ impl Session {
     pub(super) fn finish(&mut self) {
         if self.reader.awaits_replacement() {
             self.reader.await_replacement(&mut self.commands);
-        } else {
-            self.end(Outcome::Finished);
+            return;
         }
+        // No later interval will come. The end waits for this call.
+        if self.reader.context.is_once && self.writer.next_maintenance().is_some() {
+            self.writer.maintain(&mut self.commands);
+        }
+        self.end(Outcome::Finished);
     }
 
     /// Whether a sink whose checkpoint has reached the end has anything left to do.

@@ -47,6 +47,12 @@ pub enum SessionError {
     /// Materialize did not answer at the first attempt.
     #[error("Materialize is unreachable: {0}; start the sink again once it is reachable")]
     Unreachable(ServerError),
+    /// A session that runs once has met an error that another would wait out. Internal.
+    #[doc(hidden)]
+    #[error(
+        "the object produced an error: {0}. --once does not wait; run it again when the object can be queried"
+    )]
+    ViewBroken(ServerError),
     /// The object cannot be subscribed to, or is not the same any more.
     #[error(transparent)]
     Catalog(#[from] CatalogError),
@@ -242,6 +248,7 @@ impl SessionError {
                 ErrorClass::Fatal => "server-error",
             },
             Self::Unreachable(_) => "connection",
+            Self::ViewBroken(_) => "stream-poisoned",
             Self::Catalog(error) => match error {
                 CatalogError::Unknown(_) | CatalogError::UnknownInput(_) => "unknown-object",
                 CatalogError::BadQuery(_) | CatalogError::QueryRefused(_) => "bad-query",

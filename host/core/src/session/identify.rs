@@ -203,7 +203,7 @@ impl Session {
             }
         }
         let out = &mut self.commands;
-        self.writer.adopt_ledger(out)?;
+        self.writer.adopt_ledger(self.stored, out)?;
         if let Some(found) = &mut found {
             self.rewind_if_ahead(found);
         }

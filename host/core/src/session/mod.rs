@@ -29,6 +29,7 @@ mod error;
 mod identify;
 mod key_watch;
 mod load;
+mod once;
 mod policy;
 mod progress;
 mod reader;
@@ -94,6 +95,7 @@ pub struct Session {
     stored: Option<Frontier>,
     /// The time from which history is held.
     held_from: Option<Timestamp>,
+    has_flushed_progress: bool,
     now: Now,
     /// How the session ends, once this is known.
     ending: Option<Outcome>,
@@ -114,6 +116,7 @@ impl Session {
         let context = RunContext {
             shares_catalog: policy.shares_catalog,
             watches_names: false,
+            is_once: false,
             prior: policy.has_connected.then_some(PriorRun::Connected),
         };
         Self::with_spec(policy.to_spec(&config), config, context, seed)
@@ -148,6 +151,7 @@ impl Session {
             ahead: None,
             stored: None,
             held_from: None,
+            has_flushed_progress: false,
             now: Duration::ZERO,
             ending: None,
             ends_by: None,
@@ -412,6 +416,7 @@ impl Session {
             }
         }
         self.rebuild_if_due();
+        self.finish_if_caught_up();
         self.maintain_if_due();
         self.write_if_due();
         self.reader

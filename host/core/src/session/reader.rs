@@ -98,6 +98,8 @@ pub(super) struct Reader {
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
     pub(super) context: RunContext,
+    /// The frontier that a session which runs once must commit.
+    pub(super) goal: Option<Frontier>,
     phase: Phase,
     streams: Vec<ViewStream>,
     side: Side,
@@ -124,6 +126,7 @@ impl Reader {
             phase: Phase::Resolving(Resolving::Connecting),
             streams: (0..config.views.len()).map(ViewStream::new).collect(),
             side: Side::new(config.views.len()),
+            goal: None,
             objects: Vec::new(),
             views: Arc::from([]),
             lookups: Lookups::default(),
@@ -152,6 +155,13 @@ impl Reader {
 
     pub(super) fn is_resolved(&self) -> bool {
         matches!(self.phase, Phase::Resolved)
+    }
+
+    /// Whether only ordinary changes are being read.
+    pub(super) fn is_following(&self) -> bool {
+        matches!(self.phase, Phase::Streaming { .. })
+            && self.expired.is_empty()
+            && !self.backlog.has_snapshot()
     }
 
     /// Whether nothing more will come.
@@ -188,7 +198,8 @@ impl Reader {
 
     /// How long a target outage is worth waiting out for the sake of the holds.
     pub(super) fn outage_limit(&self) -> Duration {
-        let applies = self.lookups.is_holding && self.spec.retries_while_held();
+        let applies =
+            self.lookups.is_holding && self.spec.retries_while_held() && !self.context.is_once;
         self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
     }
 
@@ -381,6 +392,7 @@ impl Reader {
                 self.rebuild.held = Some(time);
                 Outcome::Nothing
             }
+            Ok(SideResponse::Held(time)) if self.awaits_goal() => self.set_goal(now, time, out),
             Ok(SideResponse::Held(as_of)) => self.held_at(now, as_of, out),
             Ok(SideResponse::Polled(frontiers, names)) => {
                 self.polled(&frontiers, &names, committed, out);

@@ -36,7 +36,8 @@ impl Session {
             return self.reader.awaits_refresh().then_some(heartbeat);
         }
         // Three commits do not wait: a snapshot, the last one, and one with full buffers.
-        let at_once = has_snapshot || self.reader.is_ended() || self.reader.is_full();
+        let is_last = self.reader.is_ended() || self.reader.goal.is_some_and(|goal| goal <= closed);
+        let at_once = has_snapshot || is_last || self.reader.is_full();
         // Until the frontier passes the hold, a reconnect would need a snapshot.
         let reaches_hold =
             self.held_from

@@ -72,6 +72,12 @@ impl Side {
         self.state = State::OpeningHold;
     }
 
+    /// [`Self::hold`] that never falls back to an earlier time than the present.
+    pub(super) fn hold_present(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
+        self.isolation = Isolation::StrictSerializable;
+        self.hold(objects, out);
+    }
+
     /// Asks for the frontiers and the names of these catalog ids.
     pub(super) fn poll(&mut self, ids: Vec<String>, out: &mut VecDeque<Command>) {
         let is_reused = self.connection.is_idle();

@@ -29,6 +29,8 @@ pub struct Services {
     pub ledger: Option<LedgerOptions>,
     /// The tenant's share of the memory budget.
     pub budget: BudgetShare,
+    /// Whether the run ends once it has caught up.
+    pub is_once: bool,
     /// How far earlier workers got.
     pub prior: Option<PriorRun>,
 }
@@ -40,6 +42,7 @@ impl Services {
         RunContext {
             shares_catalog: self.catalog.is_some(),
             watches_names: self.names.is_some(),
+            is_once: self.is_once,
             prior: expects.then_some(PriorRun::Checkpointed).or(self.prior),
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mz_sink_http::{
-    EgressProxy, Found, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy, Request,
-    Resolver, TlsFiles, TlsSettings,
+    EgressProxy, Found, Handshake, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy,
+    Request, Resolver, TlsFiles, TlsSettings,
 };
 use mz_sink_sandbox::budget::Budget;
 use rustls::server::WebPkiClientVerifier;
@@ -91,7 +91,9 @@ async fn proxy(port: u16) -> (String, Arc<Mutex<Vec<String>>>) {
     let heads = seen.clone();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let head = head(&mut client).await.unwrap();
+            let Ok(head) = head(&mut client).await else {
+                continue;
+            };
             heads.lock().unwrap().push(head.clone());
             client.write_all(OK).await.unwrap();
             if head.starts_with("CONNECT") {
@@ -137,6 +139,10 @@ async fn get(client: &HttpClient, url: &str) -> Result<u16, HttpError> {
     Ok(client.start(request, &budget)?.wait().await?.status)
 }
 
+async fn handshake(client: &HttpClient, url: &str) -> Result<Handshake, String> {
+    client.handshake(&url.parse().unwrap()).await
+}
+
 #[tokio::test]
 async fn certificate_files_apply_only_to_the_server_of_their_grant() {
     let folder = tempfile::tempdir().unwrap();
@@ -161,6 +167,14 @@ async fn certificate_files_apply_only_to_the_server_of_their_grant() {
         assert_eq!(get(&client, &urls[0]).await, Ok(200));
         assert!(get(&client, &urls[1]).await.is_err());
         assert!(get(&client, &urls[2]).await.is_err());
+        assert_eq!(handshake(&client, &urls[0]).await, Ok(Handshake::Tls));
+        for (url, advice) in urls[1..].iter().zip(["_file in its entry", "host name"]) {
+            let error = handshake(&client, url).await.unwrap_err();
+            assert!(
+                error.contains(advice) && error.contains(&url[8..]),
+                "{error}"
+            );
+        }
     }
 }
 
@@ -206,6 +220,28 @@ async fn only_granted_requests_reach_the_proxy() {
         ]
     );
     assert!(seen.iter().all(|head| head.contains("Basic dTpwQCU0MQ==")));
+}
+
+#[tokio::test]
+async fn a_handshake_takes_the_route_of_a_request_and_sends_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let (port, files) = server(&folder).await;
+    let (url, seen) = proxy(port).await;
+    let urls =
+        ["http://remote", "https://remote", "https://a"].map(|it| format!("{it}.test:{port}"));
+    let mut tls = TlsSettings::default();
+    tls.add("grant", &urls[1], files).unwrap();
+    let grants = urls.each_ref().map(|url| HttpGrant::to(url));
+    let client = client(&grants, tls, EgressProxy::new(&url, None, &[]).ok());
+    assert_eq!(handshake(&client, &urls[0]).await, Ok(Handshake::ProxyOnly));
+    assert_eq!(handshake(&client, &urls[1]).await, Ok(Handshake::Tls));
+    let refused = handshake(&client, &urls[2]).await.unwrap_err();
+    assert!(refused.contains("private = [\"127.0.0.1\"]"), "{refused}");
+    let seen = seen.lock().unwrap();
+    assert!(
+        seen.len() == 1 && seen[0].starts_with("CONNECT"),
+        "{seen:?}"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Preflight checks of a deployment, its source and its target.
 
+mod http;
 mod local;
 mod plan;
 mod report;

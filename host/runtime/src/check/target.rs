@@ -28,6 +28,9 @@ pub(super) async fn check(
             return Ok(None);
         }
     };
+    if let Some(client) = sink.sink.http_client() {
+        super::http::check(deployment, &client, report).await?;
+    }
     let opened = open_to_write(&mut sink, views).await;
     let diagnosed = match &opened {
         Ok(_) => sink.sink.0.diagnose().await,
@@ -72,6 +75,13 @@ pub(super) async fn check(
         report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
     }
     let stored = stored.as_deref();
+    if sends_events
+        && forecast.spec.keeps_ledger()
+        && let Some(error) = SinkLedger::locate(deployment)?.refuses_events(stored).await
+    {
+        report.add(check::failed("checkpoint", "", &error))?;
+        return Ok(None);
+    }
     let found = stored.and_then(|it| Checkpoint::parse(it, &forecast.config.sink_id).ok());
     if let Some(found) = &found
         && let Err(error) = found.check_environment(forecast.objects[0].environment.as_deref())

@@ -6,7 +6,7 @@ use std::path::Path;
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::{Builtin, Failure, deployment};
-use mz_sink_sandbox::{Compiler, Engine, EngineOptions};
+use mz_sink_sandbox::{Compiler, EngineOptions};
 
 use super::diff::{self, Change};
 use super::effects::effects;
@@ -64,7 +64,7 @@ async fn check(
     changes: &BTreeMap<SinkName, Change>,
     errors: &mut Vec<String>,
 ) -> Result<BTreeMap<SinkName, Vec<String>>, Failure> {
-    let engine = Engine::new(EngineOptions {
+    let engine = mz_sink_runtime::load::new_engine(EngineOptions {
         cache_dir: Some(now.serve.cache_dir.clone()),
         cache_size: now.serve.cache_size,
         compiler: Compiler::default(),

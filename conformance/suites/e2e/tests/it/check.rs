@@ -242,7 +242,7 @@ async fn what_is_wrong_around_it_is_found() {
         "http = [\"{url}\"]\n\n[secrets.turbopuffer_api_key]\nenv = \"TURBOPUFFER_API_KEY\"\n\
          hosts = [\"{url}\"]"
     );
-    let other = "http = [\"https://example.com\"]";
+    let other = "http = [\"http://127.0.0.1:1\"]";
     std::fs::create_dir(world.file("folder")).unwrap();
     for (from, to, check, level, said) in [
         (

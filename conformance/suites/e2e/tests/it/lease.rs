@@ -44,6 +44,17 @@ async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     let stopped = first.end(PATIENCE).await.unwrap();
     assert_eq!(stopped.code, Some(0), "{}", stopped.output);
 
+    let once = [
+        "run".as_ref(),
+        component.as_os_str(),
+        "-c".as_ref(),
+        config.as_os_str(),
+        "--once".as_ref(),
+    ];
+    let once = Host::start_with(&once, &world.file("")).unwrap();
+    let once = once.end(PATIENCE).await.unwrap();
+    assert_eq!(once.code, Some(0), "{}", once.output);
+
     let second = start(2).await;
     until(&second, || rows() == 2).await;
     let output = second.kill_9().unwrap().output;

@@ -120,6 +120,13 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
         shows_no_secret(&host.end(PATIENCE).await.unwrap().assert_clean());
     }
     assert_eq!(server.front.seen(), []);
+
+    // Not even root can create a directory in place of a file.
+    let cache = config.with_file_name("cache");
+    std::fs::remove_dir_all(&cache).unwrap();
+    std::fs::write(cache, "").unwrap();
+    let says = ["is not cached", "compiling without the cache"];
+    ended("check", &name).await.assert(0, &says);
 }
 
 #[tokio::test]

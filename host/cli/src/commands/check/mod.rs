@@ -3,6 +3,7 @@
 mod report;
 
 use clap::Args;
+use mz_sink_core::check::{Finding, Level};
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure};
 
@@ -52,6 +53,15 @@ pub(super) fn print(
 ) -> Result<(), Failure> {
     let printer = Printer::new(json);
     let mut report = Report::new(move |finding| printer.print(finding));
+    if let Err(failure) = mz_sink_supervisor::admin_tokens(&config.admin) {
+        report.add(Finding::bad("admin", "", Level::Error, failure.text()))?;
+    }
+    if config.admin.listen.is_some() {
+        report.skipped(
+            &["admin"],
+            "admin.listen is not bound, because the sink may be running",
+        )?;
+    }
     block_on(async {
         let deployment = Deployment::load(component, config, None).await?;
         check::run(&deployment, options, &mut report).await

@@ -41,6 +41,8 @@ pub struct Arguments {
     /// Refresh every two seconds until interrupted.
     #[arg(long, short)]
     watch: bool,
+    #[command(flatten)]
+    server: remote::ProcessArguments,
 }
 
 /// Shows where the sink is.
@@ -49,6 +51,9 @@ pub struct Arguments {
 /// When the target or Materialize cannot be read.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
+    if let Some(sink) = arguments.sink.on_server(&arguments.server)? {
+        return on_server(&sink, arguments);
+    }
     block_on(async {
         let (component, config) = arguments.sink.find()?;
         let deployment = Deployment::load(&component, config, None).await?;
@@ -103,6 +108,46 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             tokio::time::sleep(PAUSE).await;
         }
     })
+}
+
+/// Shows what the worker knows, because only the server can read the target.
+fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.rows {
+        let text = "--rows needs the sink's configuration; on a server, use `verify` instead";
+        return Err(Failure::usage("arguments", text));
+    }
+    loop {
+        let worker = sink.status()?;
+        // A sink whose files are refused has a status, but its dead letters cannot be located.
+        let letters = sink.dead_letters().map(|letters| letters.len());
+        output::print(&if arguments.json {
+            let status = json!({
+                "sink_id": worker.sink_id,
+                "frontier": worker.frontier.map(|frontier| frontier.to_string()),
+                "lag_ms": worker.lag_ms,
+                "history_left_ms": worker.history_left_ms,
+                "epoch": worker.epoch,
+                "dead_letters": letters.ok(),
+                "worker": worker,
+            });
+            output::json(&format!("{status}\n"))
+        } else {
+            let span = |ms| duration(Duration::from_millis(ms), DurationStyle::Column);
+            let mut rows = vec![("sink id", one_line(&worker.sink_id))];
+            rows.extend(worker.frontier.map(|frontier| ("frontier", time(frontier))));
+            rows.extend(worker.lag_ms.map(|ms| ("behind by", span(ms))));
+            rows.extend(worker.epoch.map(|epoch| ("epoch", epoch.to_string())));
+            rows.extend(worker_rows(&worker));
+            let letters = letters.map_or_else(|it| format!("unknown: {it}"), |it| it.to_string());
+            rows.push(("dead letters", one_line(&letters)));
+            table(&rows)
+        })?;
+        if !arguments.watch {
+            return Ok(());
+        }
+        output::print(if arguments.json { "" } else { "\n" })?;
+        std::thread::sleep(PAUSE);
+    }
 }
 
 struct Status {
@@ -194,7 +239,7 @@ impl Status {
         let Some(found) = &self.found else {
             if self.lacks_view {
                 rows.push(("frontier", "unknown while a view is missing".into()));
-                rows.extend(self.worker_rows());
+                rows.extend(self.worker.iter().flat_map(worker_rows));
             } else {
                 rows.push(("frontier", "the sink was never started".into()));
             }
@@ -236,7 +281,7 @@ impl Status {
                 ),
             },
         ));
-        rows.extend(self.worker_rows());
+        rows.extend(self.worker.iter().flat_map(worker_rows));
         let waiting = found.views.iter().filter(|view| view.needs_snapshot);
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
         if !waiting.is_empty() {
@@ -258,28 +303,6 @@ impl Status {
         rows.push(("dead letters", one_line(&letters)));
         rows.extend(self.state.rows());
         table(&rows)
-    }
-
-    fn worker_rows(&self) -> Vec<(&'static str, String)> {
-        let mut rows = Vec::new();
-        if let Some(worker) = &self.worker {
-            let commit = worker.last_commit_ago_ms.map(|ago| {
-                let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
-                format!(", last commit {ago} ago")
-            });
-            let stuck = worker.stuck.as_ref().filter(|it| it.code != worker.state);
-            let stuck = stuck
-                .map(|it| format!(" ({})", it.code))
-                .unwrap_or_default();
-            let text = format!("{}{stuck}{}", worker.state, commit.unwrap_or_default());
-            rows.push(("worker", one_line(&text)));
-            if let Some(error) = &worker.last_error {
-                let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
-                let text = format!("{ago} ago: {} ({})", error.text, error.code);
-                rows.push(("last error", one_line(&text)));
-            }
-        }
-        rows
     }
 
     /// What the history means for a stop.
@@ -335,4 +358,24 @@ impl Status {
             "worker": self.worker,
         })
     }
+}
+
+fn worker_rows(worker: &mz_sink_admin::Status) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    let commit = worker.last_commit_ago_ms.map(|ago| {
+        let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
+        format!(", last commit {ago} ago")
+    });
+    let stuck = worker.stuck.as_ref().filter(|it| it.code != worker.state);
+    let stuck = stuck
+        .map(|it| format!(" ({})", it.code))
+        .unwrap_or_default();
+    let text = format!("{}{stuck}{}", worker.state, commit.unwrap_or_default());
+    rows.push(("worker", one_line(&text)));
+    if let Some(error) = &worker.last_error {
+        let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
+        let text = format!("{ago} ago: {} ({})", error.text, error.code);
+        rows.push(("last error", one_line(&text)));
+    }
+    rows
 }

@@ -1,7 +1,7 @@
-//! The requests of `dlq`, `verify` and `resnapshot` to a server.
+//! The requests of `status`, `dlq`, `verify` and `resnapshot` to a server.
 
 use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_admin::{Problem, TokenInfo};
+use mz_sink_admin::{Problem, Status, TokenInfo};
 use mz_sink_runtime::Failure;
 use reqwest::{Method, RequestBuilder};
 use serde::Serialize;
@@ -63,6 +63,24 @@ impl ServedSink {
             return Err(refusal(Problem::cannot_recover().into()));
         }
         Ok(())
+    }
+
+    /// What its worker reports.
+    ///
+    /// # Errors
+    /// As [`Self::get`].
+    pub fn status(&self) -> Result<Status, Failure> {
+        block_on(self.process.get(&self.path)).map_err(|failure| {
+            if failure.code() != "unknown-sink" {
+                return failure;
+            }
+            let text = format!(
+                "this server does not run {}; `sinks` lists what it runs, and `kubectl get sinks` \
+                 what other pods do",
+                self.name
+            );
+            Failure::usage("unknown-sink", text)
+        })
     }
 
     /// Lists the dead letters.

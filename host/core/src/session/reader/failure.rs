@@ -26,6 +26,11 @@ impl Reader {
     ) -> Outcome {
         let (phase, mut error) = match failure {
             SourceError::Server(phase, error) => (phase, error),
+            SourceError::Temporary(SessionError::Catalog(CatalogError::Awaited(name)))
+                if self.context.is_once =>
+            {
+                return Outcome::Failed(CatalogError::Dropped(name).into());
+            }
             SourceError::Temporary(error @ SessionError::Catalog(CatalogError::Awaited(_))) => {
                 self.retries.has_new_object = true;
                 let wait = self.retries.backoff(&self.config.retry).min(MAX_AWAIT);
@@ -51,6 +56,11 @@ impl Reader {
                 {
                     let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
+                    // The error may lie in the past, so the view is read at the present before giving up.
+                    if self.context.is_once {
+                        self.look_up_again(out);
+                        return Outcome::Nothing;
+                    }
                 }
                 return self.wait_until_healthy(now, error, out);
             }
@@ -88,6 +98,9 @@ impl Reader {
         error: ServerError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
+        if self.context.is_once {
+            return Outcome::Failed(SessionError::ViewBroken(error));
+        }
         let wait = self.retries.backoff(&self.config.retry);
         let class = ErrorClass::StreamPoisoned;
         self.wait(now, wait, SessionError::Server { class, error }, out);
@@ -146,7 +159,7 @@ impl Reader {
         failure: SourceError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let is_needless = !matches!(self.phase, Phase::Holding(_));
+        let is_needless = !matches!(self.phase, Phase::Holding(_)) && !self.awaits_goal();
         match failure {
             // The session can do without this connection: the frontiers are only for information,
             // and a view that has begun to read keeps its own history.

@@ -49,7 +49,8 @@ impl Reader {
     pub(in crate::session) fn awaits_replacement(&self) -> bool {
         let is_wanted =
             self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
-        is_wanted && self.context.watches_names && self.config.up_to.is_none()
+        let has_end = self.config.up_to.is_some() || self.context.is_once;
+        is_wanted && self.context.watches_names && !has_end
     }
 
     /// Releases everything but the name watch.

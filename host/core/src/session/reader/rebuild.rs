@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Phase, Plan, Reader};
+use super::{Plan, Reader};
 use crate::ledger::{LedgerBug, has_ledger_bug};
 use crate::release::resume_as_of;
 use crate::session::Now;
@@ -39,11 +39,7 @@ impl Reader {
         committed: Frontier,
         out: &mut VecDeque<Command>,
     ) {
-        let is_following = matches!(self.phase, Phase::Streaming { .. })
-            && self.closed().is_some()
-            && self.expired.is_empty()
-            && !self.backlog.has_snapshot();
-        if !is_following || committed >= self.config.end() {
+        if !self.is_following() || self.closed().is_none() || committed >= self.config.end() {
             return;
         }
         match self.rebuild.held.filter(|_| self.side.is_holding()) {
@@ -81,6 +77,11 @@ impl Reader {
     /// Whether a commit up to `closed` would let the rebuild begin.
     pub(in crate::session) fn unblocks_rebuild(&self, closed: Frontier) -> bool {
         self.side.is_holding() && self.rebuild.held.is_some_and(|held| held < closed)
+    }
+
+    /// Whether an attempt is under way or about to begin, as opposed to backing off after a failure.
+    pub(in crate::session) fn may_rebuild(&self) -> bool {
+        self.rebuild.is_reading || self.closed().is_none() || !self.side.is_idle()
     }
 
     pub(in crate::session) fn is_rebuilding(&self) -> bool {

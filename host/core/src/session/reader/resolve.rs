@@ -17,7 +17,7 @@ use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{SourceError, Step};
 use crate::session::{KeyCheck, Now, OnHistoryLoss};
-use crate::types::Frontier;
+use crate::types::{CLOSED, Frontier, Timestamp};
 
 /// Time between two checks of how far the history reaches back and which objects have the names.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,6 +35,8 @@ pub(super) enum Resolving {
     },
     SharedLookUp,
     Keys,
+    /// A session that runs once asks for the current timestamp.
+    Goal,
     Hold {
         until: Now,
     },
@@ -201,7 +203,6 @@ impl Reader {
         Ok(self.hold_if_keys_known(now, out))
     }
 
-    /// The hold comes before the epoch is claimed, so that it overlaps that of a predecessor.
     fn hold_if_keys_known(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         if !self
             .streams
@@ -211,6 +212,32 @@ impl Reader {
             return Outcome::Nothing;
         }
         self.report_once(out);
+        // Constants may be read at the maximum timestamp, which a successor of theirs never reaches.
+        if self.context.is_once && self.goal.is_none_or(|goal| goal == CLOSED) {
+            self.side.hold_present(&self.objects, out);
+            self.phase = Phase::Resolving(Resolving::Goal);
+            return Outcome::Nothing;
+        }
+        self.hold_history(now, out)
+    }
+
+    pub(super) fn awaits_goal(&self) -> bool {
+        matches!(self.phase, Phase::Resolving(Resolving::Goal))
+    }
+
+    pub(super) fn set_goal(
+        &mut self,
+        now: Now,
+        present: Timestamp,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        self.goal = Some(present.saturating_add(1));
+        self.side.disconnect(out);
+        self.hold_history(now, out)
+    }
+
+    /// The hold comes before the epoch is claimed, so that it overlaps that of a predecessor.
+    fn hold_history(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         let held = self
             .objects
             .iter()

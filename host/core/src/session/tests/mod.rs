@@ -10,6 +10,7 @@ mod large;
 mod maintain;
 mod model;
 mod objects;
+mod once;
 mod stock;
 mod stream;
 mod volatile;

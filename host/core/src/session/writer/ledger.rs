@@ -72,9 +72,11 @@ impl Writer {
         self.former.remove(&(view as u32));
     }
 
-    /// Adopts the ledger of the checkpoint that is about to be claimed.
+    /// Adopts the ledger of the checkpoint that is about to be claimed. Before the first commit, none
+    /// is expected.
     pub(in crate::session) fn adopt_ledger(
         &mut self,
+        committed: Option<Frontier>,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.ledger.stored_tag = self.expected.as_deref().and_then(ledger::tag);
@@ -87,7 +89,7 @@ impl Writer {
             Some(Status::Unavailable(why)) if sends_events && self.has_foreign_tag() => {
                 return Err(SessionError::Ledger(why.clone()));
             }
-            Some(Status::Missing | Status::Mismatched) if self.expected.is_none() => None,
+            Some(Status::Missing | Status::Mismatched) if committed.is_none() => None,
             None | Some(Status::Valid { .. }) => None,
             Some(status) => Some(Notice::LedgerInvalid(status.clone())),
         };

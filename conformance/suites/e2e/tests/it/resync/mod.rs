@@ -9,6 +9,7 @@ mod guards;
 mod identity;
 mod keyed;
 mod ledger;
+mod once;
 mod previous_rows;
 mod queries;
 mod state;

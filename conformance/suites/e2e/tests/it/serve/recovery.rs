@@ -146,6 +146,11 @@ async fn dead_letters(fixture: &mut Fixture) {
     let words = ["dlq", "list", "s0"].map(AsRef::as_ref);
     let host = Host::start_from(&home, &words, &home, &variables).unwrap();
     host.end(PATIENCE).await.unwrap().prints("no dead letters");
+    let words = ["status", "s0"].map(AsRef::as_ref);
+    let host = Host::start_from(&home, &words, &home, &variables).unwrap();
+    host.end(PATIENCE).await.unwrap().prints("last commit");
+    let status = fixture.run(STATUS, "status s0 --json").await;
+    status.prints(r#""dead_letters":0,"#);
 }
 
 async fn verify(fixture: &Fixture) {

@@ -1,0 +1,36 @@
+//! Ends a session once it has committed through the timestamp that was current at its start.
+//!
+//! The subscriptions have no `UP TO`, because a snapshot or a resync may have to read at a later
+//! time. The session runs as any other, and only its end differs.
+
+use super::Session;
+
+impl Session {
+    /// Finishes if the goal is committed and no recovery is under way.
+    pub(super) fn finish_if_caught_up(&mut self) {
+        let Some(goal) = self.reader.goal else {
+            return;
+        };
+        let is_settled = self.ending.is_none()
+            && !self.must_reopen
+            && self.writer.is_ready()
+            && self.writer.is_complete(goal)
+            && !self.writer.has_unrecorded_gap()
+            && self.reader.is_following()
+            && !(self.writer.lacks_ledger() && self.reader.may_rebuild());
+        if !is_settled {
+            return;
+        }
+        // One more commit records the next refresh of a scheduled view, so that the next run resumes.
+        if self.reader.closed() > self.writer.committed()
+            && !self.reader.backlog.has_closed_rows()
+            && !std::mem::replace(&mut self.has_flushed_progress, true)
+        {
+            self.write_if_due();
+        }
+        if self.writer.is_ready() {
+            self.finish();
+            self.pump();
+        }
+    }
+}

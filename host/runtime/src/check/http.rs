@@ -1,0 +1,150 @@
+//! Connects to the HTTP servers of a sink. Opening it proves nothing if it makes no request then.
+
+use mz_sink_core::check::{Finding, Level};
+use mz_sink_core::recovery::Runner;
+use mz_sink_http::{Handshake, HttpClient};
+use mz_sink_sandbox::Capability as _;
+use serde_json::Value;
+use url::Url;
+
+use super::report::Report;
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+
+const CHECK: &str = "http";
+
+pub(super) async fn check(
+    deployment: &Deployment,
+    client: &HttpClient,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (config, imports) = (&deployment.config, &deployment.inspection.imports);
+    if !imports.iter().any(|import| HttpClient::provides(import)) {
+        return Ok(());
+    }
+    let grants = config.grants.http.iter();
+    let mut granted: Vec<_> = grants.filter_map(|grant| server(&grant.url)).collect();
+    granted.sort();
+    granted.dedup();
+    let is_shared = config.source_settings().runner == Runner::Supervisor;
+    let declared = crate::grants::targets(deployment);
+    let needed = needed(&declared, &config.sink, &granted, is_shared);
+    for (url, level) in &needed {
+        let subject = url.origin().ascii_serialization();
+        let ok = |done| {
+            let text = format!("{done}, which does not test paths or credentials");
+            Finding::ok(CHECK, &subject, text)
+        };
+        report.add(match client.handshake(url).await {
+            Ok(Handshake::Tcp) => ok("connected"),
+            Ok(Handshake::Tls) => ok("completed the TLS handshake"),
+            Ok(Handshake::ProxyOnly) => {
+                let why =
+                    "the proxy is reachable, but only a request can test the server behind it";
+                Finding::skipped(CHECK, &subject, why)
+            }
+            Err(text) => Finding::bad(CHECK, &subject, *level, text),
+        })?;
+    }
+    granted.retain(|url| needed.iter().all(|(other, _)| other != url));
+    granted.iter().try_for_each(|url| {
+        let why = "not contacted, because no setting of the sink names it";
+        report.add(Finding::skipped(
+            CHECK,
+            &url.origin().ascii_serialization(),
+            why,
+        ))
+    })
+}
+
+/// The servers to connect to, each with the level of a failure. A tenant's grants are shared between
+/// its sinks, so they do not prove that this one needs a server.
+fn needed(
+    declared: &[(Option<String>, Level)],
+    settings: &Value,
+    granted: &[Url],
+    is_shared: bool,
+) -> Vec<(Url, Level)> {
+    let level = |is_sure| {
+        if is_sure {
+            Level::Error
+        } else {
+            Level::Warning
+        }
+    };
+    let knows_target = declared.iter().any(|(_, level)| *level == Level::Error);
+    let declared = declared.iter();
+    let declared = declared.filter_map(|(url, level)| Some((server(url.as_ref()?)?, *level)));
+    let named = servers_in(settings).into_iter();
+    let mut needed: Vec<_> = declared
+        .chain(named.map(|url| (url, level(!knows_target))))
+        .collect();
+    // The check of the grants reports the others.
+    needed.retain(|(url, _)| granted.contains(url));
+    needed.sort_by_key(|(url, level)| (url.clone(), *level != Level::Error));
+    needed.dedup_by_key(|(url, _)| url.clone());
+    if knows_target || !needed.is_empty() {
+        return needed;
+    }
+    // The conventional setting names a server that is not granted, which the handshake reports.
+    if let Some(url) = settings["url"].as_str().and_then(server) {
+        return vec![(url, Level::Error)];
+    }
+    let level = level(granted.len() == 1 && !is_shared);
+    granted.iter().map(|url| (url.clone(), level)).collect()
+}
+
+fn servers_in(setting: &Value) -> Vec<Url> {
+    match setting {
+        Value::String(text) => server(text).into_iter().collect(),
+        Value::Array(items) => items.iter().flat_map(servers_in).collect(),
+        Value::Object(table) => table.values().flat_map(servers_in).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The origin of a URL, unless it is a template.
+fn server(url: &str) -> Option<Url> {
+    let origin = Url::parse(url).ok()?.origin().ascii_serialization();
+    Url::parse(&origin).ok().filter(|_| !origin.contains('{'))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_server_that_every_row_needs_is_an_error() {
+        let (a, b) = ("http://a.test/x", "http://b.test/y");
+        let main = || (Some(a.to_owned()), Level::Error);
+        let optional = |url: &str| (Some(url.to_owned()), Level::Warning);
+        let template = json!({ "url": "http://{{row.host}}/" });
+        for (declared, settings, granted, expected) in [
+            (vec![optional(a), main()], json!({}), vec![a, b], "a Error"),
+            (
+                vec![main(), optional(b)],
+                json!({}),
+                vec![a, b],
+                "a Error, b Warning",
+            ),
+            (vec![main()], json!({ "url": a }), vec![b], ""),
+            (vec![(None, Level::Error)], json!({}), vec![a], ""),
+            (
+                vec![],
+                json!({ "nodes": [{ "at": b }] }),
+                vec![a, b],
+                "b Error",
+            ),
+            (vec![], json!({ "url": a }), vec![b], "a Error"),
+            (vec![], json!({}), vec![a], "a Error"),
+            (vec![], template, vec![a, b], "a Warning, b Warning"),
+        ] {
+            let granted: Vec<_> = granted.into_iter().filter_map(server).collect();
+            let found = needed(&declared, &settings, &granted, false).into_iter();
+            let found = found.map(|(url, level)| format!("{} {level:?}", &url.authority()[..1]));
+            assert_eq!(found.collect::<Vec<_>>().join(", "), expected, "{settings}");
+        }
+    }
+}
