@@ -9,18 +9,14 @@ use mz_sink_core::server_error::ServerError;
 use tokio::runtime::Handle;
 use tokio::time::error::Elapsed;
 use tokio_postgres::error::Severity;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error, Row};
 
 use crate::failure;
+use crate::session::{PATIENCE, Session};
 use crate::table::Table;
 
 /// Classes of SQLSTATE that pass: connection, conflict, resources, other objects in the way, an
 /// operator's action, and errors of the system.
 const PASSING: [&str; 6] = ["08", "40", "53", "55", "57", "58"];
-
-/// How long the server may take for a statement. Another worker holds the row only for one change.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long a request to cancel a statement may take.
 const CANCEL: Duration = Duration::from_secs(5);
@@ -33,40 +29,6 @@ pub(crate) enum Trouble {
     NotSent(SinkError),
     /// It may have been carried out.
     Lost(String),
-}
-
-/// An open session.
-#[derive(Clone, Copy)]
-pub(crate) struct Session<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) info: SessionInfo,
-}
-
-impl Session<'_> {
-    /// Runs and commits one statement, to which the timeouts of the role or database do not apply.
-    pub(crate) async fn query(
-        self,
-        sql: &str,
-        params: &[(&(dyn ToSql + Sync), Type)],
-    ) -> Result<Vec<Row>, Error> {
-        let query = self.client.query_typed(sql, params);
-        if !self.info.has_timeouts() {
-            return query.await;
-        }
-        let begin = format!(
-            "{}; SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = {}",
-            self.info.begin(),
-            PATIENCE.as_millis()
-        );
-        // The first poll queues all three in order, so a cancelled call leaves no transaction open.
-        let (begun, rows, committed) = tokio::join!(
-            biased;
-            self.client.batch_execute(&begin),
-            query,
-            self.client.batch_execute("COMMIT")
-        );
-        begun.and(rows).and_then(|rows| committed.map(|()| rows))
-    }
 }
 
 /// The advice for a server that refuses writes.

@@ -17,7 +17,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use crate::connection::{Session, USE_PRIMARY};
+use crate::connection::USE_PRIMARY;
+use crate::session::Session;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
     position bigint GENERATED ALWAYS AS IDENTITY, letter text NOT NULL, PRIMARY KEY (sink_id, id))";

@@ -19,6 +19,7 @@ mod format;
 #[doc(hidden)]
 pub mod ledger;
 mod postgres;
+mod session;
 mod table;
 
 use mz_sink_core::batch::{Failure, SinkError};

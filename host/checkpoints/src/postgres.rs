@@ -6,8 +6,9 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
 
-use crate::connection::{Connection, PATIENCE, Trouble};
+use crate::connection::{Connection, Trouble};
 use crate::failure;
+use crate::session::PATIENCE;
 use crate::table::{Rows, Statement, Table};
 
 /// A checkpoint in a table.

@@ -6,7 +6,7 @@ use mz_sink_core::statements::{identifier, literal};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
-use crate::connection::Session;
+use crate::session::Session;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink (sink_id text PRIMARY KEY, \
     checkpoint text NOT NULL, frontier numeric(20), committed_at timestamptz NOT NULL DEFAULT now())";

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use url::Url;
 
-use super::file::{Commit, File};
+use super::file::{Commit, File, MOST_ATTEMPTS};
 use super::signing::SigningScheme;
-use super::source::{Source, SourceView};
+use super::source::{MOST_VIEWS, Source, SourceView};
 use super::{postgres, registry, secrets};
 
 /// Longest `sink_id`, in characters.
@@ -15,11 +15,6 @@ const SINK_ID_LENGTH: usize = 128;
 
 /// Shortest time between two calls of a sink's maintenance.
 const LEAST_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
-/// Most retries in a row.
-pub(crate) const MOST_ATTEMPTS: u32 = 1000;
-
-/// Most objects in one sink: each has a connection of its own.
-pub(crate) const MOST_VIEWS: usize = 64;
 
 /// The field, and what is wrong with it.
 type Wrong = (String, String);

@@ -5,7 +5,15 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::file::DeadLetter;
+/// Where the rows go that the sink rejects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub struct DeadLetter {
+    /// A file of JSON lines. Without it, each row only gets a log line, without its values.
+    pub path: Option<PathBuf>,
+    /// Whether the log line names the key.
+    pub log_key: bool,
+}
 
 /// The table of dead letters in a PostgreSQL database, written as `postgres:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -1,5 +1,6 @@
 //! Why a configuration cannot be used.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// Why a configuration cannot be used. Names the file and the field, never a value.
@@ -90,4 +91,37 @@ pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -
     let distances = known.map(|known| (strsim::osa_distance(name, known), known));
     let (distance, closest) = distances.min()?;
     (distance <= closest.len() / 3).then(|| format!("; rename it to `{closest}`"))
+}
+
+/// An error or a warning about one field.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{field}: {message}")]
+pub(crate) struct Issue {
+    pub field: String,
+    span: Range<usize>,
+    message: String,
+}
+
+impl Issue {
+    pub fn new(field: &str, span: Range<usize>, message: &str) -> Self {
+        Self {
+            field: field.into(),
+            span,
+            message: message.into(),
+        }
+    }
+
+    pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
+        ConfigError::Field {
+            file: path.to_owned(),
+            line: line(text, Some(self.span.clone())),
+            field: self.field.clone(),
+            message: self.message.clone(),
+        }
+    }
+}
+
+pub(crate) fn line(text: &str, span: Option<Range<usize>>) -> Option<usize> {
+    let before = text.get(..span?.start)?;
+    Some(before.matches('\n').count() + 1)
 }

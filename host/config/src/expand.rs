@@ -9,7 +9,7 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::parse::Issue;
+use crate::error::Issue;
 
 const CREDENTIAL_WORDS: [&str; 6] = [
     "token",

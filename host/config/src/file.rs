@@ -16,7 +16,7 @@ use super::dead_letter::DeadLetterSection;
 use super::grants::Grants;
 use super::ledger::LedgerSettings;
 use super::limits::Limits;
-use super::memory_budget::MaterializeSection;
+use super::materialize::MaterializeSection;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::secrets::SecretSource;
@@ -24,6 +24,9 @@ use super::signing::SigningSection;
 use super::source::SourceSection;
 use super::test::Test;
 use super::values::{bytes, duration};
+
+/// Most retries in a row.
+pub(crate) const MOST_ATTEMPTS: u32 = 1000;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -72,31 +75,6 @@ pub(super) struct File {
     pub(super) sink: toml::Table,
     #[serde(default)]
     pub(super) test: Test,
-}
-
-/// The connection to Materialize.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub struct Materialize {
-    /// A PostgreSQL URL. Default: the environment variable `MATERIALIZE_URL`.
-    pub url: String,
-    /// The environment variable that holds the password.
-    pub password_env: Option<String>,
-    /// The file that holds the password. It is reread for every connection.
-    pub password_file: Option<PathBuf>,
-    /// The cluster that runs the subscription. Default: the user's default cluster.
-    pub cluster: Option<String>,
-}
-
-/// Leaves out the URL, which may hold a password.
-impl std::fmt::Debug for Materialize {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Materialize")
-            .field("password_env", &self.password_env)
-            .field("password_file", &self.password_file)
-            .field("cluster", &self.cluster)
-            .finish_non_exhaustive()
-    }
 }
 
 /// What to do when all retries of a write have failed.
@@ -174,7 +152,7 @@ impl Default for Buffer {
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Retry {
     /// Maximum number of consecutive retries.
-    #[schemars(range(min = 1, max = crate::check::MOST_ATTEMPTS))]
+    #[schemars(range(min = 1, max = MOST_ATTEMPTS))]
     pub attempts: u32,
     /// Maximum backoff before the first retry.
     #[serde(deserialize_with = "duration")]
@@ -204,14 +182,4 @@ impl Default for Retry {
             on_failure: WriteFailure::Stall,
         }
     }
-}
-
-/// Where the rows go that the sink rejects.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub struct DeadLetter {
-    /// A file of JSON lines. Without it, each row only gets a log line, without its values.
-    pub path: Option<PathBuf>,
-    /// Whether the log line names the key.
-    pub log_key: bool,
 }

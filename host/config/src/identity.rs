@@ -224,7 +224,7 @@ impl IdentitySection {
     }
 
     fn refuse_unused(self) -> Result<(), String> {
-        super::signing::refuse_unused(&[
+        super::values::refuse_unused(&[
             ("identity.role_arn", self.role_arn.is_some()),
             ("identity.token_file", self.token_file.is_some()),
             ("identity.secret", self.secret.is_some()),
@@ -234,7 +234,7 @@ impl IdentitySection {
 }
 
 fn required<T>(name: &str, value: &mut Option<T>) -> Result<T, String> {
-    super::signing::required(&format!("identity.{name}"), value)
+    super::values::required(&format!("identity.{name}"), value)
 }
 
 fn regional_sts(region: &str) -> String {

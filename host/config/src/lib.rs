@@ -23,7 +23,7 @@ mod identity;
 mod json_schema;
 mod ledger;
 mod limits;
-mod memory_budget;
+mod materialize;
 mod parse;
 mod postgres;
 mod rate;
@@ -47,15 +47,16 @@ use serde_json::Value;
 pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
-pub use dead_letter::DeadLetterStore;
+pub use dead_letter::{DeadLetter, DeadLetterStore};
 pub use error::ConfigError;
-pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
+pub use file::{Buffer, Commit, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
 #[doc(hidden)]
 pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
 #[doc(hidden)]
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
+pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
 pub use registry::{ComponentPlace, Image, Registry};

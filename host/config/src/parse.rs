@@ -7,40 +7,12 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Issue, line};
 use super::expand::{Notes, expand};
 use super::{postgres, shape};
 
 /// The newest format that this program knows.
 const VERSION: i64 = 1;
-
-/// An error or a warning about one field.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{field}: {message}")]
-pub(crate) struct Issue {
-    field: String,
-    span: Range<usize>,
-    message: String,
-}
-
-impl Issue {
-    pub fn new(field: &str, span: Range<usize>, message: &str) -> Self {
-        Self {
-            field: field.into(),
-            span,
-            message: message.into(),
-        }
-    }
-
-    pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
-        ConfigError::Field {
-            file: path.to_owned(),
-            line: line(text, Some(self.span.clone())),
-            field: self.field.clone(),
-            message: self.message.clone(),
-        }
-    }
-}
 
 impl Notes {
     /// Replaces an error about a field by its likely cause, an unset variable in that field.
@@ -201,9 +173,4 @@ fn without_values(message: &str) -> String {
         }
         _ => message.into(),
     }
-}
-
-fn line(text: &str, span: Option<Range<usize>>) -> Option<usize> {
-    let before = text.get(..span?.start)?;
-    Some(before.matches('\n').count() + 1)
 }

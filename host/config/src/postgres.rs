@@ -8,7 +8,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::parse::Issue;
+use super::error::Issue;
 use super::secrets::{SecretSource, check_of_host};
 use super::values::duration;
 

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
 use super::identity::{Cloud, IdentityRule, IdentitySection};
+use super::values::{refuse_unused, required};
 
 /// A rule, under the name that the sink uses for it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -210,20 +211,6 @@ impl Written {
     fn with_identity(&mut self, cloud: Cloud) -> AnyRule {
         let hosts = std::mem::take(&mut self.hosts);
         AnyRule::Identity(IdentityRule { hosts, cloud })
-    }
-}
-
-/// Takes a setting that the type of a rule or identity needs.
-pub(crate) fn required<T>(name: &str, value: &mut Option<T>) -> Result<T, String> {
-    let value = value.take();
-    value.ok_or_else(|| format!("{name} is required for this type; add it"))
-}
-
-/// Refuses the first setting that is still present after the type has taken its own.
-pub(crate) fn refuse_unused(settings: &[(&str, bool)]) -> Result<(), String> {
-    match settings.iter().find(|(_, is_present)| *is_present) {
-        Some((name, _)) => Err(format!("{name} does not apply to this type; remove it")),
-        None => Ok(()),
     }
 }
 

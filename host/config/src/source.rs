@@ -15,6 +15,9 @@ use crate::Config;
 use crate::json_schema::{Columns, variants};
 use crate::values::{columns, duration};
 
+/// Most objects in one sink: each has a connection of its own.
+pub(crate) const MOST_VIEWS: usize = 64;
+
 /// What is read.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "SourceSection")]
@@ -142,7 +145,7 @@ pub(crate) struct SourceSection {
     #[schemars(with = "Columns")]
     key: Vec<String>,
     /// Several objects to read together, as an alternative to `object`.
-    #[schemars(length(max = crate::check::MOST_VIEWS))]
+    #[schemars(length(max = MOST_VIEWS))]
     views: Vec<SourceView>,
     /// How changes are represented. Default: the envelope that the sink requests.
     #[schemars(schema_with = "variants::<Envelope>")]

@@ -119,3 +119,17 @@ pub(super) fn object(
         .map(|(name, value)| Ok((name.clone(), json(&format!("{path}.{name}"), value)?)))
         .collect()
 }
+
+/// Takes a setting that the type of a rule or identity needs.
+pub(crate) fn required<T>(name: &str, value: &mut Option<T>) -> Result<T, String> {
+    let value = value.take();
+    value.ok_or_else(|| format!("{name} is required for this type; add it"))
+}
+
+/// Refuses the first setting that is still present after the type has taken its own.
+pub(crate) fn refuse_unused(settings: &[(&str, bool)]) -> Result<(), String> {
+    match settings.iter().find(|(_, is_present)| *is_present) {
+        Some((name, _)) => Err(format!("{name} does not apply to this type; remove it")),
+        None => Ok(()),
+    }
+}

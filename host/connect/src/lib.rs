@@ -31,3 +31,5 @@ pub use refusal::Problem;
 pub use session::{READ_ONLY, SessionInfo};
 #[doc(hidden)]
 pub use tap::RowTap;
+
+const DEFAULT_PORT: u16 = 5432;

@@ -13,7 +13,6 @@ use crate::url::Parameters;
 use crate::{hosts, passfile, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-pub(crate) const DEFAULT_PORT: u16 = 5432;
 
 /// A dead peer is noticed after about a minute of silence.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -229,7 +228,11 @@ impl ConnectOptions {
 }
 
 fn target(config: &Config) -> String {
-    let port = config.get_ports().first().copied().unwrap_or(DEFAULT_PORT);
+    let port = config
+        .get_ports()
+        .first()
+        .copied()
+        .unwrap_or(crate::DEFAULT_PORT);
     match config.get_hosts().first() {
         Some(Host::Tcp(host)) if host.contains(':') => format!("[{host}]:{port}"),
         Some(Host::Tcp(host)) => format!("{host}:{port}"),

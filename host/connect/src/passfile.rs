@@ -3,7 +3,7 @@
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 
-use crate::options::DEFAULT_PORT;
+use crate::DEFAULT_PORT;
 use crate::refusal::Problem;
 
 /// The password for `config`. As in libpq, an unreadable file is no error: the server may not ask for one.

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName};
+use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName, TenantSink};
 use mz_sink_config::{Config, ConfigError};
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::{DesiredStateSource, SinkCatalog};
 use tokio::sync::watch;
 
 use crate::catalog::Catalog;
+use crate::documents;
 use crate::grants::Grants;
 use crate::status::{Reason, Rejection, invalid_spec, without_field_list};
 
@@ -204,6 +205,31 @@ impl DesiredStateSource for AssignmentSource {
         if let Ok(Err(_closed)) = tokio::time::timeout(RESYNC, self.0.changed()).await {
             tokio::time::sleep(RESYNC).await;
         }
+    }
+}
+
+impl SinkCatalog for AssignmentSource {
+    fn contains(&self, name: &SinkName) -> bool {
+        let assignment = self.0.borrow();
+        (assignment.as_ref()).is_some_and(|it| it.catalog.specs.contains_key(name))
+    }
+
+    fn get(&self, name: &SinkName) -> Option<TenantSink> {
+        let all = self.0.borrow().clone()?;
+        let sink = AssignedSink {
+            document: documents::sink(all.catalog.specs.get(name)?),
+            is_paused: false,
+            takeovers: 0,
+        };
+        let tenant = all.tenants.get(&name.tenant)?.clone();
+        let one = Assignment {
+            root: all.root.clone(),
+            serve: all.serve.clone(),
+            tenants: [(name.tenant.clone(), tenant)].into(),
+            sinks: [(name.clone(), sink)].into(),
+            ..Assignment::default()
+        };
+        one.listing().sinks.remove(name)?.ok()
     }
 }
 

@@ -7,20 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_config::tenants::{SinkName, TenantSink};
-use mz_sink_supervisor::SinkCatalog;
+use mz_sink_config::tenants::SinkName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::assignment::{AssignedSink, Assignment, AssignmentSource};
+use crate::admission;
 use crate::cluster::Cluster;
-use crate::{admission, documents};
 
 /// The tenants with a recovery token, and the specs of their admitted sinks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Catalog {
     pub(crate) tenants: BTreeSet<String>,
-    specs: BTreeMap<SinkName, Arc<str>>,
+    pub(crate) specs: BTreeMap<SinkName, Arc<str>>,
 }
 
 impl Catalog {
@@ -48,29 +46,4 @@ fn has_recovery_token(spec: &str) -> bool {
         recovery_token: Option<IgnoredAny>,
     }
     serde_json::from_str(spec).is_ok_and(|spec: Spec| spec.recovery_token.is_some())
-}
-
-impl SinkCatalog for AssignmentSource {
-    fn contains(&self, name: &SinkName) -> bool {
-        let assignment = self.0.borrow();
-        (assignment.as_ref()).is_some_and(|it| it.catalog.specs.contains_key(name))
-    }
-
-    fn get(&self, name: &SinkName) -> Option<TenantSink> {
-        let all = self.0.borrow().clone()?;
-        let sink = AssignedSink {
-            document: documents::sink(all.catalog.specs.get(name)?),
-            is_paused: false,
-            takeovers: 0,
-        };
-        let tenant = all.tenants.get(&name.tenant)?.clone();
-        let one = Assignment {
-            root: all.root.clone(),
-            serve: all.serve.clone(),
-            tenants: [(name.tenant.clone(), tenant)].into(),
-            sinks: [(name.clone(), sink)].into(),
-            ..Assignment::default()
-        };
-        one.listing().sinks.remove(name)?.ok()
-    }
 }

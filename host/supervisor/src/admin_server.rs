@@ -1,22 +1,19 @@
 //! Keeps the admin API in sync with the desired state.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record, Token};
+use mz_sink_admin::{Access, Fleet, Listening, RecentLog, Record, Token};
 use mz_sink_config as config;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_health::Activity;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::escape::one_line;
 
-use crate::admin::{self, SinkOperations, SinkSpec};
+use crate::admin::{self, SinkOperations, deployed};
 use crate::deploy::Deployer;
+use crate::names::{admin_name, pause_file};
 use crate::resources::SharedResources;
 use crate::source::SinkCatalog;
-
-/// This file in the folder of a sink says that an operator has paused it.
-pub const PAUSED: &str = "paused";
 
 /// The admin API's listeners, tokens and operations.
 pub struct AdminServer {
@@ -30,37 +27,6 @@ pub struct AdminServer {
 impl Drop for AdminServer {
     fn drop(&mut self) {
         self.deployments.end();
-    }
-}
-
-/// The name of a sink in the directory.
-pub fn sink_name(name: &Name) -> SinkName {
-    SinkName {
-        tenant: name.tenant.clone(),
-        sink: name.sink.clone(),
-    }
-}
-
-fn admin_name(name: &SinkName) -> Name {
-    Name {
-        tenant: name.tenant.clone(),
-        sink: name.sink.clone(),
-    }
-}
-
-fn pause_file(sink: &TenantSink) -> Option<PathBuf> {
-    let folder = sink.config.buffer.dir.as_ref()?;
-    sink.paused.is_none().then(|| folder.join(PAUSED))
-}
-
-pub(crate) fn deployed(sink: &TenantSink) -> SinkSpec {
-    SinkSpec {
-        component: sink.component.clone(),
-        config: sink.config.clone(),
-        loaded: None,
-        accounting: None,
-        pause_file: pause_file(sink),
-        is_pause_declared: sink.paused.is_some(),
     }
 }
 

@@ -9,7 +9,8 @@ use mz_sink_runtime::Failure;
 use tokio::sync::Notify;
 
 use crate::deploy::WritableDirectory;
-use crate::source::{DesiredStateSource, env};
+use crate::env;
+use crate::source::DesiredStateSource;
 use crate::watcher::DirectoryWatcher;
 
 /// Reads a configuration directory once. See [`DesiredStateSource::read`].

@@ -27,12 +27,19 @@ mod launcher;
 mod launches;
 mod lifecycle;
 pub mod locate;
+mod names;
 pub mod plan;
 mod reconcile;
 mod resources;
 mod shard;
 mod single;
 mod source;
+
+/// The content of an environment variable.
+fn env(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
 #[cfg(test)]
 mod tests;
 mod versions;

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use crate::admin;
 use crate::capacity::{NO_SESSIONS, NO_SLOT, take};
 use crate::desired::{DesiredConfig, DesiredState};
+use crate::env;
 use crate::launcher::Launcher;
-use crate::source::env;
 
 /// The restart backoff for workers that have exhausted their own retries.
 const RESTARTS: RetryPolicy = RetryPolicy {

@@ -14,9 +14,9 @@ use mz_sink_runtime::load::{self, CONFIG_FILE};
 use mz_sink_runtime::{Builtin, Failure, dead_letters};
 
 use crate::directory::read_directory;
+use crate::env;
 use crate::launches::Launch;
 use crate::single::TENANT;
-use crate::source::env;
 
 /// A sink's configuration, and its component if anything names one.
 pub struct LocatedSink {

@@ -17,11 +17,12 @@ use crate::admin_server::{self, AdminServer};
 use crate::config_errors::ErrorLog;
 use crate::debounce::{Debouncer, SETTLE};
 use crate::deploy::Deployer;
+use crate::env;
 use crate::handle::SinkHandle;
 use crate::launcher::Launcher;
 use crate::resources::SharedResources;
 use crate::shard::Shard;
-use crate::source::{DesiredStateSource, env};
+use crate::source::DesiredStateSource;
 
 /// How long all sinks together may take to stop.
 pub const STOP_WITHIN: Duration = Duration::from_secs(60);
@@ -226,7 +227,7 @@ impl Reconciler {
         }
         let handles = &self.handles;
         self.fleet.retain(|name| {
-            let name = admin_server::sink_name(name);
+            let name = crate::names::sink_name(name);
             handles.contains_key(&name) || invalid.contains(&name)
         });
         for (tenant, grants) in grants {

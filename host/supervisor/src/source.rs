@@ -51,8 +51,3 @@ pub trait SinkCatalog: Send + Sync {
     /// Its configuration, unless that is invalid.
     fn get(&self, name: &SinkName) -> Option<TenantSink>;
 }
-
-/// The content of an environment variable.
-pub(crate) fn env(name: &str) -> Option<String> {
-    std::env::var(name).ok()
-}

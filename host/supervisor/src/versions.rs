@@ -8,7 +8,7 @@ use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::deployment::LoadedComponent;
 
-use crate::source::env;
+use crate::env;
 
 /// A configuration, with its component if that is loaded. Its file may have been replaced since.
 pub type Version = (Arc<TenantSink>, Option<LoadedComponent>);

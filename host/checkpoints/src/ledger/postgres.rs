@@ -10,7 +10,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 use super::signed;
-use crate::connection::{Connection, PATIENCE, Trouble};
+use crate::connection::{Connection, Trouble};
+use crate::session::PATIENCE;
 use crate::table::Table;
 
 /// Pages are hashes, so compressing them would only cost time. The lock keeps sinks that start together

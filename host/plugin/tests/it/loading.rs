@@ -222,10 +222,12 @@ async fn a_damaged_cut_or_foreign_entry_is_compiled_again_and_written_over() {
     flipped[sound.len() / 2] ^= 1;
     // A right seal, which covers the name of the entry, on something that no compiler made.
     let mut foreign = {
-        use sha2::Digest;
+        use xxhash_rust::xxh3::xxh3_128;
         let entry = cached.entry();
         let name = entry.file_stem().expect("a name").as_encoded_bytes();
-        sha2::Sha256::digest([name, b"no artifact"].concat()).to_vec()
+        (xxh3_128(name) ^ xxh3_128(b"no artifact"))
+            .to_le_bytes()
+            .to_vec()
     };
     foreign.extend_from_slice(b"no artifact");
     for bad in [flipped, sound[..40].to_vec(), Vec::new(), foreign] {

@@ -12,6 +12,7 @@ use mz_sink_admin::{
 };
 use mz_sink_runtime::{Deployment, Worker};
 
+pub(crate) use operations::deployed;
 pub use operations::{SinkOperations, SinkSpec};
 pub(crate) use tenant_tokens::add_tenant_tokens;
 

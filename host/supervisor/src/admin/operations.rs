@@ -6,14 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
+use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::dead_letters;
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::escape::one_line;
 use tokio::sync::watch;
 
-use crate::admin_server::{deployed, sink_name};
 use crate::deploy::Deployer;
+use crate::names::{pause_file, sink_name};
 use crate::resources::SharedResources;
 use crate::source::SinkCatalog;
 
@@ -244,5 +245,16 @@ impl Operations for SinkOperations {
 
     fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_> {
         self.message(name, Command::Discard(ids))
+    }
+}
+
+pub(crate) fn deployed(sink: &TenantSink) -> SinkSpec {
+    SinkSpec {
+        component: sink.component.clone(),
+        config: sink.config.clone(),
+        loaded: None,
+        accounting: None,
+        pause_file: pause_file(sink),
+        is_pause_declared: sink.paused.is_some(),
     }
 }

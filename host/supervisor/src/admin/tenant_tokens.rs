@@ -4,7 +4,7 @@ use mz_sink_admin::{Scope, Token};
 use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::Listing;
 
-use crate::source::env;
+use crate::env;
 
 /// Adds the usable tokens to those of the operators, and returns the errors of the others.
 ///

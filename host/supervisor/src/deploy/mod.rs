@@ -24,12 +24,12 @@ use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
 use tokio::sync::Notify;
 
-use crate::admin_server::{PAUSED, sink_name};
 use crate::directory::read_directory;
+use crate::env;
 use crate::launcher::Launcher;
+use crate::names::{PAUSED, sink_name};
 use crate::resources::SharedResources;
 use crate::shard::Shard;
-use crate::source::env;
 use files::SinkFiles;
 
 const ONLY_OPERATOR: &str = ". Only the operator can change grants";

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::stream::ViewStream;
+use super::stream::{Readable, ViewStream};
 use super::{Phase, Reader};
 use crate::scan::Scan;
 use crate::session::reservation::Read;
@@ -19,14 +19,6 @@ pub(super) struct Estimates {
     pub(super) scan_time: Duration,
     /// For each view, if its snapshot was sized.
     pub(super) snapshot_bytes: Vec<Option<u64>>,
-}
-
-/// How long the history at the start of a piece stays readable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Readable {
-    Held,
-    For(Duration),
-    Lost,
 }
 
 impl ViewStream {

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::admission::Readable;
 use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, classify};
@@ -17,6 +17,14 @@ use crate::session::key_watch::KeyWatch;
 use crate::session::reservation::Reservation;
 use crate::session::{Now, OnKeyViolation, SessionConfig, SessionError};
 use crate::types::View;
+
+/// How long the history at the start of a piece stays readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readable {
+    Held,
+    For(Duration),
+    Lost,
+}
 
 /// The subscription of one view.
 #[derive(Debug)]

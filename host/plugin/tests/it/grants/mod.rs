@@ -344,7 +344,7 @@ async fn fetch_does_the_same() {
     // It takes long to compile, so the result is shared with the end-to-end tests.
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let engine = new_engine(EngineOptions {
-        cache_dir: Some(kept.join("e2e-components")),
+        cache_dir: Some(kept.join("e2e-cache/mz-wasm-sink/components")),
         ..EngineOptions::default()
     });
     let engine = engine.expect("an engine");

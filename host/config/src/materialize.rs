@@ -1,14 +1,39 @@
-//! `materialize.memory_budget`, in the file of `run` and in `serve.toml`.
+//! `[materialize]`, in the file of `run` and in `serve.toml`.
 
 use std::path::PathBuf;
 
 use mz_sink_core::budget::MemoryBudget;
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use crate::Config;
-use crate::file::Materialize;
 use crate::values::bytes;
+
+/// The connection to Materialize.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub struct Materialize {
+    /// A PostgreSQL URL. Default: the environment variable `MATERIALIZE_URL`.
+    pub url: String,
+    /// The environment variable that holds the password.
+    pub password_env: Option<String>,
+    /// The file that holds the password. It is reread for every connection.
+    pub password_file: Option<PathBuf>,
+    /// The cluster that runs the subscription. Default: the user's default cluster.
+    pub cluster: Option<String>,
+}
+
+/// Leaves out the URL, which may hold a password.
+impl std::fmt::Debug for Materialize {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Materialize")
+            .field("password_env", &self.password_env)
+            .field("password_file", &self.password_file)
+            .field("cluster", &self.cluster)
+            .finish_non_exhaustive()
+    }
+}
 
 /// `[materialize]` in the file of `run`. [`Materialize`] is released, and cannot gain a field.
 #[derive(Default, Deserialize)]
