@@ -18,6 +18,6 @@ pub fn anything() -> Result<()> {
 
 fn program() -> Result<Command> {
     guests::run(&["turbopuffer", "probe", "thief", "kv-rust"].map(String::from))?;
-    let folder = process::programs(&["mz-wasm-sink", "hostile"], &[])?;
+    let folder = process::programs(&["mz-wasm-sink", "hostile"])?;
     Ok(Command::new(folder.join("hostile")))
 }

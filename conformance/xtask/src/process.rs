@@ -41,13 +41,10 @@ pub fn cache() -> Result<PathBuf> {
 ///
 /// The whole workspace is selected, so that the dependencies have the same features as in all other
 /// steps. Otherwise they would be compiled again.
-pub fn programs(names: &[&str], features: &[&str]) -> Result<PathBuf> {
+pub fn programs(names: &[&str]) -> Result<PathBuf> {
     let mut command = cargo(&["build", "--workspace"])?;
     for name in names {
         command.args(["--bin", name]);
-    }
-    if !features.is_empty() {
-        command.arg("--features").arg(features.join(","));
     }
     run(&mut command)?;
     Ok(target()?.join("debug"))

@@ -68,12 +68,28 @@ const COMPILING: [&[&str]; 3] = [
     ],
 ];
 
+/// Large components that only the same group of [`COMPILING`] needs.
+const COMPONENTS: [&[&str]; 3] = [
+    &[],
+    &["plain-python", "postgres-typescript", "events-typescript"],
+    &["kv-typescript", "minimal-python"],
+];
+
 impl Share {
     /// Filters for the end-to-end tests that this run leaves to a full one.
     pub fn left_out(&self) -> Vec<&'static str> {
+        self.other_groups(COMPILING)
+    }
+
+    /// The components that no test of this run loads.
+    pub fn unused_components(&self) -> Vec<&'static str> {
+        self.other_groups(COMPONENTS)
+    }
+
+    fn other_groups(&self, groups: [&[&'static str]; 3]) -> Vec<&'static str> {
         // Not the remainder, by which these tests choose among their own cases.
-        let chosen = self.rotation as usize * COMPILING.len() / ROTATIONS as usize;
-        let groups = COMPILING.into_iter().enumerate();
+        let chosen = self.rotation as usize * groups.len() / ROTATIONS as usize;
+        let groups = groups.into_iter().enumerate();
         let others = groups.filter(|(at, _)| !self.is_full && *at != chosen);
         others.flat_map(|(_, group)| group).copied().collect()
     }

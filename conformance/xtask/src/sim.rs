@@ -1,10 +1,13 @@
 //! Runs the simulator of the whole worker.
 
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
 use crate::{process, share};
+
+const PROGRAM: &str = "mz-sink-sim";
 
 /// The feature that can add deliberate bugs to the core.
 const PLANTED: &str = "planted-bugs";
@@ -13,25 +16,34 @@ const PLANTED: &str = "planted-bugs";
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
     let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
     let plants = arguments.contains(&"--bites") || arguments.contains(&"--bug");
-    simulate(plants, &arguments).map(|()| ExitCode::SUCCESS)
+    process::run(Command::new(optimised(plants)?).args(arguments))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs the part of every test run: one fault at each point, and the fixed seeds. A full run also checks that
 /// each deliberate bug is found, which needs a second build of the core.
 pub fn test(share: &share::Share) -> Result<()> {
-    simulate(false, &["--sweep", "--step", share.sweep_step])?;
-    simulate(false, &["--seeds", share.seeds])?;
+    let program = if share.is_full {
+        optimised(false)?
+    } else {
+        process::programs(&[PROGRAM])?.join(PROGRAM)
+    };
+    process::run(Command::new(&program).args(["--sweep", "--step", share.sweep_step]))?;
+    process::run(Command::new(&program).args(["--seeds", share.seeds]))?;
     if share.is_full {
-        simulate(true, &["--bites"])?;
+        process::run(Command::new(optimised(true)?).arg("--bites"))?;
     }
     Ok(())
 }
 
-fn simulate(plants: bool, arguments: &[&str]) -> Result<()> {
-    let planted = format!("mz-sink-sim/{PLANTED}");
-    let features: &[&str] = if plants { &[&planted] } else { &[] };
-    let folder = process::programs(&["mz-sink-sim"], features)?;
-    process::run(Command::new(folder.join("mz-sink-sim")).args(arguments))
+/// Builds the simulator for long runs, where optimising it saves more time than it takes.
+fn optimised(plants: bool) -> Result<PathBuf> {
+    let mut build = process::cargo(&["build", "--profile", "sim", "--package", PROGRAM])?;
+    if plants {
+        build.args(["--features", PLANTED]);
+    }
+    process::run(&mut build)?;
+    Ok(process::target()?.join("sim").join(PROGRAM))
 }
 
 /// Checks that only the simulator can have deliberate bugs: the product must not contain them,

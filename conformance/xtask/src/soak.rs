@@ -74,6 +74,6 @@ fn program(sinks: &[&str]) -> Result<Command> {
                 .collect::<Vec<_>>(),
         )?;
     }
-    let folder = process::programs(&["mz-wasm-sink", "soak"], &[])?;
+    let folder = process::programs(&["mz-wasm-sink", "soak"])?;
     Ok(Command::new(folder.join("soak")))
 }

@@ -88,7 +88,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "guests",
         about: "build the components that tests run",
-        run: |_| passed(guests::run(&[])),
+        run: |options| passed(guests::all_except(&options.share().unused_components())),
         is_quick: false,
     },
     Step {
@@ -107,7 +107,10 @@ const STEPS: &[Step] = &[
         name: "tests",
         about: "the tests that `cargo test` ignores, and those of the other crates",
         run: |options| {
-            guests::run(&[])?;
+            guests::all_except(&match options.arguments[..] {
+                [] => options.share().unused_components(),
+                _ => Vec::new(),
+            })?;
             passed(match &options.arguments[..] {
                 [] => cargo_test::remaining(&options.share()),
                 arguments => cargo_test::selected(arguments, &options.share()),

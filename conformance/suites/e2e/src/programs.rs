@@ -87,7 +87,7 @@ fn unpacked(builtin: &Builtin) -> anyhow::Result<PathBuf> {
 /// When it cannot be compiled.
 pub fn cache(component: &Path) -> anyhow::Result<PathBuf> {
     static FILLED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let folder = profile_folder()?.join("../tmp/e2e-components");
+    let folder = user_cache()?.join("mz-wasm-sink/components");
     let mut filled = FILLED.lock().unwrap_or_else(PoisonError::into_inner);
     if !filled.contains(component) {
         fill(&folder, component).context("cannot fill the cache of components")?;

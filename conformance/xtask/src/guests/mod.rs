@@ -23,10 +23,24 @@ pub fn names() -> Vec<&'static str> {
 
 /// Builds the named components, or all when none is named.
 pub fn run(only: &[String]) -> Result<()> {
+    if only.is_empty() {
+        return all_except(&[]);
+    }
+    components(&|name| only.iter().any(|wanted| wanted == name))?
+        .iter()
+        .try_for_each(|component| report(component))
+}
+
+/// Builds everything that tests load, except these components.
+pub fn all_except(unused: &[&str]) -> Result<()> {
+    components(&|name| !unused.contains(&name))?;
+    rust::build_vectors(&toolchain::ready()?, &process::target()?.join("guests"))
+}
+
+fn components(is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let directory = process::target()?.join("guests");
     fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
-    let is_wanted = |name: &str| only.is_empty() || only.iter().any(|wanted| wanted == name);
-    let unpacked = builtins::unpack(&directory, &is_wanted)?;
+    let unpacked = builtins::unpack(&directory, is_wanted)?;
     let is_wanted = |name: &str| is_wanted(name) && unpacked.iter().all(|done| done != name);
     let mut components: Vec<_> = unpacked.iter().map(|name| file(&directory, name)).collect();
     if rust::names().any(is_wanted) {
@@ -37,13 +51,7 @@ pub fn run(only: &[String]) -> Result<()> {
         )?);
     }
     components.extend(scripts::components(&directory, &is_wanted)?);
-    for component in components {
-        report(&component)?;
-    }
-    if only.is_empty() {
-        rust::build_vectors(&toolchain::ready()?, &directory)?;
-    }
-    Ok(())
+    Ok(components)
 }
 
 /// The names of a component's imports and exports.
