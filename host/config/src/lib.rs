@@ -455,3 +455,7 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
         *path = directory.join(&*path);
     }
 }
+
+/// The default `User-Agent` of the host's HTTP clients. Firewalls refuse requests without one.
+#[doc(hidden)]
+pub const USER_AGENT: &str = concat!("mz-wasm-sink/", env!("CARGO_PKG_VERSION"));

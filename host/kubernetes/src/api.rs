@@ -174,6 +174,8 @@ impl ApiServer {
         config.connect_timeout = Some(TIMEOUT);
         // Every caller retries by itself, with newer data.
         config.default_retry = false;
+        let agent = http::HeaderValue::from_static(mz_sink_config::USER_AGENT);
+        config.headers.push((http::header::USER_AGENT, agent));
         Ok(Self {
             namespace: config.default_namespace.clone(),
             client: Client::try_from(config).map_err(describe)?,

@@ -236,7 +236,11 @@ impl Client {
         if response.status() != StatusCode::OK {
             let service = format!("the login service of {}", self.server);
             return Err(match response.status() {
-                status if status.is_client_error() => self.refused(service, status),
+                status
+                    if status.is_client_error() && !matches!(status.as_u16(), 407 | 408 | 429) =>
+                {
+                    self.refused(service, status)
+                }
                 status => FetchError::Status {
                     server: service,
                     status: status.as_u16(),

@@ -63,7 +63,7 @@ pub enum FetchError {
         what: String,
     },
     /// Another status than those that are expected.
-    #[error("{server} responded with status {status}; try again later")]
+    #[error("{server} responded with status {status}; {}", status_advice(*.status))]
     Status {
         /// The server.
         server: String,
@@ -133,6 +133,13 @@ pub enum FetchError {
         /// What was found instead.
         reason: String,
     },
+}
+
+fn status_advice(status: u16) -> &'static str {
+    match status {
+        407 => "check username and password_secret in [grants.proxy]",
+        _ => "try again later",
+    }
 }
 
 impl FetchError {

@@ -27,8 +27,8 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
     // These concern the endpoint and not a change, so a setting for `4xx` does not include them.
     let specific = match status {
         // Some endpoints answer 409 while they still process the request that is repeated.
-        408 | 409 | 425 | 429 => Some(Action::Retry),
-        401 | 403 | 410 => Some(Action::Stop),
+        407 | 408 | 409 | 421 | 425 | 429 => Some(Action::Retry),
+        401 | 403 | 410 | 411 | 426 => Some(Action::Stop),
         _ => None,
     };
     let fallback = match status {
@@ -38,9 +38,14 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
         404 | 500..=599 => Action::Retry,
         _ => Action::Stop,
     };
+    // A gateway that cannot reach the endpoint says nothing about a change.
+    let of_class = || {
+        configured(config, &format!("{}xx", status / 100), op)
+            .filter(|action| !matches!((action, status), (Action::Reject, 502..=504)))
+    };
     configured(config, &status.to_string(), op)
         .or(specific)
-        .or_else(|| configured(config, &format!("{}xx", status / 100), op))
+        .or_else(of_class)
         .unwrap_or(fallback)
 }
 
@@ -159,9 +164,10 @@ pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) ->
             _ => "check sink.method".into(),
         }),
         407 => Some("a proxy requires authentication; check its credentials".into()),
+        411 | 426 => Some("check the scheme of sink.url, and any proxy on the way".into()),
         406 | 415 => Some("check accept and content-type in sink.headers".into()),
         414 | 431 => Some(format!("shorten sink.url or sink.headers; {}", reject())),
-        408 | 409 | 425 | 429 | 500..=599 => Some(format!(
+        408 | 409 | 421 | 425 | 429 | 500..=599 => Some(format!(
             "sink.statuses stops the sink for this status; to retry instead, {}",
             treat_as("retry")
         )),

@@ -4,6 +4,7 @@
 use std::error::Error as _;
 use std::time::SystemTime;
 
+use hyper::ext::ReasonPhrase;
 use reqwest::StatusCode;
 use reqwest::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RANGE,
@@ -17,7 +18,7 @@ use super::options::HttpOptions;
 use super::rate::{RateLimiter, RateLimiters, Time};
 use super::request::{HEADER, PreparedRequest};
 use super::route::Route;
-use super::{HttpError, Response};
+use super::{HttpError, Response, gateway};
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::budget::{Budget, Held};
 use std::collections::HashMap;
@@ -175,8 +176,12 @@ impl Shared {
         let request = client.request(ready.method.clone(), place.clone());
         budget.usage().traffic.record_sent(body.len());
         let exchange = async {
-            let request = request.headers(headers).body(body.clone());
-            let response = request.send().await.map_err(|e| self.failure(e, url))?;
+            let request = request.headers(headers).body(body.clone()).build();
+            let mut request = request.map_err(|e| self.failure(e, url))?;
+            gateway::declare_empty_body(&mut request);
+            let response = client.execute(request).await;
+            let response = response.map_err(|e| self.failure(e, url))?;
+            gateway::check_forwarded(&response).map_err(HttpError::NotSent)?;
             self.read(response, url, (limiters, ends), budget).await
         };
         // It is not known here whether anything was sent, so the server may have processed the
@@ -200,7 +205,6 @@ impl Shared {
         let head: usize = response.headers().iter().map(size).sum();
         let allowed = self.options.header_bytes as u64;
         usage.check(Limit::HttpHeaders, head as u64, allowed)?;
-        let status = response.status().as_u16();
         let permit = budget.take(head)?;
         let mut headers = std::mem::take(response.headers_mut());
         let allowed = self.options.response_bytes as u64;
@@ -227,6 +231,10 @@ impl Shared {
         };
         let mask = credentials.mask(url);
         let (body, is_masked) = body::clean(body, mask, budget, allowed).await?;
+        let reason = response.extensions().get::<ReasonPhrase>();
+        let reason = reason.map(ReasonPhrase::as_bytes).unwrap_or_default();
+        let status =
+            gateway::normalized_status(response.status(), reason, &headers, &body).as_u16();
         if is_decoded {
             headers.remove(CONTENT_ENCODING);
         }
@@ -282,6 +290,8 @@ pub(super) fn describe(error: reqwest::Error) -> String {
         text += &format!("; {advice}");
     } else if text.contains("tcp connect error") {
         text += "; check the URL and that the server is up";
+    } else if text.contains("proxy authorization required") {
+        text += &format!("; {}", gateway::PROXY_LOGIN_ADVICE);
     }
     text
 }

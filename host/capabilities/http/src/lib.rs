@@ -22,6 +22,7 @@ mod denial;
 mod endpoint_override;
 mod exchange;
 mod faults;
+mod gateway;
 mod headers;
 mod host;
 mod identity;

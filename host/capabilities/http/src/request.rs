@@ -234,8 +234,8 @@ fn fill<'a>(
             }
             Some(RequestedCredential::Secret(secret)) => {
                 head.add(secret.sent.len().saturating_sub(text.len()))?;
-                map.append(name.clone(), secret.sent.clone());
-                secrets.push((name, secret.name.clone()));
+                map.append(secret.header.clone(), secret.sent.clone());
+                secrets.push((secret.header.clone(), secret.name.clone()));
             }
             Some(RequestedCredential::Signature(rule)) => {
                 if signing.replace(rule).is_some() {

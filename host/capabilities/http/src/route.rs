@@ -197,6 +197,7 @@ impl Route {
             .no_zstd()
             .no_deflate()
             .connect_timeout(CONNECT)
+            .user_agent(mz_sink_config::USER_AGENT)
             .tcp_nodelay(true)
             .build()
             .map_err(|error| HttpError::NotSent(error.to_string()))

@@ -1,7 +1,8 @@
 //! Puts secrets into requests when they are sent.
 //!
 //! The operator binds each secret to hosts, to one header and to the text around it. A guest writes
-//! this header with `{{secret:NAME}}` in the place of the value. Anything else is refused before it
+//! this header with `{{secret:NAME}}` in the place of the value, or the default
+//! `authorization: Bearer {{secret:NAME}}`, which stands for it. Anything else is refused before it
 //! is sent, so a guest cannot choose where a value goes. A secret with the default header may also
 //! be the user name or password of Basic authentication. URLs and request bodies are not changed: they
 //! hold rows, and a row could name a secret.
@@ -48,7 +49,7 @@ pub struct Secret {
     /// The user and the password, if the value is these in base64.
     login: Option<String>,
     pub(super) hosts: UrlPrefixes,
-    header: HeaderName,
+    pub(super) header: HeaderName,
     /// The value of the header as a guest writes it.
     written: String,
     /// The same as the server gets it.
@@ -176,7 +177,8 @@ impl Secrets {
     ) -> Result<&Secret, HttpError> {
         let denied = |text| HttpError::Denied(Denial::new(Denied::Secret, text));
         let secret = self.granted(name, url).map_err(denied)?;
-        if (header, text) != (&secret.header, secret.written.as_str()) {
+        let is_default_form = || header == AUTHORIZATION && template_of(text, name) == "Bearer {}";
+        if (header, text) != (&secret.header, secret.written.as_str()) && !is_default_form() {
             let shown = placeholder::shown(name);
             return Err(denied(format!(
                 "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \

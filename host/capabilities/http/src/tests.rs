@@ -9,6 +9,8 @@ use super::*;
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::budget::Budget;
 
+mod gateways;
+
 /// Answers every connection with `answer`, as it is; keeps it open without one.
 async fn server(answer: Option<&'static [u8]>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -15,6 +15,7 @@ mod embeddings;
 mod events;
 mod faults;
 mod first_run;
+mod gateways;
 mod kit;
 mod known_faults;
 mod kubernetes;

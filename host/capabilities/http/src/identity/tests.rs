@@ -32,6 +32,8 @@ fn issue(uri: &Uri, headers: &HeaderMap, body: &str, number: usize) -> (StatusCo
     };
     let hour = Duration::from_secs(3600);
     let response = match uri.path() {
+        _ if !headers.contains_key("user-agent") => return (StatusCode::FORBIDDEN, String::new()),
+        "/proxy" => return (StatusCode::PROXY_AUTHENTICATION_REQUIRED, token),
         "/container" if header("authorization", PROOF) => container(Timestamp::now() + hour),
         "/computeMetadata/v1/instance/service-accounts/default/token"
             if header("metadata-flavor", "Google") =>
@@ -199,6 +201,7 @@ async fn a_sink_cannot_be_granted_the_endpoint_of_its_identity() {
 #[tokio::test]
 async fn a_failure_is_retryable_has_advice_and_quotes_no_token() {
     for (rule, says) in [
+        (container("/proxy"), "[grants.proxy]"),
         (container("/other"), "403 Forbidden; check identity.url"),
         (
             federation("/other"),

@@ -12,6 +12,7 @@ use url::{Origin, Url};
 use crate::HttpError;
 use crate::address::AddressRules;
 use crate::exchange::describe;
+use crate::gateway;
 use crate::options::{Egress, HttpOptions};
 use crate::policy::Server;
 use crate::proxy::EgressProxy;
@@ -43,7 +44,8 @@ impl Transport {
     }
 
     async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, String> {
-        let request = reqwest::Request::try_from(request).map_err(describe)?;
+        let mut request = reqwest::Request::try_from(request).map_err(describe)?;
+        gateway::declare_empty_body(&mut request);
         if request.url().origin() != self.origin {
             return Err("the request is for another server; report this as a bug".into());
         }
@@ -60,6 +62,7 @@ impl Transport {
         let unreachable = |error: HttpError| format!("{}; check the URL", error.guest_message());
         let client = route.client().await.map_err(unreachable)?;
         let mut response = client.execute(request).await.map_err(describe)?;
+        gateway::check_forwarded(&response)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(describe)? {
             if body.len() + chunk.len() > MAX_RESPONSE_BYTES {

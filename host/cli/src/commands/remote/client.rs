@@ -70,6 +70,7 @@ impl Process {
     ) -> Result<Self, Failure> {
         // Commands send their requests from several runtimes, and a connection belongs to one.
         let client = client.pool_max_idle_per_host(0);
+        let client = client.user_agent(mz_sink_config::USER_AGENT);
         let client = client.connect_timeout(CONNECT).no_proxy().build();
         Ok(Self {
             client: client.map_err(|error| Failure::failed("http", error))?,

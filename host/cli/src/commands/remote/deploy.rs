@@ -103,7 +103,9 @@ pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
     block_on(async {
         let sink = arguments.server.sink(&arguments.name).await?;
         let path = format!("{}/rollback", sink.path);
-        sink.send(sink.process.request(Method::POST, &path)).await
+        let request = sink.process.request(Method::POST, &path);
+        // Some load balancers respond with 411 to a POST without a length.
+        sink.send(request.header("content-length", "0")).await
     })
 }
 

@@ -168,3 +168,14 @@ async fn values_that_could_leave_a_granted_path_are_dead_letters() {
     assert!(output.contains("invalid-request=5"), "{output}");
     assert_eq!(events.receiver.received().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_refusals_of_gateways_make_no_dead_letters() {
+    let events = Events::start("webhook").await;
+    events.insert(1).await;
+    let config = events.config("statuses.4xx = 'reject'", CHECKPOINT);
+    let config = crate::gateways::behind_gateway(&config, &events.receiver.url()).await;
+    let mut host = events.host(&config);
+    events.committed(&mut host).await;
+    assert_eq!(events.receiver.received().len(), 1, "{}", host.output());
+}
