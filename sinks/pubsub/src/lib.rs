@@ -230,8 +230,13 @@ impl Queue for Settings {
         let group = self.ordering_key(change);
         let (view, op, key) = (&change.view.name, change.op_name(), &change.idempotency_key);
         let (view, ordering_key) = (serde_json::to_string(view)?, serde_json::to_string(&group)?);
+        // Without it, the CloudEvents binding reads the message in binary mode.
+        let content_type = match self.event_format {
+            EventFormat::Cloudevents => r#","content-type":"application/cloudevents+json""#,
+            _ => "",
+        };
         let mut entry = format!(
-            r#"{{"attributes":{{"view":{view},"op":"{op}","idempotency_key":"{key}"}},"orderingKey":{ordering_key},"data":""#
+            r#"{{"attributes":{{"view":{view},"op":"{op}","idempotency_key":"{key}"{content_type}}},"orderingKey":{ordering_key},"data":""#
         );
         entry.reserve_exact(body.len().div_ceil(3) * 4 + 2);
         STANDARD.encode_string(body, &mut entry);

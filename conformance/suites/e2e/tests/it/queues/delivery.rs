@@ -94,6 +94,8 @@ async fn an_update_has_its_previous_row_in_each_format() {
             panic!("{format}: {:?}", site.events());
         };
         assert_eq!(snapshot.group, update.group);
+        let expected = (format == "cloudevents").then_some("application/cloudevents+json");
+        assert_eq!(json!(update.attributes)["content-type"].as_str(), expected);
         let update = event(update);
         let update = update.pointer(within).unwrap();
         assert_eq!(
