@@ -14,6 +14,7 @@ use crate::{packages, process, pubsub, setup, workspace};
 
 /// Filters for the ignored tests that other steps run.
 const OTHER_STEPS: &[&str] = &[
+    "::llama_cpp_",
     "::privileged_",
     "::slow_",
     "::real_server_",

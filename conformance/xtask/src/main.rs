@@ -27,6 +27,7 @@ mod debian;
 mod demo;
 mod deny;
 mod dist;
+mod embeddings;
 mod fuzz;
 mod guests;
 mod hostile;

@@ -158,6 +158,12 @@ const STEPS: &[Step] = &[
         is_quick: false,
     },
     Step {
+        name: "embeddings",
+        about: "semantic search with llama.cpp and a small model from Hugging Face",
+        run: |_| with_server(crate::embeddings::test()?),
+        is_quick: false,
+    },
+    Step {
         name: "valkey",
         about: "the tests of the Redis sinks again, with Valkey",
         run: |_| with_server(valkey::test()?),
@@ -220,7 +226,7 @@ const STEPS: &[Step] = &[
 ];
 
 /// The steps that run only with `--full`, or if they are named.
-const FULL_ONLY: [&str; 3] = ["install", "valkey", "slow"];
+const FULL_ONLY: [&str; 4] = ["embeddings", "install", "valkey", "slow"];
 
 /// These mostly wait, so a run that includes `tests` starts them in the background after that step.
 const WAITING: [&str; 2] = ["kubernetes", "soak"];
@@ -396,7 +402,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| !["materialize", "turbopuffer"].contains(name));
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "valkey", "slow"].contains(name));
+        all.retain(|name| !["embeddings", "install", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only slow --rotation 3"), ["slow"]);

@@ -45,6 +45,7 @@ pub use sink::OpenSearch;
 mz_sink_guest::export!(
     mz_sink_guest::embeddings::WithEmbeddings<OpenSearch<mz_sink_guest::Imports>>,
     Maintain,
+    Diagnose,
     ReadBack,
     Retire
 );

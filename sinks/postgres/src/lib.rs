@@ -62,6 +62,7 @@ pub use sink::TableSink;
 
 mz_sink_guest::export!(
     mz_sink_guest::embeddings::WithEmbeddings<TableSink<mz_sink_guest::Imports>>,
+    Diagnose,
     ReadBack,
     Retire
 );

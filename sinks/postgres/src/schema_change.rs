@@ -9,6 +9,8 @@ use crate::work::Stop;
 /// The SQLSTATE for a table that cannot be altered because deferred triggers are pending.
 pub(crate) const IN_USE: &str = "55006";
 
+const TOO_MANY_COLUMNS: &str = "54011";
+
 /// A schema change.
 #[derive(Debug)]
 pub(crate) struct Ddl {
@@ -30,22 +32,34 @@ impl Ddl {
     }
 
     fn refused(&self, refused: Refusal) -> Error {
-        let (reason, advice) = if refusal::is_about_rows(&refused) {
-            // The server's message may quote a value.
-            (
-                format!("SQLSTATE {}", refused.code),
-                "Delete the rows that do not fit the new key or types",
-            )
-        } else if ["0A000", "2BP01", "42804"].contains(&refused.code.as_str()) {
-            (
-                refused.message.clone(),
-                "Drop the views, defaults or constraints that prevent it",
-            )
-        } else if refused.code == "42501" {
-            (refused.message.clone(), "Connect as the owner")
-        } else {
-            (refused.message.clone(), "Fix this error")
-        };
+        // pgvector has no SQLSTATE of its own for this.
+        if refused.message.starts_with("column cannot have more than") {
+            let message = format!(
+                "a vector index prevents a change of dimensions ({}), so the sink has left \
+                 {} unchanged. Lower `dimensions` to this limit, or drop the index and start the sink \
+                 again. An index on `halfvec` (`element = \"f16\"`) allows up to 4000 dimensions",
+                refused.message,
+                self.lock.as_deref().unwrap_or("the table")
+            );
+            return Error::permanent("ddl-refused", message);
+        }
+        let (reason, advice) =
+            if refusal::is_about_rows(&refused) && refused.code != TOO_MANY_COLUMNS {
+                // The server's message may quote a value.
+                (
+                    format!("SQLSTATE {}", refused.code),
+                    "Delete the rows that do not fit the new key or types",
+                )
+            } else if ["0A000", "2BP01", "42804"].contains(&refused.code.as_str()) {
+                (
+                    refused.message.clone(),
+                    "Drop the views, defaults, indexes or constraints that prevent it",
+                )
+            } else if refused.code == "42501" {
+                (refused.message.clone(), "Connect as the owner")
+            } else {
+                (refused.message.clone(), "Fix this error")
+            };
         match Error::from(PostgresError::Refused(refused)) {
             Error::Permanent(_) => {
                 let message = format!(

@@ -4,6 +4,7 @@
 use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log};
 
 use crate::client::Trouble;
+use crate::config::NATIVE_ENDPOINT;
 use crate::namespace_settings::not_applied;
 use crate::sink::Turbopuffer;
 
@@ -23,6 +24,11 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
                 ));
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
+        }
+        for transform in &self.config.transforms {
+            if transform.endpoint != NATIVE_ENDPOINT {
+                mz_sink_guest::embeddings::check_service(self.client.host(), transform)?;
+            }
         }
         match self.client.list(prefix, None) {
             Ok(_) => Ok(Vec::new()),

@@ -12,14 +12,29 @@ use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
 pub struct Embedder {
     /// The operator's settings.
     pub settings: Transform,
-    /// Whether requests have the `dimensions` parameter, which many models reject.
-    pub(super) sends_dimensions: Cell<bool>,
+    /// The parameter by which requests ask for a size. Many models reject any.
+    pub(super) size_parameter: Cell<Option<&'static str>>,
     /// Whether the service has returned vectors of the configured size.
     pub(super) is_size_confirmed: Cell<bool>,
     sources: Vec<(usize, Option<PlainText>)>,
 }
 
 impl Embedder {
+    pub(super) fn new(transform: &Transform, sources: Vec<(usize, Option<PlainText>)>) -> Self {
+        let is_resizable = transform.model.starts_with("text-embedding-3-");
+        Self {
+            settings: transform.clone(),
+            size_parameter: Cell::new(is_resizable.then_some("dimensions")),
+            is_size_confirmed: Cell::new(false),
+            sources,
+        }
+    }
+
+    /// Whether it embeds only the test text of `check`, and no rows.
+    pub(super) fn is_check(&self) -> bool {
+        self.sources.is_empty()
+    }
+
     /// The transforms whose sources are columns of this view.
     pub fn of_view(transforms: &[Transform], view: &View) -> Result<Vec<Self>, Error> {
         let mut embedders = Vec::new();
@@ -41,12 +56,7 @@ impl Embedder {
                     transform.attribute, view.name
                 )));
             }
-            embedders.push(Embedder {
-                settings: transform.clone(),
-                sends_dimensions: Cell::new(transform.model.starts_with("text-embedding-3-")),
-                is_size_confirmed: Cell::new(false),
-                sources,
-            });
+            embedders.push(Self::new(transform, sources));
         }
         Ok(embedders)
     }

@@ -13,7 +13,7 @@ mod vectors;
 
 pub use batch::Extended;
 pub use embedder::{Embedder, lost_source, with_columns};
-pub use service::{Embedded, Refusal, Service};
+pub use service::{Embedded, Refusal, Service, check_service};
 pub use settings::{Element, Transform, check_secret_name};
 pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};
 pub use vectors::Vectors;

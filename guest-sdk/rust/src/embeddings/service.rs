@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Embedder;
+use super::{Embedder, Transform};
 use crate::convergent::Backoff;
 use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 
@@ -14,6 +14,26 @@ const PROBE_ABOVE: usize = 4;
 
 /// The most characters of the service's message in an error.
 const MAX_QUOTED: usize = 300;
+
+/// What OpenAI and Voyage call the size of a vector.
+const SIZE_PARAMETERS: [&str; 2] = ["dimensions", "output_dimension"];
+
+const TEST_TEXT: &str = "probe";
+const CHECK_TIMEOUT_MS: u32 = 30_000;
+
+/// How often a text must get an unexplained 500, while the test text gets none, to be rejected.
+const FAILURES_TO_REJECT: u32 = 5;
+
+/// Embeds a test text as a run would, but without retries.
+pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) -> Result<(), Error> {
+    let service = Service {
+        host,
+        embedder: &Embedder::new(transform, Vec::new()),
+        timeout_ms: CHECK_TIMEOUT_MS,
+        in_flight: 1,
+    };
+    service.embed(&[TEST_TEXT.into()], &mut Vec::new())
+}
 
 /// The result for one text.
 pub enum Embedded {
@@ -56,6 +76,11 @@ impl Refusal {
         Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
     }
 
+    fn is_about_length(&self) -> bool {
+        let phrases = ["too large", "too long", "context length"];
+        phrases.iter().any(|it| self.server_message.contains(it))
+    }
+
     /// The message on one line. Use it only if the request had no row values.
     fn quoted(&self) -> String {
         let message = self.server_message.chars().take(MAX_QUOTED);
@@ -80,7 +105,7 @@ pub struct Service<'a, H> {
 
 struct InFlight<'t, E> {
     texts: &'t [String],
-    with_dimensions: bool,
+    size_parameter: Option<&'static str>,
     exchange: Result<E, HttpError>,
 }
 
@@ -91,7 +116,7 @@ struct Answer {
 
 #[derive(Deserialize)]
 struct Item {
-    index: usize,
+    index: Option<usize>,
     embedding: Vec<f32>,
 }
 
@@ -101,7 +126,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
     pub fn embed(&self, mut texts: &[String], embedded: &mut Vec<Embedded>) -> Result<(), Error> {
         if texts.len() > PROBE_ABOVE && !self.embedder.is_size_confirmed.get() {
             self.settle(
-                self.start(&texts[..1], self.embedder.sends_dimensions.get()),
+                self.start(&texts[..1], self.embedder.size_parameter.get()),
                 embedded,
             )?;
             texts = &texts[1..];
@@ -112,7 +137,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             while waiting.len() < self.in_flight.max(1)
                 && let Some(part) = parts.next()
             {
-                waiting.push_back(self.start(part, self.embedder.sends_dimensions.get()));
+                waiting.push_back(self.start(part, self.embedder.size_parameter.get()));
             }
             let Some(oldest) = waiting.pop_front() else {
                 return Ok(());
@@ -121,11 +146,15 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    fn start<'t>(&self, texts: &'t [String], with_dimensions: bool) -> InFlight<'t, H::Exchange> {
+    fn start<'t>(
+        &self,
+        texts: &'t [String],
+        size_parameter: Option<&'static str>,
+    ) -> InFlight<'t, H::Exchange> {
         InFlight {
             texts,
-            with_dimensions,
-            exchange: self.host.start(self.request(texts, with_dimensions)),
+            size_parameter,
+            exchange: self.host.start(self.request(texts, size_parameter)),
         }
     }
 
@@ -136,21 +165,16 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         request: InFlight<'_, H::Exchange>,
         embedded: &mut Vec<Embedded>,
     ) -> Result<(), Error> {
-        let (texts, with_dimensions) = (request.texts, request.with_dimensions);
-        let response = self.wait(request)?;
+        let (texts, size_parameter) = (request.texts, request.size_parameter);
+        let response = self.wait_for_rows(request)?;
         match response.status {
             200 => embedded.extend(match self.vectors(texts.len(), &response.body) {
-                Err(Error::Permanent(wrong_size)) if !with_dimensions => {
-                    let response = self.wait(self.start(texts, true))?;
-                    if response.status != 200 {
-                        return Err(Error::Permanent(wrong_size));
-                    }
-                    self.embedder.sends_dimensions.set(true);
-                    self.vectors(texts.len(), &response.body)?
-                }
+                Err(wrong_size @ Error::Permanent(_)) => self
+                    .negotiate_size(texts, size_parameter)?
+                    .ok_or(wrong_size)?,
                 vectors => vectors?,
             }),
-            _ if texts.len() == 1 && !with_dimensions => {
+            _ if texts.len() == 1 && size_parameter.is_none() => {
                 // The service may have begun to reject every text since it returned a vector.
                 if !matches!(embedded.last(), Some(Embedded::Vector(_))) {
                     self.probe()?;
@@ -159,17 +183,17 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             }
             // The parameter may be at fault, and must not turn every row into a dead letter.
             _ if texts.len() == 1 => {
-                let was_sent = self.embedder.sends_dimensions.replace(false);
-                self.settle(self.start(texts, false), embedded)?;
+                let was_sent = self.embedder.size_parameter.take();
+                self.settle(self.start(texts, None), embedded)?;
                 if let Some(Embedded::Refused(_)) = embedded.last() {
-                    self.embedder.sends_dimensions.set(was_sent);
+                    self.embedder.size_parameter.set(was_sent);
                 }
             }
             _ => {
                 let (first, second) = texts.split_at(texts.len() / 2);
                 for half in [first, second] {
                     self.settle(
-                        self.start(half, self.embedder.sends_dimensions.get()),
+                        self.start(half, self.embedder.size_parameter.get()),
                         embedded,
                     )?;
                 }
@@ -178,9 +202,32 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         Ok(())
     }
 
+    /// Asks for the configured size by each parameter but `tried`, and keeps the first that works.
+    fn negotiate_size(
+        &self,
+        texts: &[String],
+        tried: Option<&str>,
+    ) -> Result<Option<Vec<Embedded>>, Error> {
+        for name in SIZE_PARAMETERS.into_iter().filter(|it| Some(*it) != tried) {
+            let response = self.wait(self.start(texts, Some(name)), |_| false)?;
+            if response.status != 200 {
+                continue;
+            }
+            match self.vectors(texts.len(), &response.body) {
+                Ok(vectors) => {
+                    self.embedder.size_parameter.set(Some(name));
+                    return Ok(Some(vectors));
+                }
+                Err(Error::Permanent(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
     /// Fails if the service also rejects a harmless text, so that no row is blamed for a wrong model.
     fn probe(&self) -> Result<(), Error> {
-        let response = self.wait(self.start(&["probe".to_owned()], false))?;
+        let response = self.wait(self.start(&[TEST_TEXT.into()], None), |_| false)?;
         if response.status == 200 {
             return Ok(());
         }
@@ -195,34 +242,61 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         ))
     }
 
-    /// Retries a request until the service accepts or rejects its content. A second 429 for several texts
-    /// counts as a rejection, because the request alone may exceed the token rate.
-    fn wait(&self, mut request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
+    /// Like [`Self::wait`], but two failures that texts can cause also count as rejections.
+    fn wait_for_rows(&self, request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
+        let can_split = request.texts.len() > 1;
+        let (mut throttled, mut failures) = (0, 0);
+        self.wait(request, |response| match response.status {
+            // The request alone may exceed the token rate.
+            429 => {
+                throttled += 1;
+                can_split && throttled > 1
+            }
+            // llama.cpp's response to an overlong text. The number of tests grows, so that a load
+            // balancer with one broken backend cannot fail the row each time but never a test.
+            500 => {
+                let is_healthy = (0..=failures).all(|_| self.accepts_test_text());
+                failures = if is_healthy { failures + 1 } else { 0 };
+                is_healthy
+                    && (can_split
+                        || failures >= FAILURES_TO_REJECT
+                        || Refusal::of(response).is_about_length())
+            }
+            _ => false,
+        })
+    }
+
+    fn accepts_test_text(&self) -> bool {
+        let response = self.host.send(self.request(&[TEST_TEXT.into()], None));
+        response.is_ok_and(|response| response.status == 200)
+    }
+
+    /// Retries a request until the service accepts or rejects its content. `is_rejection` sees each
+    /// response that would be retried, after the pause.
+    fn wait(
+        &self,
+        mut request: InFlight<'_, H::Exchange>,
+        mut is_rejection: impl FnMut(&Response) -> bool,
+    ) -> Result<Response, Error> {
         let mut backoff = Backoff::default();
-        let mut throttled = 0;
         loop {
-            let response = request.exchange.and_then(Exchange::wait);
-            let too_many = response
-                .as_ref()
-                .ok()
-                .filter(|response| response.status == 429)
-                .cloned();
-            let error = match response {
+            let (error, response) = match request.exchange.and_then(Exchange::wait) {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
                     return Ok(response);
                 }
-                Ok(response) => self.failed(response.status, &response),
+                Ok(response) => (self.failed(response.status, &response), Some(response)),
                 Err(error @ HttpError::Limit(_)) => return Err(self.unanswered(&error)),
-                Err(error) => self.unanswered(&error),
+                Err(error) => (self.unanswered(&error), None),
             };
-            if !matches!(&error, Error::Retryable(failure) if backoff.wait(self.host, failure)) {
+            if self.embedder.is_check()
+                || !matches!(&error, Error::Retryable(failure) if backoff.wait(self.host, failure))
+            {
                 return Err(error);
             }
-            throttled += u32::from(too_many.is_some());
-            if let Some(response) = too_many.filter(|_| throttled > 1 && request.texts.len() > 1) {
+            if let Some(response) = response.filter(&mut is_rejection) {
                 return Ok(response);
             }
-            request = self.start(request.texts, request.with_dimensions);
+            request = self.start(request.texts, request.size_parameter);
         }
     }
 
@@ -236,7 +310,10 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let answer: Answer = serde_json::from_slice(body)
             .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
         let mut vectors: Vec<_> = (0..texts).map(|_| None).collect();
-        for item in answer.data {
+        // Gemini omits an index of 0.
+        let has_indexes = answer.data.iter().any(|item| item.index.is_some());
+        for (position, item) in answer.data.into_iter().enumerate() {
+            let index = item.index.unwrap_or(if has_indexes { 0 } else { position });
             let dimensions = self.embedder.settings.dimensions;
             if item.embedding.len() != dimensions as usize {
                 return Err(Error::permanent(
@@ -250,7 +327,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                     ),
                 ));
             }
-            match vectors.get_mut(item.index) {
+            match vectors.get_mut(index) {
                 Some(place) if item.embedding.iter().all(|n| n.is_finite()) => {
                     *place = Some(Embedded::Vector(item.embedding));
                 }
@@ -262,7 +339,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         all.ok_or_else(|| malformed("fewer embeddings than texts"))
     }
 
-    fn request(&self, texts: &[String], with_dimensions: bool) -> Request {
+    fn request(&self, texts: &[String], size_parameter: Option<&'static str>) -> Request {
         let mut headers = vec![("content-type".to_owned(), "application/json".to_owned())];
         if let Some(name) = &self.embedder.settings.api_key_secret {
             headers.push((
@@ -270,11 +347,10 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 format!("Bearer {{{{secret:{name}}}}}"),
             ));
         }
-        let mut body = json!({
-            "model": self.embedder.settings.model, "input": texts, "encoding_format": "float",
-        });
-        if with_dimensions {
-            body["dimensions"] = json!(self.embedder.settings.dimensions);
+        // Floats are the default `encoding_format`, and Voyage refuses a request that names them.
+        let mut body = json!({ "model": self.embedder.settings.model, "input": texts });
+        if let Some(name) = size_parameter {
+            body[name] = json!(self.embedder.settings.dimensions);
         }
         Request {
             method: "POST".into(),
@@ -304,14 +380,23 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// The service's own text is left out, because it may quote a row.
+    /// The service's own text is left out if it may quote a row or a part of the key.
     fn failed(&self, status: u16, response: &Response) -> Error {
         let endpoint = &self.embedder.settings.endpoint;
-        let message = |hint: &str| format!("{endpoint} returned {status}{hint}");
+        let may_quote = self.embedder.is_check() && !matches!(status, 401 | 403);
+        let quote = if may_quote && !response.body.is_empty() {
+            format!(" ({})", Refusal::of(response).quoted())
+        } else {
+            String::new()
+        };
+        let message = |hint: &str| format!("{endpoint} returned {status}{quote}{hint}");
         match status {
             401 | 403 => Error::permanent(
                 "embeddings-unauthorized",
-                message(": check the secret that `api_key_secret` names"),
+                message(
+                    ": check the secret that `api_key_secret` names. For Azure, give it \
+                     `header = \"api-key\"` and `template = \"{}\"`",
+                ),
             ),
             408 | 409 | 425 | 429 | 500.. => Error::Retryable(
                 Failure::new("embeddings-unavailable", message(""))

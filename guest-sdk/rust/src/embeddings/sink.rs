@@ -7,8 +7,11 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use super::{Transform, invalid, lost_source};
-use crate::{Batch, Context, Description, Error, Maintain, Page, ReadBack, Result, Retire, Sink};
+use super::{Transform, check_service, invalid, lost_source};
+use crate::{
+    Batch, Clock, Context, Description, Diagnose, Error, Http, Log, Maintain, Page, ReadBack,
+    Result, Retire, Sink,
+};
 
 /// The settings of a transform that only a snapshot applies to all rows.
 const STORED: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
@@ -75,6 +78,7 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
 /// The sink `S` with the setting `transforms`.
 pub struct WithEmbeddings<S> {
     sink: S,
+    transforms: Vec<Transform>,
     /// Why no data can be written. `open` succeeds, so that the sink can be retired.
     obstacle: Option<Error>,
 }
@@ -110,7 +114,14 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
         let views = context.views.clone();
         let (sink, stored) = S::open_with(host, context, transforms.clone())?;
         let obstacle = lost_source(&transforms, &views, stored.as_deref());
-        Ok((Self { sink, obstacle }, stored))
+        Ok((
+            Self {
+                sink,
+                transforms,
+                obstacle,
+            },
+            stored,
+        ))
     }
 
     fn checkpoint(&mut self) -> Result<Option<String>> {
@@ -128,6 +139,15 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
 
     fn close(&mut self) {
         self.sink.close();
+    }
+}
+
+impl<S: StoresEmbeddings<Host: Http + Clock + Log + Default>> Diagnose for WithEmbeddings<S> {
+    fn diagnose(&mut self) -> Result<Vec<String>> {
+        for transform in &self.transforms {
+            check_service(&S::Host::default(), transform)?;
+        }
+        Ok(Vec::new())
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod chunk;
 mod documents;
+mod embeddings;
 mod events;
 mod guard;
 mod http;

@@ -33,7 +33,9 @@ impl Http for Server {
 
         let body: Value = serde_json::from_slice(&request.body).unwrap();
         let texts: Vec<String> = serde_json::from_value(body["input"].clone()).unwrap();
-        let letters = b'a'..b'a' + body["dimensions"].as_u64().unwrap_or(2) as u8;
+        let letters = (b'a'..=b'z')
+            .cycle()
+            .take(body["dimensions"].as_u64().unwrap_or(2) as usize);
         let item = |(index, text): (usize, &String)| {
             let count = |letter| text.bytes().filter(|byte| *byte == letter).count();
             json!({ "index": index, "embedding": letters.clone().map(count).collect::<Vec<_>>() })
@@ -277,7 +279,29 @@ fn pgvector_finds_the_nearest_text() {
     world.config["transforms"][0]["dimensions"] = 3.into();
     world.deploy(&rows).unwrap();
     assert_eq!(world.query(VECTORS), ["1|[3,1,0]", "2|[1,3,1]"]);
+    world.config["transforms"][0]["dimensions"] = 3072.into();
+    for method in ["hnsw", "ivfflat"] {
+        world.run("DROP INDEX nearest");
+        world.run(&format!(
+            "CREATE INDEX nearest ON t USING {method} (meaning vector_cosine_ops)"
+        ));
+        let (_, message) = permanent(world.deploy(&rows));
+        assert!(
+            message.contains(&format!("2000 dimensions for {method} index")),
+            "{message}"
+        );
+        assert!(
+            message.contains("drop the index") && !message.contains("rows"),
+            "{message}"
+        );
+    }
     world.run("DROP INDEX nearest");
+    world.deploy(&rows).unwrap();
+    assert_eq!(
+        world.query("SELECT vector_dims(meaning) FROM t"),
+        ["3072"; 2]
+    );
+    world.config["transforms"][0]["dimensions"] = 3.into();
     world.config["transforms"][0]["element"] = "f16".into();
     world.deploy(&rows).unwrap();
     world.embedded();

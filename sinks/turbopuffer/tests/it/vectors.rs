@@ -162,10 +162,7 @@ fn vectors_are_made_for_rows_whose_sources_changed_and_for_no_others() {
     assert_eq!(patch["create_namespace"], false);
     for (request, texts) in asked.iter().zip([json!(["one", "three"]), json!(["four"])]) {
         assert_eq!(request.0, format!("POST {SERVICE}"));
-        assert_eq!(
-            request.1,
-            json!({"model": "m", "input": texts, "encoding_format": "float"})
-        );
+        assert_eq!(request.1, json!({"model": "m", "input": texts}));
     }
     let columns = &upsert["upsert_columns"];
     assert_eq!(columns["id"], json!([1, 3, 4]));
@@ -279,8 +276,8 @@ fn a_service_that_fails_is_an_error_and_commits_nothing() {
         let mut sink = made(&host);
         host.answers(kept(&[])).answers(response.clone());
         if code == "embedding-dimensions" {
-            // The service also ignores the `dimensions` parameter.
-            host.answers(response);
+            // The service also ignores both size parameters.
+            host.answers(response.clone()).answers(response);
         }
         let error = sink.write(&mut changes(rows(&["one"], &["{}"]), 1), Some("A"), "B");
         let Err(Error::Retryable(failure) | Error::Permanent(failure)) = error else {

@@ -1,12 +1,15 @@
-//! The PostgreSQL sink with an embeddings service, in the sandbox.
+//! Sinks with an embeddings service, in the sandbox.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use e2e::{PATIENCE, Postgres};
+use e2e::{API_KEY, API_KEY_VARIABLE, Ended, Host, PATIENCE, Postgres, Search, World, guest};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -85,4 +88,142 @@ async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_
     let right = format!("{name} WHERE meaning = ARRAY[v::real, 0.5]::real[]");
     assert_eq!(count(&right).await, 1500);
     assert_eq!(count("mz_wasm_sink_embeddings").await, 0);
+}
+
+fn transform(endpoint: &str, dimensions: u32) -> String {
+    format!(
+        "[[sink.transforms]]\nattribute = 'meaning'\nsources = ['v']\n\
+         endpoint = '{endpoint}'\nmodel = 'any'\ndimensions = {dimensions}\n"
+    )
+}
+
+async fn check(world: &World, sink: &str, config: &str) -> Ended {
+    let (component, config) = (guest(sink).unwrap(), world.config_file(config).unwrap());
+    let arguments = [
+        "check".as_ref(),
+        component.as_os_str(),
+        "--config".as_ref(),
+        config.as_os_str(),
+    ];
+    let host = Host::start_with(&arguments, config.parent().unwrap()).unwrap();
+    host.end(PATIENCE).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_embeds_a_test_text_with_the_key_in_its_configured_header() {
+    let azure = async |headers: HeaderMap| {
+        let has_key = headers.get("api-key").is_some_and(|key| key == API_KEY);
+        if !has_key || headers.contains_key("authorization") {
+            return Err(StatusCode::UNAUTHORIZED);
+        }
+        Ok(Json(json!({ "data": [{ "embedding": [1, 0] }] })))
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(azure))).into_future());
+
+    let search = Search::emulated().await.unwrap();
+    let world = &search.world;
+    let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+    for (sink, config) in [
+        ("opensearch", search.config(&table)),
+        ("turbopuffer", world.config(&table)),
+    ] {
+        let config = format!(
+            "{}\n{}api_key_secret = 'azure'\n\
+             [secrets.azure]\nenv = '{API_KEY_VARIABLE}'\nhosts = ['{url}']\n",
+            e2e::edited(&config.unwrap(), "http = [", &format!("http = ['{url}', ")),
+            transform(&url, 2)
+        );
+        check(world, sink, &config)
+            .await
+            .assert(1, &["401", "api-key"]);
+        let config = config + "header = 'api-key'\ntemplate = '{}'";
+        check(world, sink, &config).await.assert(0, &[]);
+    }
+}
+
+/// Returns the process and its URL, once it has loaded the model.
+async fn start_llama_cpp() -> (tokio::process::Child, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port().to_string();
+    drop(listener);
+    let mut server = tokio::process::Command::new(std::env::var_os("LLAMA_SERVER").unwrap())
+        .args(["--embeddings", "--threads", "1", "--port", &port, "--model"])
+        .arg(std::env::var_os("LLAMA_MODEL").unwrap())
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let (url, started) = (format!("http://127.0.0.1:{port}"), Instant::now());
+    while !reqwest::get(format!("{url}/health"))
+        .await
+        .is_ok_and(|it| it.status() == 200)
+    {
+        assert!(server.try_wait().unwrap().is_none() && started.elapsed() < PATIENCE);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    (server, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs llama.cpp: the step `embeddings` of `cargo xtask test` runs it"]
+async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter() {
+    let postgres = Postgres::start().await.unwrap();
+    let (_server, url) = start_llama_cpp().await;
+    let (world, endpoint) = (&postgres.world, format!("{url}/v1/embeddings"));
+    let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+    let (name, overlong) = (&table.name, "word ".repeat(3000));
+    let insert = format!(
+        "INSERT INTO {name} VALUES (1, 'Waterproof hiking boots'), (2, 'Espresso machine'), \
+         (3, '{overlong}'), (4, 'Acoustic guitar'), (5, 'Dry food for puppies')"
+    );
+    world.sql(&[&insert]).await.unwrap();
+    let config = |dimensions| {
+        format!(
+            "{}tables.{name}.types.meaning = 'real[]'\n{}[grants]\nhttp = ['{url}']\n",
+            postgres.config(&[&table]).unwrap(),
+            transform(&endpoint, dimensions)
+        )
+    };
+    check(world, "postgres", &config(768))
+        .await
+        .assert(1, &["384 dimensions"]);
+
+    let mut host = postgres.host_with(&config(384)).unwrap();
+    let reader = postgres.connect().await.unwrap();
+    let (all, started) = (format!("SELECT k FROM {name}"), Instant::now());
+    while reader.query(&all, &[]).await.unwrap_or_default().len() != 4 {
+        assert!(
+            host.runs().unwrap() && started.elapsed() < PATIENCE,
+            "{}",
+            host.output()
+        );
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap().assert(0, &[]);
+    let letters = std::fs::read_to_string(world.file("dead-letters.jsonl")).unwrap();
+    assert!(
+        letters.contains("returned 500") && letters.contains(&overlong),
+        "{letters}"
+    );
+
+    // The vectors have length 1, so the dot product is the cosine.
+    let nearest = format!(
+        "{all} ORDER BY (SELECT sum(a * b) FROM unnest(meaning, $1::real[]) AS u (a, b)) DESC LIMIT 1"
+    );
+    for (question, key) in [
+        ("mountain footwear", 1),
+        ("making coffee", 2),
+        ("a musical instrument", 4),
+        ("feeding my dog", 5),
+    ] {
+        let request = reqwest::Client::new().post(&endpoint);
+        let response = request.json(&json!({ "input": question })).send().await;
+        let mut body: Value = response.unwrap().json().await.unwrap();
+        let vector: Vec<f32> = serde_json::from_value(body["data"][0]["embedding"].take()).unwrap();
+        let found = reader.query_one(&nearest, &[&vector]).await.unwrap();
+        assert_eq!(found.get::<_, i32>(0), key, "{question}");
+    }
 }
