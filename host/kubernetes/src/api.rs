@@ -164,6 +164,7 @@ pub type WatchEvent = (Kind, Change, Instant);
 #[derive(Clone)]
 pub struct ApiServer {
     client: Client,
+    address: String,
     /// The namespace of the pods, their Leases and the Secrets.
     pub namespace: String,
 }
@@ -174,8 +175,11 @@ impl ApiServer {
         config.connect_timeout = Some(TIMEOUT);
         // Every caller retries by itself, with newer data.
         config.default_retry = false;
+        let agent = http::HeaderValue::from_static(mz_sink_config::USER_AGENT);
+        config.headers.push((http::header::USER_AGENT, agent));
         Ok(Self {
             namespace: config.default_namespace.clone(),
+            address: config.cluster_url.to_string(),
             client: Client::try_from(config).map_err(describe)?,
         })
     }
@@ -218,7 +222,7 @@ impl ApiServer {
                     watcher::Error::InitialListFailed(error)
                     | watcher::Error::WatchStartFailed(error)
                     | watcher::Error::WatchFailed(error),
-                ) => Change::Failed(describe(error)),
+                ) => Change::Failed(format!("{} at {}", describe(error), self.address)),
                 Err(error) => Change::Failed(error.to_string()),
             };
             let has_failed = matches!(change, Change::Failed(_));

@@ -22,6 +22,7 @@ mod denial;
 mod endpoint_override;
 mod exchange;
 mod faults;
+mod gateway;
 mod handshake;
 mod headers;
 mod host;
