@@ -120,6 +120,24 @@ pub fn rows_by_key(
     keys: &[Vec<Option<String>>],
     as_of: Timestamp,
 ) -> String {
+    format!("{} AS OF {as_of}", select_by_key(relation, columns, keys))
+}
+
+/// [`rows_by_key`] for keys that may have any number of rows.
+pub(crate) fn limited_rows_by_key(
+    relation: &str,
+    columns: &[String],
+    keys: &[Vec<Option<String>>],
+    as_of: Timestamp,
+    limit: usize,
+) -> String {
+    format!(
+        "{} LIMIT {limit} AS OF {as_of}",
+        select_by_key(relation, columns, keys)
+    )
+}
+
+fn select_by_key(relation: &str, columns: &[String], keys: &[Vec<Option<String>>]) -> String {
     let equals = |(column, value): (&String, &Option<String>)| match value {
         None => format!("{} IS NULL", identifier(column)),
         // The wire protocol cannot carry NUL in a statement.
@@ -134,10 +152,7 @@ pub fn rows_by_key(
         format!("({})", terms.join(" AND "))
     };
     let conditions: Vec<_> = keys.iter().map(condition).collect();
-    format!(
-        "SELECT * FROM {relation} WHERE {} AS OF {as_of}",
-        conditions.join(" OR ")
-    )
+    format!("SELECT * FROM {relation} WHERE {}", conditions.join(" OR "))
 }
 
 /// What a subscription that is never resumed reads, and from when on.

@@ -14,9 +14,9 @@ use mz_sink_runtime::load::{self, CONFIG_FILE};
 use mz_sink_runtime::{Builtin, Failure, dead_letters};
 
 use crate::directory::read_directory;
+use crate::env;
 use crate::launches::Launch;
 use crate::single::TENANT;
-use crate::source::env;
 
 /// A sink's configuration, and its component if anything names one.
 pub struct LocatedSink {
@@ -166,8 +166,8 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
         None => Err(Failure::usage(
             "unknown-sink",
             format!(
-                "no sink {name} is running, and it is neither a file nor a built-in sink ({}); for a \
-                 stopped sink, pass --config or --config-dir",
+                "no sink {name} is running on this machine, and it is neither a file nor a built-in \
+                 sink ({}); for a stopped sink, pass --config or --config-dir",
                 Builtin::names()
             ),
         )),

@@ -4,6 +4,7 @@
 use std::error::Error as _;
 use std::time::SystemTime;
 
+use hyper::ext::ReasonPhrase;
 use reqwest::StatusCode;
 use reqwest::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RANGE,
@@ -17,7 +18,7 @@ use super::options::HttpOptions;
 use super::rate::{RateLimiter, RateLimiters, Time};
 use super::request::{HEADER, PreparedRequest};
 use super::route::Route;
-use super::{HttpError, Response};
+use super::{HttpError, Response, gateway};
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::budget::{Budget, Held};
 use std::collections::HashMap;
@@ -159,7 +160,8 @@ impl Shared {
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
             HttpError::NotSent(format!(
-                "the server's name was not resolved within {timeout:?}"
+                "{} was not resolved within {timeout:?}",
+                address(url)
             ))
         })??;
         let mut headers = ready.headers.clone();
@@ -175,15 +177,22 @@ impl Shared {
         let request = client.request(ready.method.clone(), place.clone());
         budget.usage().traffic.record_sent(body.len());
         let exchange = async {
-            let request = request.headers(headers).body(body.clone());
-            let response = request.send().await.map_err(|e| self.failure(e, url))?;
+            let request = request.headers(headers).body(body.clone()).build();
+            let mut request = request.map_err(|e| self.failure(e, url))?;
+            gateway::declare_empty_body(&mut request);
+            let response = client.execute(request).await;
+            let response = response.map_err(|e| self.failure(e, url))?;
+            gateway::check_forwarded(&response).map_err(HttpError::NotSent)?;
             self.read(response, url, (limiters, ends), budget).await
         };
         // It is not known here whether anything was sent, so the server may have processed the
         // request.
-        timeout_at(ends, exchange)
-            .await
-            .map_err(|_| HttpError::MaybeSent(format!("no answer within {timeout:?}")))?
+        timeout_at(ends, exchange).await.map_err(|_| {
+            HttpError::MaybeSent(format!(
+                "no answer within {timeout:?} from {}",
+                address(url)
+            ))
+        })?
     }
 
     /// Reads the response in parts, as long as the limits allow more.
@@ -200,7 +209,6 @@ impl Shared {
         let head: usize = response.headers().iter().map(size).sum();
         let allowed = self.options.header_bytes as u64;
         usage.check(Limit::HttpHeaders, head as u64, allowed)?;
-        let status = response.status().as_u16();
         let permit = budget.take(head)?;
         let mut headers = std::mem::take(response.headers_mut());
         let allowed = self.options.response_bytes as u64;
@@ -227,6 +235,10 @@ impl Shared {
         };
         let mask = credentials.mask(url);
         let (body, is_masked) = body::clean(body, mask, budget, allowed).await?;
+        let reason = response.extensions().get::<ReasonPhrase>();
+        let reason = reason.map(ReasonPhrase::as_bytes).unwrap_or_default();
+        let status =
+            gateway::normalized_status(response.status(), reason, &headers, &body).as_u16();
         if is_decoded {
             headers.remove(CONTENT_ENCODING);
         }
@@ -246,10 +258,20 @@ impl Shared {
         })
     }
 
-    /// What went wrong, without the URL and without secrets.
+    /// What went wrong, without the path and without secrets.
     fn failure(&self, error: reqwest::Error, url: &Url) -> HttpError {
         let not_sent = error.is_connect() || error.is_builder();
-        let text = self.keyring.current().mask(url).text(describe(error));
+        let mut text = describe(error.with_url(url.clone()));
+        // The guest reads this, so the proxy is named by its setting.
+        if self
+            .routes
+            .get(&url.origin())
+            .and_then(Route::proxy)
+            .is_some()
+        {
+            text.insert_str(0, "through grants.proxy: ");
+        }
+        let text = self.keyring.current().mask(url).text(text);
         match not_sent {
             true => HttpError::NotSent(text),
             false => HttpError::MaybeSent(text),
@@ -269,10 +291,21 @@ fn refuses_credentials(response: &Response, is_signed: bool) -> bool {
     }
 }
 
-/// Describes an error with its causes and advice, but without the URL.
+/// The host and the port. The rest of a URL can hold row values.
+fn address(url: &Url) -> String {
+    let port = url.port_or_known_default().unwrap_or_default();
+    format!("{}:{port}", url.host_str().unwrap_or_default())
+}
+
+/// Describes an error with the server's address, its causes and advice.
 pub(super) fn describe(error: reqwest::Error) -> String {
+    let server = error.url().map(address);
     let error = error.without_url();
-    let mut text = error.to_string();
+    let mut text = match server {
+        Some(server) if error.is_connect() => format!("cannot connect to {server}"),
+        Some(server) => format!("{error} ({server})"),
+        None => error.to_string(),
+    };
     let mut source = error.source();
     while let Some(inner) = source {
         text += &format!(": {inner}");
@@ -282,6 +315,8 @@ pub(super) fn describe(error: reqwest::Error) -> String {
         text += &format!("; {advice}");
     } else if text.contains("tcp connect error") {
         text += "; check the URL and that the server is up";
+    } else if text.contains("proxy authorization required") {
+        text += &format!("; {}", gateway::PROXY_LOGIN_ADVICE);
     }
     text
 }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::chunk::Chunk;
 use crate::decode::tests::{change, decoder_for, deletion, view};
+use crate::duplicates::ResolvedViolations;
 use crate::types::{ColumnType, Envelope};
 use proptest::prelude::*;
 
@@ -55,6 +56,60 @@ fn what_is_written_is_format_2() {
         written().replace(&added, "").replace(&columns, ""),
         FORMAT_2
     );
+}
+
+#[test]
+fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
+    let view = view(TYPES);
+    let line = |(sink_id, category, time, key)| {
+        let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+        let decoder = decoder_for(TYPES, Envelope::Upsert);
+        decoder.decode(&deletion(time, key), &mut chunk).unwrap();
+        let refused = Refused {
+            view: &view,
+            chunk: &chunk,
+            row: 0,
+            is_snapshot: false,
+            category,
+            message: "",
+        };
+        String::from_utf8(refused.line(sink_id)).unwrap()
+    };
+    let stored = [
+        ("s", KEY_VIOLATION, 10, 1),
+        ("s", KEY_VIOLATION, 11, 1),
+        ("s", KEY_VIOLATION, 12, 2),
+        ("s", "too-long", 13, 1),
+        ("other", KEY_VIOLATION, 14, 1),
+        ("s", KEY_VIOLATION, 20, 3),
+    ]
+    .map(line);
+    let keys = [(vec![Some("1".into())], 20)].into();
+    for (resolved, expected) in [
+        (
+            ResolvedViolations::of_keys("s", &view, keys),
+            &[12, 13, 14, 20][..],
+        ),
+        (
+            ResolvedViolations::before_snapshot("s", &view, 20),
+            &[13, 14, 20],
+        ),
+    ] {
+        let mut file = stored.concat();
+        let ended = stored
+            .iter()
+            .filter_map(|it| resolved.select(it.as_bytes()));
+        file.extend(ended.filter_map(|it| index::tombstone(&it)));
+        let times = |file: &str| {
+            let entries = Letters::parse(file).unwrap().entries;
+            entries.iter().map(|it| it.change.time).collect::<Vec<_>>()
+        };
+        // A worker repeats the dead letter after a crash.
+        file += &stored[1];
+        assert_eq!(times(&file), expected);
+        file += &line(("s", KEY_VIOLATION, 30, 1));
+        assert_eq!(times(&file), [expected, &[30]].concat());
+    }
 }
 
 proptest! {

@@ -41,6 +41,9 @@ const MAX_BYTES: usize = 64 << 20;
 /// The most keys in one query for surviving rows.
 const KEYS_PER_QUERY: usize = 100;
 
+/// Bounds the memory for the response to a query for the rows of duplicated keys.
+const MAX_ROWS: usize = 100_000;
+
 /// The lookup connection is closed once the stream is this far past its last query.
 const LOOKUP_IDLE_MS: u64 = 10_000;
 
@@ -213,6 +216,9 @@ impl KeyWatch {
         };
         match step {
             Step::Ended => self.frontier = CLOSED,
+            Step::Response(table) if table.rows.len() >= MAX_ROWS => {
+                return Err(SessionError::TooManyDuplicates(self.object.name()).into());
+            }
             Step::Response(table) => {
                 self.queries = self.queries.saturating_sub(1);
                 if self.mode == WatchMode::FirstRow {
@@ -332,7 +338,11 @@ impl KeyWatch {
 
     fn query(&mut self, keys: &[Key], as_of: Timestamp, out: &mut VecDeque<Command>) {
         let relation = statements::by_id(&self.object.id, &self.object.full_name);
-        let sql = statements::rows_by_key(&relation, &self.key, keys, as_of);
+        let sql = if self.mode == WatchMode::FirstRow {
+            statements::limited_rows_by_key(&relation, &self.key, keys, as_of, MAX_ROWS)
+        } else {
+            statements::rows_by_key(&relation, &self.key, keys, as_of)
+        };
         self.lookup.query(sql, Phase::Declare, out);
         self.queries += 1;
         self.queried_at = self.frontier;

@@ -349,6 +349,11 @@ spec:
                 - running
                 - paused
                 type: string
+              version:
+                description: "With 2, the sink by default watches an unproved key, follows schema changes and waits for a failing view. Default: 1."
+                maximum: 2
+                minimum: 1
+                type: integer
             required:
             - component
             - source

@@ -1,8 +1,8 @@
 //! Routes the rows and events of each view's connections.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use super::admission::Readable;
 use super::{Outcome, Phase, Reader};
 use crate::classify::{ErrorClass, classify};
 use crate::decode::{Decoder, Fields};
@@ -15,6 +15,14 @@ use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::key_watch::{KeyWatch, Output};
 use crate::session::reservation::Reservation;
 use crate::session::{Now, SessionConfig, SessionError};
+
+/// How long the history at the start of a piece stays readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readable {
+    Held,
+    For(Duration),
+    Lost,
+}
 
 /// The subscription of one view.
 #[derive(Debug)]
