@@ -6,8 +6,11 @@
 
 mod builtin;
 mod presets;
+mod protocol;
 mod queues;
 mod target;
 
 pub use builtin::Builtin;
+#[doc(hidden)]
+pub use protocol::Protocol;
 pub use target::{Preset, TargetError};

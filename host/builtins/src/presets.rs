@@ -8,8 +8,16 @@ use url::Url;
 use crate::target::{Preset, Target, TargetError, decode, take_password};
 
 pub(crate) const HTTP: &[&str] = &["https", "http"];
+pub(crate) const POSTGRES: &[&str] = &["postgres", "postgresql"];
+pub(crate) const REDIS: &[&str] = &["redis", "rediss", "valkey", "valkeys"];
 
 pub(crate) fn postgres(target: &Target) -> Result<Preset, TargetError> {
+    let mut preset = postgres_connection(target)?;
+    preset.tables += "\n[sink]\nschema = \"public\"\n";
+    Ok(preset)
+}
+
+pub(crate) fn postgres_connection(target: &Target) -> Result<Preset, TargetError> {
     const PASSWORD: &str = "PGPASSWORD";
     // A valid URL may have a later `@`, as in `?user=me@example.com`.
     if Url::parse(target.address).is_err() && has_unencoded_password(target) {
@@ -18,7 +26,7 @@ pub(crate) fn postgres(target: &Target) -> Result<Preset, TargetError> {
              in PGPASSWORD instead)",
         ));
     }
-    let mut url = target.url(&["postgres", "postgresql"])?;
+    let mut url = target.url(POSTGRES)?;
     let password = take_password(&mut url);
     let mut tables = format!("[postgres.main]\nurl = {}\n", Value::from(url.as_str()));
     if password.is_some() || (target.is_set)(PASSWORD) {
@@ -26,7 +34,6 @@ pub(crate) fn postgres(target: &Target) -> Result<Preset, TargetError> {
             "password_secret = \"postgres\"\n\n[secrets.postgres]\nenv = \"{PASSWORD}\"\n"
         );
     }
-    tables += "\n[sink]\nschema = \"public\"\n";
     let user = url.query_pairs().find(|(name, _)| name == "user");
     let role = user.map_or_else(|| decode(url.username()), |(_, role)| role.into_owned());
     if role.is_empty() {
@@ -105,14 +112,18 @@ pub(crate) fn opensearch(target: &Target) -> Result<Preset, TargetError> {
     })
 }
 
-pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
-    // Only the path segments before a template are the same in every request.
+/// The URL up to its query or its first template. Only that part is the same in every request.
+pub(crate) fn fixed_prefix(target: &Target) -> Result<String, TargetError> {
     let without_query = target.address.split('?').next().unwrap_or_default();
     let address = match without_query.split_once('{') {
         Some((fixed, _)) => fixed.trim_end_matches(|c| c != '/'),
         None => without_query,
     };
-    let grant = base_url(&Target { address, ..*target }.url(HTTP)?)?;
+    base_url(&Target { address, ..*target }.url(HTTP)?)
+}
+
+pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
+    let grant = fixed_prefix(target)?;
     Ok(Preset {
         tables: format!(
             "[grants]\nhttp = [{{ url = {}, methods = [\"POST\"] }}]\n\n[sink]\nurl = {}\n",
@@ -127,6 +138,12 @@ pub(crate) fn webhook(target: &Target) -> Result<Preset, TargetError> {
 }
 
 pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
+    let mut preset = redis_connection(target)?;
+    preset.tables += "\n[sink]\n";
+    Ok(preset)
+}
+
+pub(crate) fn redis_connection(target: &Target) -> Result<Preset, TargetError> {
     // The variable that redis-cli reads.
     const PASSWORD: &str = "REDISCLI_AUTH";
     if has_unencoded_password(target) {
@@ -135,7 +152,7 @@ pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
              in REDISCLI_AUTH instead)",
         ));
     }
-    let mut url = target.url(&["redis", "rediss", "valkey", "valkeys"])?;
+    let mut url = target.url(REDIS)?;
     let password = take_password(&mut url);
     let mut tables = format!(
         "[capabilities.redis.main]\nurl = {}\n",
@@ -146,7 +163,7 @@ pub(crate) fn redis(target: &Target) -> Result<Preset, TargetError> {
             &format!("password_secret = \"redis\"\n\n[secrets.redis]\nenv = \"{PASSWORD}\"\n");
     }
     Ok(Preset {
-        tables: tables + "\n[sink]\n",
+        tables,
         grant: url.into(),
         privileges: "-- in Redis: the ACL that `mz-wasm-sink check` prints\n".into(),
         credential: password.map(|password| (PASSWORD, password)),
@@ -177,7 +194,7 @@ pub(crate) fn redis_streams(target: &Target) -> Result<Preset, TargetError> {
 pub(crate) fn base_url(url: &Url) -> Result<String, TargetError> {
     if !url.username().is_empty() || url.password().is_some() {
         return Err(TargetError::Unsupported(
-            "this login (credentials belong in [secrets])",
+            "this login (credentials belong in --secret)",
         ));
     }
     if url.query().is_some() {

@@ -32,6 +32,20 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Other", &[]),
 ];
 
+/// The end of the help of `run` and `init`.
+pub const EXAMPLES: &str = "\
+Examples of arguments:
+  Any component:
+    sink.wasm --from items --key id --to http://127.0.0.1:7070/stores/items
+  Another table or schema:
+    postgres --from orders --to URL --set sink.tables.orders.name=o2 --set sink.schema=reporting
+  A bearer token from the variable API_TOKEN:
+    webhook --from orders --to URL --secret token=API_TOKEN --set 'sink.headers.authorization=Bearer {{secret:token}}'
+  Some columns only:
+    postgres --query 'SELECT id, total FROM orders' --name orders --key id --to URL
+  Several views:
+    postgres --from orders --from lines --key orders=id --key lines=order_id,line --to URL";
+
 /// Names the full program if `mz-wasm-sink-server` lacks the requested command.
 pub fn explained(error: clap::Error) -> clap::Error {
     let name = error

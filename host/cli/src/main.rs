@@ -41,11 +41,13 @@ enum Command {
     /// Sync a view between simulated servers, kill the worker, and verify the result.
     #[cfg(not(server_only))]
     Demo(commands::demo::Arguments),
-    /// Write a configuration for a built-in sink, show the privileges it needs, and check it.
+    /// Write a configuration for a sink, show the privileges it needs, and check it.
     ///
     /// On a terminal, it prompts for missing arguments.
+    #[command(after_help = help::EXAMPLES)]
     Init(commands::init::Arguments),
     /// Read an object from Materialize and write its changes with a sink component.
+    #[command(after_help = help::EXAMPLES)]
     Run(commands::run::Arguments),
     /// Run the sinks of many tenants, isolated from each other, from a configuration directory.
     Serve(commands::serve::Arguments),
@@ -218,7 +220,7 @@ fn main() -> ExitCode {
         Err(error) => {
             report(&error, format);
             if format == LogFormat::Text {
-                for note in commands::endpoints::notes(&matches, &error) {
+                for note in commands::advice::notes(&matches, &error) {
                     // Without a reader only the exit code is left.
                     drop(output::tell(&format!("  note: {note}")));
                 }

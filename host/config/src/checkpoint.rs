@@ -15,7 +15,8 @@ pub struct Checkpoint {
     #[schemars(with = "Option<String>")]
     pub store: Option<CheckpointStore>,
     /// Whether a sink that keeps its own checkpoint may leave the place unused.
-    #[serde(skip)]
+    #[serde(rename = "optional")]
+    #[schemars(skip)]
     pub is_offered: bool,
 }
 

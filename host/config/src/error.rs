@@ -88,9 +88,15 @@ impl ConfigError {
 
 /// Advice for a misspelled name, if one of `known` is close to it.
 pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    closest(name, known).map(|closest| format!("; rename it to `{closest}`"))
+}
+
+/// The one of `known` that `name` probably misspells. Internal.
+#[doc(hidden)]
+pub fn closest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let distances = known.map(|known| (strsim::osa_distance(name, known), known));
     let (distance, closest) = distances.min()?;
-    (distance <= closest.len() / 3).then(|| format!("; rename it to `{closest}`"))
+    (distance <= closest.len() / 3).then_some(closest)
 }
 
 /// An error or a warning about one field.

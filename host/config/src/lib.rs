@@ -14,6 +14,7 @@ mod component;
 mod credentials;
 mod dead_letter;
 mod deprecated;
+mod document;
 mod error;
 mod expand;
 mod file;
@@ -48,7 +49,11 @@ pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
 pub use dead_letter::{DeadLetter, DeadLetterStore};
+#[doc(hidden)]
+pub use document::Document;
 pub use error::ConfigError;
+#[doc(hidden)]
+pub use error::closest;
 pub use file::{Buffer, Commit, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
 #[doc(hidden)]
@@ -160,6 +165,8 @@ pub struct Config {
     variables: Variables,
     deprecations: Vec<String>,
     notes: expand::Notes,
+    /// The settings, if flags have derived them or changed those of the file.
+    edited_settings: Option<Vec<tenants::Setting>>,
 }
 
 /// The environment variables that the file names.
@@ -179,17 +186,7 @@ impl Config {
     /// # Errors
     /// What is wrong with it, where, and what to do.
     pub fn load(path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| {
-            let file = path.to_owned();
-            match source.kind() {
-                std::io::ErrorKind::InvalidData => ConfigError::Refused {
-                    file,
-                    message: "is not UTF-8; save it as UTF-8".into(),
-                },
-                _ => ConfigError::Read { file, source },
-            }
-        })?;
-        Self::parse(&text, path, env)
+        Self::parse(&parse::read_file(path)?, path, env)
     }
 
     /// Reads the text of the file `path`.
@@ -296,6 +293,7 @@ impl Config {
             variables: Variables(variables),
             deprecations: Vec::new(),
             notes: expand::Notes::default(),
+            edited_settings: None,
         })
     }
 
@@ -352,6 +350,9 @@ impl Config {
 
     /// All settings by name, and where each comes from. This reads the file again.
     pub fn settings(&self) -> Vec<tenants::Setting> {
+        if let Some(settings) = &self.edited_settings {
+            return settings.clone();
+        }
         let text = std::fs::read_to_string(&self.file).unwrap_or_default();
         tenants::collect(self.version, "", &[(&self.file, &text)])
     }

@@ -29,6 +29,19 @@ impl Notes {
     }
 }
 
+pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
+    std::fs::read_to_string(path).map_err(|source| {
+        let file = path.to_owned();
+        match source.kind() {
+            std::io::ErrorKind::InvalidData => ConfigError::Refused {
+                file,
+                message: "is not UTF-8; save it as UTF-8".into(),
+            },
+            _ => ConfigError::Read { file, source },
+        }
+    })
+}
+
 /// Reads the text of the file `path` literally.
 pub(super) fn read<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
     deserialize(document(text, path)?, text, path)

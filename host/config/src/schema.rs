@@ -1,5 +1,6 @@
 //! Whether the sink's own settings are what its schema asks for.
 
+use std::cell::LazyCell;
 use std::path::Path;
 
 use jsonschema::error::ValidationErrorKind;
@@ -15,6 +16,7 @@ const SIZE: usize = 256 << 10;
 /// How many errors are shown at most, and the longest text of one, in characters: the schema can
 /// put any text into them.
 const SHOWN: usize = 20;
+const MISSING_SHOWN: usize = 100;
 const TEXT: usize = 300;
 /// Backtracking steps of one regular expression, and its size in memory in bytes.
 const BACKTRACKS: usize = 10_000;
@@ -27,14 +29,19 @@ const PATTERN_SIZE: usize = 256 << 10;
 /// is at fault.
 pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result<(), ConfigError> {
     let validator = validator(schema_json, config)?;
+    let schema = LazyCell::new(|| serde_json::from_str::<Value>(schema_json).unwrap_or_default());
     let wrong: Vec<_> = validator
         .iter_errors(config)
-        .take(SHOWN)
-        .map(|error| {
+        .take(MISSING_SHOWN)
+        .enumerate()
+        .filter_map(|(index, error)| {
             let place = place(config, error.instance_path().as_str());
-            let problem = unknown_setting(&error, schema_json);
+            if let Some(missing) = missing_setting(&error, &schema) {
+                return Some(format!("{}.{missing}", short(&place)));
+            }
+            let problem = unknown_setting(&error, &schema);
             let problem = problem.unwrap_or_else(|| error.masked_with("the value").to_string());
-            short(&format!("{place}: {problem}"))
+            (index < SHOWN).then(|| short(&format!("{place}: {problem}")))
         })
         .collect();
     if wrong.is_empty() {
@@ -47,12 +54,28 @@ pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result
     }
 }
 
+/// Names a required setting that is missing, with its description.
+fn missing_setting(error: &ValidationError, schema: &Value) -> Option<String> {
+    let ValidationErrorKind::Required { property } = error.kind() else {
+        return None;
+    };
+    let name = property.as_str()?;
+    let (object, _) = error.schema_path().as_str().rsplit_once('/')?;
+    let setting = &schema.pointer(object).unwrap_or(&Value::Null)["properties"][name];
+    let description = setting["description"].as_str().or(setting["type"].as_str());
+    let description = description.map(|it| format!(" ({})", short(it.trim_end_matches('.'))));
+    Some(format!(
+        "{}: is missing{}",
+        short(name),
+        description.unwrap_or_default()
+    ))
+}
+
 /// Describes a setting that the schema does not list.
-fn unknown_setting(error: &ValidationError, schema_json: &str) -> Option<String> {
+fn unknown_setting(error: &ValidationError, schema: &Value) -> Option<String> {
     let ValidationErrorKind::AdditionalProperties { unexpected } = error.kind() else {
         return None;
     };
-    let schema: Value = serde_json::from_str(schema_json).ok()?;
     let (object, _) = error.schema_path().as_str().rsplit_once('/')?;
     let known = schema
         .pointer(&format!("{object}/properties"))?
@@ -148,7 +171,7 @@ mod tests {
     #[test]
     fn what_is_wrong_is_named_without_its_value() {
         for (config, says) in [
-            (json!({}), "sink: \"namespace\" is a required property"),
+            (json!({}), "sink.namespace: is missing (string)"),
             (json!({ "namespace": "HUNTER2" }), "sink.namespace: "),
             (
                 json!({ "namespace": "a", "mdoe": "HUNTER2" }),

@@ -1,22 +1,46 @@
-//! Derives the configuration of a built-in sink from a source object and a target address.
+//! Derives a sink's configuration from source objects and a target address.
+//!
+//! ```text
+//!  --from, --to ─> Scaffold ─┬─> Draft + Overrides (--set, --secret, --allow) ─> Configured
+//!                    a file ─┘
+//! ```
 //!
 //! `run --from` and `init` derive the same sink id, so either continues from the other's checkpoint.
 
+mod assignment;
+mod declaration;
+mod draft;
+mod grants;
+mod missing;
+mod overrides;
+mod request;
+mod source;
+#[cfg(test)]
+mod tests;
+
 use std::path::Path;
 
-use mz_sink_builtins::{Builtin, Preset};
-use mz_sink_config::Config;
-use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{ObjectRef, ResolvedObject, split_name};
-use mz_sink_core::session::SessionError;
-use mz_sink_core::statements::identifier;
-use mz_sink_driver::{Source as _, look_up};
+use mz_sink_builtins::{Builtin, Preset, Protocol, TargetError};
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::evolution::address;
+use mz_sink_sandbox::Inspection;
 use sha2::{Digest, Sha256};
-use toml::Value;
+use toml::{Table, Value};
 
 use crate::dead_letters::keep_by_default;
+use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::materialize::Materialize;
+use declaration::Declaration;
+use source::View;
+
+pub use source::SourceObject;
+#[doc(hidden)]
+pub use {
+    draft::{Configured, load_with},
+    missing::missing_settings,
+    overrides::Overrides,
+    request::Request,
+};
 
 const URL: &str = "MATERIALIZE_URL";
 const PASSWORD: &str = "MATERIALIZE_PASSWORD";
@@ -28,129 +52,19 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// An object as the Materialize at `MATERIALIZE_URL` describes it.
-pub struct SourceObject {
-    resolved: ResolvedObject,
-    cluster: String,
-    role: String,
-    /// The SQL and the name of a query.
-    query: Option<(String, String)>,
+fn bad_flag(message: impl ToString) -> Failure {
+    Failure::usage("arguments", message)
 }
 
-impl SourceObject {
-    /// Looks up an object and its proved keys.
-    ///
-    /// # Errors
-    /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
-    pub async fn look_up(name: &str) -> Result<Self, Failure> {
-        Self::find(ObjectRef::from_released(name), "--from").await
-    }
+fn bad_target(error: &TargetError, example: &str) -> Failure {
+    bad_flag(format!("--to {error}; for example, --to {example}"))
+}
 
-    async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
-        let url = variable(URL).ok_or_else(|| {
-            let text =
-                format!("{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize");
-            Failure::usage("arguments", text)
-        })?;
-        let names = Names {
-            url: URL.into(),
-            password: PASSWORD.into(),
-        };
-        let options = ConnectOptions::parse(names, &url, variable(PASSWORD))
-            .map_err(|error| Failure::usage("arguments", error))?;
-        let mut source = Materialize::new(options, None);
-        let found = Self::query(&mut source, object).await;
-        source.disconnect().await;
-        found.map_err(|error| Failure::failed(error.code(), error))
-    }
-
-    /// [`Self::look_up`] for a query, which the sink sees under `name`. Internal.
-    ///
-    /// # Errors
-    /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
-    #[doc(hidden)]
-    pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
-        Ok(Self {
-            query: Some((sql.into(), name.into())),
-            ..Self::find(ObjectRef::query(sql), "--query").await?
-        })
-    }
-
-    async fn query(source: &mut Materialize, object: ObjectRef) -> Result<Self, SessionError> {
-        let names = [object.parse()?];
-        let cluster = look_up::connect(source, None).await?;
-        let user = look_up::run(source, "SELECT current_user").await?;
-        let role = user.rows.into_iter().flatten().flatten().collect();
-        let mut resolved = look_up::look_up_all(source, &names, &cluster)
-            .await?
-            .remove(0)?;
-        // The role may not have its privileges yet, and an explicit key needs no proof.
-        if let Err(error) = look_up::prove_keys(source, &mut resolved).await {
-            tracing::warn!("cannot infer a key: {error}");
-        }
-        Ok(Self {
-            resolved,
-            cluster,
-            role,
-            query: None,
-        })
-    }
-
-    /// The names of its columns.
-    pub fn columns(&self) -> Vec<&str> {
-        let columns = self.resolved.object.columns.iter();
-        columns.map(|(column, _)| column.name.as_str()).collect()
-    }
-
-    /// The `given` columns as the catalog spells them, or the proved key if there are none.
-    ///
-    /// # Errors
-    /// Returns an error if a column does not exist, or there is no key.
-    pub fn key(&self, given: &[String]) -> Result<Vec<String>, Failure> {
-        let columns = self.columns();
-        let refuse = |problem: &str| {
-            let text = format!(
-                "{} has {problem}; pass --key with the columns that identify a row (it has {})",
-                self.resolved.object.name(),
-                columns.join(", ")
-            );
-            Failure::usage("arguments", text)
-        };
-        if given.is_empty() {
-            return self
-                .resolved
-                .proved_key()
-                .ok_or_else(|| refuse("no key that Materialize has proved"));
-        }
-        let find = |name: &String| {
-            let similar: Vec<_> = columns
-                .iter()
-                .filter(|it| it.eq_ignore_ascii_case(name))
-                .collect();
-            match similar[..] {
-                [column] => Ok((*column).to_owned()),
-                _ if columns.contains(&name.as_str()) => Ok(name.clone()),
-                _ => Err(refuse(&format!("no column {name:?}"))),
-            }
-        };
-        given.iter().map(find).collect()
-    }
-
-    /// The statements that let the connected role subscribe to it.
-    pub fn privileges(&self) -> String {
-        let (cluster, role) = (identifier(&self.cluster), identifier(&self.role));
-        let mut grants =
-            format!("-- in Materialize\nGRANT USAGE ON CLUSTER {cluster} TO {role};\n");
-        for object in self.resolved.named() {
-            let [database, schema, name] = object.full_name.each_ref().map(|part| identifier(part));
-            let usage = format!("GRANT USAGE ON SCHEMA {database}.{schema} TO {role};\n");
-            if !grants.contains(&usage) {
-                grants += &usage;
-            }
-            grants += &format!("GRANT SELECT ON {database}.{schema}.{name} TO {role};\n");
-        }
-        grants
-    }
+/// The first line of a file for this component. Internal.
+#[doc(hidden)]
+pub fn header(component: &ComponentPlace) -> String {
+    let name = one_line(component.to_string().trim_start_matches("builtin:"));
+    format!("# Connects to {URL}. More settings: mz-wasm-sink example-config {name}\n")
 }
 
 /// A derived configuration.
@@ -163,9 +77,10 @@ pub struct Scaffold {
     pub key: Vec<String>,
     /// The settings for the target.
     pub preset: Preset,
-    sink: &'static Builtin,
-    watches_key: bool,
-    query: Option<(String, String)>,
+    component: ComponentPlace,
+    /// `None` for a built-in sink.
+    declaration: Option<Declaration>,
+    views: Vec<View>,
 }
 
 impl Scaffold {
@@ -179,19 +94,7 @@ impl Scaffold {
         key: &[String],
         target: &str,
     ) -> Result<Self, Failure> {
-        let mut full_name = source.resolved.object.full_name.clone();
-        // An edited query is a schema change of the same sink, so its text is not part of the id.
-        if let Some((_, name)) = &source.query {
-            full_name[2].clone_from(name);
-        }
-        let mut scaffold = Self::derive(sink, &full_name, source.key(key)?, target)?;
-        if let Some((_, name)) = &source.query {
-            scaffold.object = format!("query {name}");
-            scaffold.query.clone_from(&source.query);
-        }
-        // The end of a temporary duplicate looks like a delete, which foreign keys would cascade.
-        scaffold.watches_key = sink.name == "postgres" && !source.resolved.proves(&scaffold.key);
-        Ok(scaffold)
+        Self::of_builtin(sink, vec![source.view(source.key(key)?)], target)
     }
 
     /// A configuration with example values.
@@ -199,71 +102,137 @@ impl Scaffold {
     /// # Errors
     /// Returns an error if the sink refuses its own example.
     pub fn example(sink: &'static Builtin) -> Result<Self, Failure> {
-        let name = ["materialize", "public", "orders"].map(String::from);
-        Self::derive(sink, &name, vec!["id".into()], sink.example_target)
+        Self::of_builtin(sink, vec![View::example()], sink.example_target)
     }
 
-    fn derive(
-        sink: &'static Builtin,
-        full_name: &[String; 3],
-        key: Vec<String>,
+    /// [`Self::example`] for a component that is not built in. Internal.
+    #[doc(hidden)]
+    pub fn example_of(
+        component: &ComponentPlace,
+        inspection: &Inspection,
+    ) -> Result<Self, Failure> {
+        let target = declaration::expected_protocol(inspection).example();
+        Self::of_component(
+            component.clone(),
+            Some(inspection),
+            vec![View::example()],
+            target,
+        )
+    }
+
+    fn of_builtin(sink: &'static Builtin, views: Vec<View>, target: &str) -> Result<Self, Failure> {
+        let preset = sink.preset_in(target, &portable_name(&views[0].full_name[2]), &variable);
+        let preset = preset.map_err(|error| bad_target(&error, sink.example_target))?;
+        let id = sink_id(
+            &views[0],
+            sink.name,
+            preset.receiver.as_deref().unwrap_or_default(),
+        );
+        Ok(Self::assemble(
+            id,
+            ComponentPlace::File(sink.path()),
+            None,
+            views,
+            preset,
+        ))
+    }
+
+    /// Without an `inspection`, the result is only good for loading the component.
+    fn of_component(
+        component: ComponentPlace,
+        inspection: Option<&Inspection>,
+        views: Vec<View>,
         target: &str,
     ) -> Result<Self, Failure> {
-        let collection = portable_name(&full_name[2]);
-        let preset = sink.preset_in(target, &collection, &variable);
-        let preset = preset.map_err(|error| {
-            let text = format!("--to {error}; for example, --to {}", sink.example_target);
-            Failure::usage("arguments", text)
-        })?;
-        // Checkpoints are stored under this id, so its derivation must never change.
-        let quoted = full_name.each_ref().map(|part| identifier(part)).join(".");
-        let receiver = preset.receiver.as_deref().unwrap_or_default();
-        let digest = short_digest(&format!("{quoted}{receiver}"));
-        let plain = full_name.join(".");
-        let is_plain = split_name(&plain).is_some_and(|parts| parts == full_name);
-        Ok(Self {
-            sink_id: format!("{collection}-{}-{digest}", sink.name),
-            object: if is_plain { plain } else { quoted },
-            key,
+        let protocol = Protocol::of(target);
+        let preset = protocol.preset(target, &|name| variable(name).is_some());
+        let mut preset = preset.map_err(|error| bad_target(&error, protocol.example()))?;
+        let (value, location) = if protocol == Protocol::Http {
+            grants::check_url("--to", &preset.grant)?;
+            (target, address(target))
+        } else {
+            ("main", database_location(&preset.grant))
+        };
+        let declaration = inspection.map(|it| Declaration::read(it, protocol));
+        let declaration = declaration.transpose()?.unwrap_or_default();
+        let settings = Table::from_iter(declaration.setting.clone().map(|it| (it, value.into())));
+        preset.tables += &format!("\n[sink]\n{settings}");
+
+        let mut name = declaration.name.to_ascii_lowercase();
+        name.retain(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        name.truncate(MAX_NAME_LEN);
+        let id = sink_id(
+            &views[0],
+            &name,
+            &format!("\0{location}\0{}", declaration.name),
+        );
+        preset.receiver = (declaration.is_leased || declaration.sends_events).then_some(location);
+        Ok(Self::assemble(
+            id,
+            component,
+            Some(declaration),
+            views,
             preset,
-            watches_key: false,
-            query: None,
-            sink,
-        })
+        ))
+    }
+
+    fn assemble(
+        sink_id: String,
+        component: ComponentPlace,
+        declaration: Option<Declaration>,
+        views: Vec<View>,
+        preset: Preset,
+    ) -> Self {
+        Self {
+            sink_id,
+            object: views[0].label(),
+            key: views[0].key.clone(),
+            preset,
+            component,
+            declaration,
+            views,
+        }
     }
 
     /// The configuration for a run without a file. It contains no password.
     pub fn toml(&self) -> String {
-        let (sink_id, sink) = (&self.sink_id, self.sink.name);
-        let mut top = format!("sink_id = \"{sink_id}\"\ncomponent.file = \"builtin:{sink}\"\n");
-        if variable(PASSWORD).is_some() {
-            top += &format!("materialize.password_env = \"{PASSWORD}\"\n");
-        }
-        let quote = |text: &str| Value::from(text);
-        let origin = match &self.query {
-            Some((sql, name)) => format!("query = {}\nname = {}", quote(sql), quote(name)),
-            None => format!("object = {}", quote(&self.object)),
+        let line = |key: &str, value: &str| format!("{key} = {}\n", Value::from(value));
+        let mut text = format!("version = 2\n{}", line("sink_id", &self.sink_id));
+        let key = match self.component {
+            ComponentPlace::File(_) => "component.file",
+            ComponentPlace::Image(_) => "component.image",
         };
-        let key = Value::from(self.key.clone());
-        let mut source = format!(
-            "[source]\n{origin}\nkey = {key}\non_schema_change = \"follow\"\non_view_error = \"wait\"\n"
-        );
-        if self.watches_key {
-            source += "key_check = \"watch\"\n";
+        text += &line(key, &self.component.to_string());
+        if variable(PASSWORD).is_some() {
+            text += &line("materialize.password_env", PASSWORD);
         }
         if self.preset.receiver.is_some() {
-            top += &format!("checkpoint.store = \"file:{sink_id}.checkpoint\"\n");
+            text += &line(
+                "checkpoint.store",
+                &format!("file:{}.checkpoint", self.sink_id),
+            );
         }
-        format!("{top}\n{source}\n{}", self.preset.tables)
+        // Only its first write shows whether an event sink stores its own checkpoint.
+        if self.declaration.as_ref().is_some_and(|it| it.sends_events) {
+            text += "checkpoint.optional = true\n";
+        }
+        for view in &self.views {
+            let (section, object, key) = match self.views.len() {
+                1 => ("[source]", self.object.clone(), &self.key),
+                _ => ("[[source.views]]", view.label(), &view.key),
+            };
+            let origin = match &view.sql {
+                Some(sql) => line("query", sql) + &line("name", &view.full_name[2]),
+                None => line("object", &object),
+            };
+            text += &format!("\n{section}\n{origin}key = {}\n", Value::from(key.clone()));
+        }
+        format!("{text}\n{}", self.preset.tables)
     }
 
     /// The configuration as a file.
     pub fn file(&self) -> String {
-        format!(
-            "# Connects to {URL}. More settings: mz-wasm-sink example-config {}\n{}",
-            self.sink.name,
-            self.toml()
-        )
+        header(&self.component) + &self.toml()
     }
 
     /// Parses [`Self::toml`] or [`Self::file`] as the file `path`, with the target URL's credential.
@@ -279,6 +248,19 @@ impl Scaffold {
         keep_by_default(&mut config);
         Ok(config)
     }
+}
+
+/// Checkpoints are stored under this id, so its derivation must never change.
+fn sink_id(view: &View, sink: &str, target: &str) -> String {
+    let digest = short_digest(&(source::quoted(&view.full_name) + target));
+    format!("{}-{sink}-{digest}", portable_name(&view.full_name[2]))
+}
+
+/// A database URL without the login and the options, which can change while the target stays the same.
+fn database_location(url: &str) -> String {
+    let (server, query) = url.split_once('?').unwrap_or((url, ""));
+    let locates = |pair: &&str| ["host", "port", "db"].iter().any(|it| pair.starts_with(it));
+    address(server) + &query.split('&').filter(locates).collect::<String>()
 }
 
 /// A name that every target accepts. A name that has to be changed gets a digest, to stay distinct.

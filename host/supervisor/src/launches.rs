@@ -27,7 +27,7 @@ pub enum Launch {
         component: PathBuf,
         /// Its configuration file.
         file: PathBuf,
-        /// A derived configuration, which stands in for the file.
+        /// A derived configuration, which stands in for the file, or the edits that flags made to it.
         derived: Option<String>,
     },
 }

@@ -9,7 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_runtime::load::{self, CONFIG_FILE};
 use mz_sink_runtime::{Builtin, Failure, dead_letters};
 
@@ -32,6 +32,15 @@ impl LocatedSink {
         Self {
             derived: Some(text),
             ..Self::new(Some(component), config)
+        }
+    }
+
+    /// A sink whose file was edited by flags. Internal.
+    #[doc(hidden)]
+    pub fn edited(component: Option<ComponentPlace>, config: Config, document: &Document) -> Self {
+        Self {
+            derived: Some(document.journal()),
+            ..Self::new(component, config)
         }
     }
 
@@ -115,6 +124,22 @@ pub fn find(
     }
 }
 
+/// The component that the arguments name, if any, and the configuration file. Internal.
+#[doc(hidden)]
+pub fn component_and_file<'a>(
+    argument: Option<&'a ComponentPlace>,
+    config: Option<&Path>,
+) -> (Option<&'a ComponentPlace>, PathBuf) {
+    match (config, argument.and_then(as_config_file)) {
+        (Some(file), _) => (argument, file.into()),
+        (None, Some(file)) => (None, file.into()),
+        (None, None) => (
+            argument,
+            argument.map_or(CONFIG_FILE.into(), load::config_of),
+        ),
+    }
+}
+
 /// Finds a sink without consulting running processes.
 ///
 /// # Errors
@@ -123,14 +148,11 @@ pub fn in_files(
     argument: Option<&ComponentPlace>,
     config: Option<&Path>,
 ) -> Result<LocatedSink, Failure> {
-    let file = argument
-        .and_then(as_config_file)
-        .filter(|_| config.is_none());
-    let Some(component) = argument.filter(|_| file.is_none()) else {
-        let file = file.or(config).unwrap_or(Path::new(CONFIG_FILE));
-        return Ok(LocatedSink::new(None, Config::load(file, env)?));
+    let (component, file) = component_and_file(argument, config);
+    let config = Config::load(&file, env)?;
+    let Some(component) = component else {
+        return Ok(LocatedSink::new(None, config));
     };
-    let config = load::config(component, config)?;
     let is_id = as_name(component)
         .is_some_and(|name| Builtin::named(name).is_none() && is_single(name, &config.sink_id));
     Ok(LocatedSink::new(
@@ -220,7 +242,11 @@ fn candidates(name: &str) -> Vec<Candidate> {
     if let Ok(local) = in_files(None, None)
         && is_single(name, &local.config.sink_id)
     {
-        found.push(Candidate::new(CONFIG_FILE.into(), Ok(local)));
+        let local = Candidate::new(CONFIG_FILE.into(), Ok(local));
+        // A process that runs this file may have changed it with flags.
+        if found.iter().all(|it| it.file != local.file) {
+            found.push(local);
+        }
     }
     found.sort_by(|a, b| a.file.cmp(&b.file));
     // Derived configurations have no file that could tell them apart.
@@ -236,7 +262,7 @@ fn reload(
     derived: Option<&str>,
 ) -> Result<LocatedSink, Failure> {
     let config = match derived {
-        Some(text) => Config::parse(text, file, env)?,
+        Some(text) => Document::restore(text, file)?.config(file, env)?,
         None => Config::load(file, env)?,
     };
     if config.sink_id != sink_id {

@@ -49,6 +49,14 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     })
 }
 
+/// Checks `grants.http` without reading a secret. Internal.
+#[doc(hidden)]
+pub fn check_policy(config: &Config) -> Result<(), ConfigError> {
+    let grants: Vec<_> = config.grants.http.iter().map(granted).collect();
+    let policy = HttpPolicy::parse(&grants, &config.grants.nat64);
+    policy.map(drop).map_err(|error| config.refused(error))
+}
+
 /// Checks that the secrets which the sink may send can be read.
 pub fn check_secrets(config: &Config) -> Finding {
     match config.secrets() {

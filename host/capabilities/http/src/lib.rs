@@ -33,6 +33,7 @@ mod message;
 mod options;
 mod placeholder;
 mod policy;
+mod private_range;
 mod proxy;
 mod rate;
 mod reading;
@@ -52,6 +53,8 @@ mod wasi;
 
 pub use address::AddressRules;
 pub use client::{Exchange, HttpClient, HttpSetupError};
+#[doc(hidden)]
+pub use config::check_policy;
 pub use config::{check_secrets, rate};
 pub use config_error::PolicyError;
 pub use denial::{Denial, Denied};
@@ -63,6 +66,8 @@ pub use mask::{Mask, MaskError, Search};
 pub use message::{HttpError, Request, Response};
 pub use options::{Egress, HttpOptions, TraceHeaders};
 pub use policy::{HttpGrant, HttpPolicy};
+#[doc(hidden)]
+pub use private_range::{is_metadata, private_range};
 pub use proxy::{EgressProxy, proxy};
 pub use rate::{HttpRate, RateLimiter};
 pub use resolver::{Found, Resolver};

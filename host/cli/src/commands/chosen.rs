@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use mz_sink_runtime::Failure;
+use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate::{self, LocatedSink};
 
 use crate::commands::endpoints::Endpoints;
+use crate::commands::overrides::{OverrideArguments, SummarizedSink};
 use crate::commands::remote::{ProcessArguments, ServedSink};
 use crate::commands::{component, remote};
 use crate::config::{ComponentPlace, Config};
@@ -41,9 +42,25 @@ impl ChosenSink {
     /// # Errors
     /// Returns an error if the sink is not found, or its configuration cannot be used.
     pub fn find(&self) -> Result<(ComponentPlace, Config), Failure> {
-        let NamedSink { component, scope } = &self.named;
-        let sink = scope.find_or_derive(component.as_ref(), &self.endpoints)?;
+        let (sink, _) = self.summarized()?;
         Ok((sink.component()?, sink.config))
+    }
+
+    /// The sink, and what its flags have derived and granted.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    pub fn summarized(&self) -> Result<SummarizedSink, Failure> {
+        let NamedSink { component, scope } = &self.named;
+        scope.summarized(component.as_ref(), &self.endpoints)
+    }
+
+    /// As [`OverrideArguments::with_all_missing`].
+    pub fn with_all_missing(&self, error: Failure) -> Failure {
+        let NamedSink { component, scope } = &self.named;
+        scope
+            .overrides
+            .with_all_missing(error, component.as_ref(), scope.config.as_deref())
     }
 }
 
@@ -78,12 +95,17 @@ pub struct Scope {
     /// The sink name, as an alternative to the positional argument.
     #[arg(long, value_name = "TENANT/NAME", conflicts_with = "config")]
     sink: Option<String>,
+    #[command(flatten)]
+    overrides: OverrideArguments,
 }
 
 impl Scope {
     /// Whether none of these options is given.
     pub fn is_empty(&self) -> bool {
-        self.config.is_none() && self.config_dir.is_none() && self.sink.is_none()
+        self.config.is_none()
+            && self.config_dir.is_none()
+            && self.sink.is_none()
+            && self.overrides.is_empty()
     }
 
     /// Whether `--sink` is given.
@@ -106,7 +128,10 @@ impl Scope {
         if !server.is_given() {
             return Ok(None);
         }
-        let is_local = is_local || self.config.is_some() || self.config_dir.is_some();
+        let is_local = is_local
+            || self.config.is_some()
+            || self.config_dir.is_some()
+            || !self.overrides.is_empty();
         let name = self.sink.as_deref().or(argument.and_then(locate::as_name));
         let is_unknown = || {
             self.find(argument)
@@ -118,8 +143,8 @@ impl Scope {
             }
             None if server.is_explicit() => Err(Failure::usage(
                 "arguments",
-                "--server and --socket need the sink's name, and cannot be combined with files or \
-                 --from; pass NAME or TENANT/NAME",
+                "--server and --socket need the sink's name, and cannot be combined with files, \
+                 --from or --set; pass NAME or TENANT/NAME",
             )),
             _ => Ok(None),
         }
@@ -134,13 +159,31 @@ impl Scope {
         argument: Option<&ComponentPlace>,
         endpoints: &Endpoints,
     ) -> Result<LocatedSink, Failure> {
-        if endpoints.is_given() && !self.is_empty() {
-            let text = "--from cannot be combined with --config-dir or --sink; remove them";
+        Ok(self.summarized(argument, endpoints)?.0)
+    }
+
+    fn summarized(
+        &self,
+        argument: Option<&ComponentPlace>,
+        endpoints: &Endpoints,
+    ) -> Result<SummarizedSink, Failure> {
+        if !endpoints.is_given() && self.overrides.is_empty() {
+            return Ok((self.locate(argument)?, Vec::new()));
+        }
+        let name = argument
+            .and_then(locate::as_name)
+            .filter(|_| !endpoints.is_given());
+        if self.config_dir.is_some()
+            || self.sink.is_some()
+            || name.is_some_and(|it| Builtin::named(it).is_none())
+        {
+            let text = "--from, --set, --secret, --allow and --sink-id cannot be combined with a sink's \
+                        name, --config-dir or --sink; pass its component or file instead";
             return Err(Failure::usage("arguments", text));
         }
-        match endpoints.derive(argument)? {
-            Some((sink, _)) => Ok(sink),
-            None => self.find(argument),
+        match endpoints.derive(argument, &self.overrides)? {
+            Some(sink) => Ok(sink),
+            None => self.overrides.load(argument, self.config.as_deref()),
         }
     }
 
@@ -149,6 +192,10 @@ impl Scope {
     /// # Errors
     /// Returns an error if it is not found, or its configuration cannot be used.
     pub fn find(&self, argument: Option<&ComponentPlace>) -> Result<LocatedSink, Failure> {
+        self.find_or_derive(argument, &Endpoints::default())
+    }
+
+    fn locate(&self, argument: Option<&ComponentPlace>) -> Result<LocatedSink, Failure> {
         let directory = self.config_dir.as_deref();
         match (&self.sink, directory, argument) {
             (Some(name), ..) => locate::by_name(name, directory),

@@ -30,7 +30,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     inspect::check_schema(&inspection)?;
     let mut text = match Builtin::resolve(&file) {
         Some(builtin) => Scaffold::example(builtin)?.file(),
-        None => "[sink]\n".into(),
+        None => Scaffold::example_of(sink, &inspection)?.file(),
     };
     text += "\n# Settings in [sink]:\n";
     let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();

@@ -4,14 +4,14 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mz_sink_runtime::check::CheckOptions;
-use mz_sink_runtime::scaffold::{Scaffold, SourceObject};
-use mz_sink_runtime::{Builtin, Failure, load};
+use mz_sink_runtime::scaffold::{self, Request, SourceObject};
+use mz_sink_runtime::{Builtin, Failure, dead_letters, load};
 
 use crate::commands::confirm::prompt;
+use crate::commands::overrides::OverrideArguments;
 use crate::commands::runtime::block_on;
-use crate::commands::{check, endpoints};
+use crate::commands::{check, component};
 use crate::config::ComponentPlace;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
@@ -19,12 +19,12 @@ use crate::telemetry::{self, LogFormat};
 /// Arguments of `init`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The built-in sink.
-    #[arg(value_parser = builtin())]
-    sink: &'static Builtin,
-    /// The table, source, view or materialized view to read from MATERIALIZE_URL.
+    /// A built-in sink, a .wasm file or oci://REGISTRY/NAME@sha256:DIGEST.
+    #[arg(value_parser = component::argument())]
+    sink: ComponentPlace,
+    /// The table, source, view or materialized view to read from MATERIALIZE_URL. Repeatable.
     #[arg(long, value_name = "OBJECT")]
-    from: Option<String>,
+    from: Vec<String>,
     /// Read this SELECT instead of `--from`.
     #[arg(long, value_name = "SQL", requires = "name", conflicts_with = "from")]
     query: Option<String>,
@@ -35,8 +35,10 @@ pub struct Arguments {
     #[arg(long, value_name = "URL")]
     to: Option<String>,
     /// The key columns, separated by commas. Default: the key that Materialize has proved unique.
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    #[arg(long, value_name = "[VIEW=]COLUMNS")]
     key: Vec<String>,
+    #[command(flatten)]
+    overrides: OverrideArguments,
     /// The file to write.
     #[arg(long, short, value_name = "FILE", default_value = load::CONFIG_FILE)]
     config: PathBuf,
@@ -45,18 +47,15 @@ pub struct Arguments {
     force: bool,
 }
 
-fn builtin() -> impl TypedValueParser<Value = &'static Builtin> {
-    PossibleValuesParser::new(Builtin::all().iter().map(|builtin| builtin.name))
-        .try_map(|name| Builtin::named(&name).ok_or("not a built-in sink"))
-}
-
 /// Writes the configuration and checks it.
 ///
 /// # Errors
 /// Returns an error if it cannot be derived or written, or the check fails. A failed check keeps the file.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (sink, path) = (arguments.sink, &arguments.config);
+    let (path, overrides) = (&arguments.config, arguments.overrides.parse()?);
+    let builtin = Builtin::named(&arguments.sink.to_string());
+    let sink = builtin.map_or(arguments.sink.clone(), |it| ComponentPlace::File(it.path()));
     if path.exists() && !arguments.force {
         let text = format!(
             "{} already exists; pass --force to overwrite it, or --config to choose another path",
@@ -70,23 +69,30 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             format!("{flag} is missing; for example, {flag} {example}"),
         )
     };
-    let from = arguments.query.as_ref().or(arguments.from.as_ref());
-    let from = or_prompt(from.map(String::as_str), "Object to read:")?;
-    let from = from.ok_or_else(|| missing("--from", "orders"))?;
-    let to = or_prompt(
-        arguments.to.as_deref(),
-        &format!("Target, such as {}:", sink.example_target),
-    )?;
-    let target = to.as_deref().or(sink.default_target);
-    let target = target.ok_or_else(|| missing("--to", sink.example_target))?;
-    let source = match &arguments.name {
-        Some(name) => block_on(SourceObject::look_up_query(&from, name))?,
-        None => block_on(SourceObject::look_up(&from))?,
+    let mut objects = arguments.from.clone();
+    if objects.is_empty() && arguments.query.is_none() {
+        objects.push(prompt("Object to read:")?.ok_or_else(|| missing("--from", "orders"))?);
+    }
+    let example = builtin.map_or("https://api.example.com/orders", |it| it.example_target);
+    let to = match &arguments.to {
+        None => prompt(&format!("Target, such as {example}:"))?,
+        given => given.clone(),
     };
-    let scaffold = Scaffold::new(sink, &source, &key(arguments, &source)?, target)?;
+    let target = to.as_deref().or(builtin.and_then(|it| it.default_target));
+    let target = target.ok_or_else(|| missing("--to", example))?;
+    let request = Request {
+        component: &sink,
+        objects: &objects,
+        query: arguments.query.as_deref().zip(arguments.name.as_deref()),
+        keys: &arguments.key,
+        ask_key,
+        target,
+        overrides: &overrides,
+        path,
+    };
+    let (mut derived, preset) = block_on(request.derive())?;
 
-    let text = scaffold.file();
-    let config = scaffold.parse(&text, path)?;
+    let text = scaffold::header(&sink) + &derived.document.text();
     let file = if arguments.force {
         File::create(path)
     } else {
@@ -102,7 +108,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
     let mut report = format!(
         "{}\n\nWrote {}.\n",
-        endpoints::summary(&scaffold).join("\n"),
+        Vec::from_iter(derived.summary.iter().map(|it| one_line(it))).join("\n"),
         path.display()
     );
     if to.is_none() {
@@ -110,14 +116,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             "The target {target} is a default and is not contacted; use --to to set another.\n"
         );
     }
-    if let Some((variable, _)) = &scaffold.preset.credential {
+    if let Some((variable, _)) = &preset.credential {
         report +=
             &format!("The password is not in the file: set {variable} before you run the sink.\n");
     }
     report += &format!(
-        "The sink needs these privileges:\n\n{}{}\n",
-        source.privileges(),
-        scaffold.preset.privileges
+        "The sink needs these privileges:\n\n{}\n",
+        preset.privileges
     );
     report
         .lines()
@@ -127,7 +132,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         skip_target: to.is_none(),
         ..CheckOptions::default()
     };
-    let checked = check::print(&ComponentPlace::File(sink.path()), config, options, false);
+    dead_letters::keep_by_default(&mut derived.config);
+    let checked = check::print(&sink, derived.config, options, false);
     let next = if checked.is_ok() {
         "Start the sink with: mz-wasm-sink run"
     } else {
@@ -141,14 +147,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     checked
 }
 
-fn or_prompt(given: Option<&str>, question: &str) -> Result<Option<String>, Failure> {
-    given.map_or_else(|| prompt(question), |given| Ok(Some(given.into())))
-}
-
-fn key(arguments: &Arguments, source: &SourceObject) -> Result<Vec<String>, Failure> {
-    if !arguments.key.is_empty() || source.key(&[]).is_ok() {
-        return Ok(arguments.key.clone());
-    }
+fn ask_key(source: &SourceObject) -> Result<Vec<String>, Failure> {
     let question = format!(
         "Key columns (from {}):",
         one_line(&source.columns().join(", "))

@@ -1,5 +1,6 @@
 //! One module for each command.
 
+pub mod advice;
 pub mod apply;
 #[cfg(not(server_only))]
 pub mod build;
@@ -16,13 +17,14 @@ pub mod dlq;
 pub mod emulate;
 #[cfg(not(server_only))]
 mod emulated;
-pub mod endpoints;
+mod endpoints;
 pub mod example_config;
 pub mod init;
 pub mod inspect;
 #[cfg(not(server_only))]
 pub mod new;
 pub mod operate;
+mod overrides;
 pub mod plan;
 #[cfg(not(server_only))]
 pub mod record;

@@ -1,17 +1,16 @@
 //! `mz-wasm-sink run`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use mz_sink_runtime::Builtin;
-use mz_sink_runtime::load::CONFIG_FILE;
 use mz_sink_runtime::{Failure, Worker};
 use mz_sink_supervisor::{locate, run_single};
 
 use crate::commands::component;
-use crate::commands::endpoints::{self, Endpoints};
+use crate::commands::endpoints::Endpoints;
+use crate::commands::overrides::OverrideArguments;
 use crate::commands::runtime::block_on;
 use crate::config::ComponentPlace;
 use crate::progress::{self, Style};
@@ -31,6 +30,8 @@ pub struct Arguments {
     config: Option<PathBuf>,
     #[command(flatten)]
     endpoints: Endpoints,
+    #[command(flatten)]
+    overrides: OverrideArguments,
     /// Commit through Materialize's current timestamp, then exit. For exports and cron.
     #[arg(long)]
     once: bool,
@@ -47,25 +48,33 @@ pub struct Arguments {
 /// # Errors
 /// With the exit code that fits.
 pub fn run(arguments: Arguments) -> Result<(), Failure> {
+    let (named, config) = (arguments.component.as_ref(), arguments.config.as_deref());
+    start(&arguments).map_err(|error| arguments.overrides.with_all_missing(error, named, config))
+}
+
+fn start(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
     let named = arguments.component.as_ref();
-    let sink = match arguments.endpoints.derive(named)? {
-        Some((sink, scaffold)) => {
-            for line in endpoints::summary(&scaffold) {
-                match arguments.log_format {
-                    LogFormat::Text => drop(output::tell(&line)),
-                    LogFormat::Json => tracing::info!("{line}"),
-                }
-            }
-            sink
-        }
-        None if arguments.config.is_none() && is_unconfigured_builtin(named) => {
-            let text =
-                format!("there is no {CONFIG_FILE}; pass --from OBJECT --to URL, or --config FILE");
+    let (component, file) = locate::component_and_file(named, None);
+    let (sink, summary) = match arguments.endpoints.derive(named, &arguments.overrides)? {
+        Some(derived) => derived,
+        None if arguments.config.is_none() && component.is_some() && !file.exists() => {
+            let text = format!(
+                "there is no {}; pass --from OBJECT --to URL, or --config FILE",
+                file.display()
+            );
             return Err(Failure::usage("config", text));
         }
-        None => locate::in_files(named, arguments.config.as_deref())?,
+        None => arguments
+            .overrides
+            .load(named, arguments.config.as_deref())?,
     };
+    for line in summary {
+        match arguments.log_format {
+            LogFormat::Text => drop(output::tell(&line)),
+            LogFormat::Json => tracing::info!("{line}"),
+        }
+    }
     let _published = sink.launch().and_then(|launch| launch.publish());
     let (component, config) = (sink.component()?, sink.config);
     // Lines for people would break a log for collectors.
@@ -89,9 +98,4 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
         return Err(Failure::failed("interrupted", text));
     }
     Ok(())
-}
-
-fn is_unconfigured_builtin(component: Option<&ComponentPlace>) -> bool {
-    matches!(component, Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_some())
-        && !Path::new(CONFIG_FILE).exists()
 }

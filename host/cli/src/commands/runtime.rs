@@ -22,8 +22,8 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 /// # Errors
 /// As [`block_on`].
 pub fn block_on_thread<T: Send>(
-    work: impl Future<Output = Result<T, Failure>> + Send,
+    work: impl AsyncFnOnce() -> Result<T, Failure> + Send,
 ) -> Result<T, Failure> {
-    std::thread::scope(|scope| scope.spawn(|| block_on(work)).join())
+    std::thread::scope(|scope| scope.spawn(|| block_on(work())).join())
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

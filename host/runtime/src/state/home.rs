@@ -17,7 +17,7 @@ use super::address::{self, absolute};
 use super::record::{self, Record};
 use crate::escape::one_line;
 
-const DEAD_LETTERS: &str = "dead-letters.jsonl";
+pub(super) const DEAD_LETTERS: &str = "dead-letters.jsonl";
 
 /// The most similar sinks that a message names.
 const MAX_NAMED: usize = 3;
@@ -361,9 +361,8 @@ impl<'a> Home<'a> {
                     format!(". This sink last ran with checkpoint.store = {store:?}")
                 }
                 Some(store) => format!(
-                    ". A similar sink has run on this machine; to continue it instead, use a \
-                     configuration file (`mz-wasm-sink init` writes one) with sink_id = {id:?} and \
-                     checkpoint.store = {store:?}"
+                    ". A similar sink has run on this machine; to continue it instead, use \
+                     a file or --set with sink_id = {id:?} and checkpoint.store = {store:?}"
                 ),
                 None if *id == own.sink_id => {
                     ". A sink with this id has run on this machine with a different target".into()

@@ -55,6 +55,13 @@ pub(crate) fn guess_dead_letters(config: &Config) -> PathBuf {
     guess(config).readable().clone()
 }
 
+/// Whether a sink with this id has left state on this machine.
+pub(crate) fn has_run(config: &Config) -> bool {
+    let home = Home::read(config);
+    let is_released = |extension| !home.released_files(extension).is_empty();
+    !home.records.is_empty() || is_released("json") || is_released(home::DEAD_LETTERS)
+}
+
 /// Whether that file is of another address.
 pub(crate) fn is_guess_borrowed(config: &Config) -> bool {
     guess(config).borrowed.is_some()

@@ -10,6 +10,7 @@ use mz_sink_runtime::{Deployment, Failure};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Config};
+use crate::output;
 use crate::telemetry::{self, LogFormat};
 use report::Printer;
 
@@ -36,12 +37,17 @@ pub struct Arguments {
 /// when an error was found.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (component, config) = arguments.sink.find()?;
     let options = CheckOptions {
         skip_data: arguments.no_data,
         skip_target: arguments.no_target,
     };
-    print(&component, config, options, arguments.json)
+    let checked = arguments.sink.summarized().and_then(|(sink, summary)| {
+        for line in summary.iter().filter(|_| !arguments.json) {
+            drop(output::tell(line));
+        }
+        print(&sink.component()?, sink.config, options, arguments.json)
+    });
+    checked.map_err(|error| arguments.sink.with_all_missing(error))
 }
 
 /// Runs the checks and prints their findings.

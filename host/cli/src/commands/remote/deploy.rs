@@ -14,17 +14,18 @@ use super::ProcessArguments;
 use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
+use crate::config::Document;
 use crate::config::tenants::LONGEST;
 use crate::output::{self, one_line};
 
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// A .wasm file, a built-in sink or oci://REGISTRY/NAME@sha256:DIGEST. Default: the built-in
-    /// sink or image named in the configuration, or else the sink's current component.
+    /// A .wasm file, a project's directory, a built-in sink or oci://REGISTRY/NAME@sha256:DIGEST.
+    /// Default: the component named in the configuration, or else the sink's current one.
     #[arg(value_name = "COMPONENT", value_parser = component::argument())]
     component: Option<ComponentPlace>,
-    /// The sink's configuration file, without the settings that the operator sets for the tenant.
+    /// The sink's configuration file. From one with a `sink_id`, the operator's settings are omitted.
     #[arg(long, short, value_name = "FILE", default_value = load::CONFIG_FILE)]
     config: PathBuf,
     /// The sink's name; operators use TENANT/NAME. Default: the name of the configuration file, or
@@ -58,19 +59,14 @@ struct Server {
 /// # Errors
 /// Returns an error if a file cannot be read, or the process refuses or rolls back.
 pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
-    let config = read(&arguments.config, LONGEST, "a sink's configuration")?;
-    let config = String::from_utf8(config).map_err(|_| {
-        let text = format!(
-            "{} is not UTF-8; save it as plain text",
-            arguments.config.display()
-        );
-        Failure::usage("config", text)
-    })?;
-    let mut body = json!({ "config": config.trim_start_matches('\u{feff}') });
-    let name = arguments.name()?;
+    let upload = Upload::read(arguments)?;
+    let mut body = json!({ "config": upload.config });
+    let name = arguments.name.clone().or_else(|| upload.default_name());
+    let name =
+        name.ok_or_else(|| Failure::usage("arguments", "the sink has no name; add --name NAME"))?;
     block_on(async {
         let sink = arguments.server.sink(&name).await?;
-        match &arguments.component {
+        match &upload.component {
             Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
                 let max_bytes = sink.max_component_bytes.unwrap_or(u64::MAX - 1);
                 let bytes = read(path, max_bytes, "the tenant's `limits.component.size`")?;
@@ -120,16 +116,70 @@ pub fn remove(arguments: &NameArguments) -> Result<(), Failure> {
     })
 }
 
-impl Arguments {
-    fn name(&self) -> Result<String, Failure> {
-        let file = match &self.component {
-            _ if !self.config.ends_with(load::CONFIG_FILE) => Some(&self.config),
-            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => Some(path),
-            _ => None,
+/// What `deploy` sends.
+struct Upload {
+    path: PathBuf,
+    config: String,
+    component: Option<ComponentPlace>,
+}
+
+impl Upload {
+    fn read(arguments: &Arguments) -> Result<Self, Failure> {
+        let (path, component) = match &arguments.component {
+            Some(ComponentPlace::File(it)) if it.is_dir() && Builtin::resolve(it).is_none() => {
+                (it.join(&arguments.config), None)
+            }
+            other => (arguments.config.clone(), other.clone()),
         };
-        let stem = file.and_then(|file| Some(file.file_stem()?.to_str()?.to_owned()));
-        let missing = || Failure::usage("arguments", "the sink has no name; add --name NAME");
-        self.name.clone().or(stem).ok_or_else(missing)
+        let config = read(&path, LONGEST, "a sink's configuration")?;
+        let config = String::from_utf8(config).map_err(|_| {
+            let text = format!("{} is not UTF-8; save it as plain text", path.display());
+            Failure::usage("config", text)
+        })?;
+        let config = config.trim_start_matches('\u{feff}').to_owned();
+        let upload = Self {
+            path,
+            config,
+            component,
+        };
+        // A tenant's file has no id. The server reports its errors, with their lines.
+        match Document::parse(&upload.config, &upload.path) {
+            Ok(document) if document.get(&["sink_id"]).is_some() => upload.for_tenant(&document),
+            _ => Ok(upload),
+        }
+    }
+
+    /// Converts a file for `run`, such as those of `new` and `init`.
+    fn for_tenant(mut self, document: &Document) -> Result<Self, Failure> {
+        let directory = self.path.parent().unwrap_or(Path::new(""));
+        if self.component.is_none()
+            && let Some(file) = document
+                .get(&["component", "file"])
+                .and_then(|it| it.as_str())
+            && Builtin::resolve_in(directory, Path::new(file)).is_none()
+        {
+            let file = directory.join(file);
+            if !file.exists() {
+                let text = format!("there is no {}; run `mz-wasm-sink build`", file.display());
+                return Err(Failure::usage("component", text));
+            }
+            self.component = Some(ComponentPlace::File(file));
+        }
+        let (config, omitted) = document.for_tenant();
+        let omitted = omitted.join(", ");
+        drop(output::tell(&format!(
+            "not uploaded, because a tenant cannot set them: {omitted}"
+        )));
+        Ok(Self { config, ..self })
+    }
+
+    fn default_name(&self) -> Option<String> {
+        let file = match &self.component {
+            _ if !self.path.ends_with(load::CONFIG_FILE) => &self.path,
+            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => path,
+            _ => return None,
+        };
+        Some(file.file_stem()?.to_str()?.to_owned())
     }
 }
 

@@ -1,0 +1,91 @@
+//! The flags that change a configuration, with or without a file.
+
+use std::path::Path;
+
+use mz_sink_runtime::Failure;
+use mz_sink_runtime::scaffold::{self, Overrides};
+use mz_sink_supervisor::locate::{self, LocatedSink};
+
+use crate::commands::runtime::block_on_thread;
+use crate::config::ComponentPlace;
+
+/// A sink, and the lines that say what its flags have derived and granted.
+pub type SummarizedSink = (LocatedSink, Vec<String>);
+
+/// Changes to a configuration. They are parsed later, because clap's errors quote values.
+#[derive(Clone, clap::Args)]
+pub struct OverrideArguments {
+    /// Change a setting, such as sink.schema=reporting. Repeatable.
+    #[arg(long, value_name = "DOTTED.KEY=VALUE")]
+    set: Vec<String>,
+    /// Add a secret, which is sent only to `--to`, or with NAME=ENV_VAR@URL only there. Repeatable.
+    #[arg(long, value_name = "NAME=ENV_VAR")]
+    secret: Vec<String>,
+    /// Also grant HTTP requests at or below this URL. Repeatable.
+    #[arg(long, value_name = "URL")]
+    allow: Vec<String>,
+    /// The id under which the checkpoint is stored. Sinks that differ only in `--set` each need one.
+    #[arg(long, value_name = "ID")]
+    sink_id: Option<String>,
+}
+
+impl OverrideArguments {
+    /// Whether none is given.
+    pub fn is_empty(&self) -> bool {
+        self.set.is_empty()
+            && self.secret.is_empty()
+            && self.allow.is_empty()
+            && self.sink_id.is_none()
+    }
+
+    /// Checks their syntax.
+    ///
+    /// # Errors
+    /// Returns an error that names the flag.
+    pub fn parse(&self) -> Result<Overrides, Failure> {
+        Overrides::parse(
+            self.sink_id.as_deref(),
+            &self.set,
+            &self.secret,
+            &self.allow,
+        )
+    }
+
+    /// [`locate::in_files`] with these changes.
+    ///
+    /// # Errors
+    /// Returns an error if the file is missing, or the result is invalid.
+    pub fn load(
+        &self,
+        argument: Option<&ComponentPlace>,
+        config: Option<&Path>,
+    ) -> Result<SummarizedSink, Failure> {
+        if self.is_empty() {
+            return Ok((locate::in_files(argument, config)?, Vec::new()));
+        }
+        let overrides = self.parse()?;
+        let (component, file) = locate::component_and_file(argument, config);
+        let found =
+            block_on_thread(async || scaffold::load_with(&file, component, &overrides).await)?;
+        let sink = LocatedSink::edited(component.cloned(), found.config, &found.document);
+        Ok((sink, found.summary))
+    }
+
+    /// Replaces an error about one setting that a file lacks by an error about all of them.
+    pub fn with_all_missing(
+        &self,
+        error: Failure,
+        argument: Option<&ComponentPlace>,
+        config: Option<&Path>,
+    ) -> Failure {
+        let (component, file) = locate::component_and_file(argument, config);
+        let text = error.text();
+        if !text.starts_with(&*file.to_string_lossy()) || !text.contains(": is missing") {
+            return error;
+        }
+        let all = block_on_thread(async || {
+            Ok(scaffold::missing_settings(&file, component, &self.parse()?).await)
+        });
+        all.ok().flatten().unwrap_or(error)
+    }
+}

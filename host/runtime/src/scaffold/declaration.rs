@@ -1,0 +1,103 @@
+//! What a component that is not built in contributes to a derived configuration.
+//!
+//! All of it is untrusted. It selects a key in `[sink]`, a part of the sink id, and whether the host
+//! keeps the checkpoint. No declared string becomes a value, so none is expanded or granted.
+
+use mz_sink_builtins::Protocol;
+use mz_sink_core::types::Guarantee;
+use mz_sink_http::HttpClient;
+use mz_sink_postgres::PostgresClient;
+use mz_sink_redis::RedisClient;
+use mz_sink_sandbox::{Capability, Inspection};
+use serde_json::Value;
+
+use super::bad_flag;
+use crate::Failure;
+use crate::checkpoints::is_leased;
+use crate::escape::one_line;
+
+/// Marks the top-level setting that `--to` fills.
+const KEYWORD: &str = "mz:to";
+
+#[derive(Default)]
+pub(super) struct Declaration {
+    pub(super) name: String,
+    /// The setting that gets the URL, or the name of the connection.
+    pub(super) setting: Option<String>,
+    pub(super) is_leased: bool,
+    pub(super) sends_events: bool,
+}
+
+impl Declaration {
+    /// Returns an error if the component cannot write to a target with this protocol.
+    pub(super) fn read(inspection: &Inspection, protocol: Protocol) -> Result<Self, Failure> {
+        let setting = setting(inspection, protocol)?;
+        let expected = expected_protocol(inspection);
+        if protocol != expected && (setting.is_none() || !imports(inspection, protocol)) {
+            return Err(bad_flag(format!(
+                "--to is a kind of URL that this component does not take; for example, --to {}",
+                expected.example()
+            )));
+        }
+        Ok(Self {
+            name: inspection.name.clone(),
+            setting,
+            is_leased: is_leased(inspection),
+            sends_events: inspection.guarantee == Guarantee::AtLeastOnce,
+        })
+    }
+}
+
+pub(super) fn imports(inspection: &Inspection, protocol: Protocol) -> bool {
+    inspection.imports.iter().any(|import| match protocol {
+        Protocol::Http => HttpClient::provides(import),
+        Protocol::Postgres => PostgresClient::provides(import),
+        Protocol::Redis => RedisClient::provides(import),
+    })
+}
+
+/// The most likely protocol of the component's target.
+pub(super) fn expected_protocol(inspection: &Inspection) -> Protocol {
+    let all = [Protocol::Http, Protocol::Postgres, Protocol::Redis];
+    let imported = all.into_iter().filter(|it| imports(inspection, *it));
+    let best = imported.min_by_key(|it| !matches!(setting(inspection, *it), Ok(Some(_))));
+    best.unwrap_or(Protocol::Http)
+}
+
+fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>, Failure> {
+    let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    let properties = &schema["properties"];
+    let names = || {
+        let all = properties.as_object().into_iter().flatten();
+        all.map(|(name, _)| name.as_str())
+            .filter(|name| one_line(name) == *name)
+    };
+    let grant = |name: &str| {
+        let grant = properties[name].get("mz:grant")?;
+        Some(match grant.as_str() {
+            Some("postgres") => Protocol::Postgres,
+            Some("redis") => Protocol::Redis,
+            _ => Protocol::Http,
+        })
+    };
+    let named = |wanted: &str| names().find(|name| *name == wanted);
+    let granted = names().find(|name| grant(name) == Some(protocol));
+    let marked: Vec<_> = names()
+        .filter(|name| properties[*name][KEYWORD] == true)
+        .collect();
+    let is_unspecified = names().next().is_none() && schema["additionalProperties"] != false;
+    let found = match marked[..] {
+        [name] => Some(name),
+        [] if is_unspecified => Some("url"),
+        [] if protocol == Protocol::Http => named("url").or(granted),
+        [] => granted.or(named("connection")).or(named("url")),
+        _ => {
+            let text = format!(
+                "the component marks several settings for --to; keep one {KEYWORD} in its schema"
+            );
+            return Err(Failure::usage("component", text));
+        }
+    };
+    let fitting = found.filter(|name| grant(name).is_none_or(|it| it == protocol));
+    Ok(fitting.map(String::from))
+}

@@ -1,0 +1,180 @@
+//! Applies flags to a configuration and validates the result, before anything is written.
+
+use std::path::Path;
+
+use mz_sink_config::{ComponentPlace, Config, ConfigError, Document};
+use mz_sink_http::{Binding, Secret};
+use mz_sink_sandbox::Inspection;
+
+use super::grants::{self, Resolve};
+use super::{Overrides, bad_flag};
+use crate::deployment::check_operator_settings;
+use crate::{Failure, fetch, load};
+
+/// A configuration before its flags are applied.
+pub(super) struct Draft<'a> {
+    pub(super) base: Document,
+    pub(super) path: &'a Path,
+    pub(super) overrides: &'a Overrides,
+    /// The URLs that `--to` has granted.
+    pub(super) targets: Vec<String>,
+    /// The password of `--to`, and the variable that stands for it.
+    pub(super) credential: Option<(&'static str, String)>,
+}
+
+/// A valid configuration with its flags applied. Internal.
+#[doc(hidden)]
+pub struct Configured {
+    /// The parsed form.
+    pub config: Config,
+    /// The TOML, without the password of `--to`.
+    pub document: Document,
+    /// What was derived and granted, one line each.
+    pub summary: Vec<String>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn of_file(path: &'a Path, overrides: &'a Overrides) -> Result<Self, Failure> {
+        Ok(Self {
+            base: Document::load(path)?,
+            path,
+            overrides,
+            targets: Vec::new(),
+            credential: None,
+        })
+    }
+
+    pub(super) fn edited(&self, inspection: Option<&Inspection>) -> Result<Document, Failure> {
+        let schema = inspection.and_then(|it| serde_json::from_str(&it.config_schema).ok());
+        let mut document = self.base.clone();
+        let applied =
+            self.overrides
+                .apply(&mut document, &self.targets, &schema.unwrap_or_default());
+        applied.map_err(bad_flag)?;
+        Ok(document)
+    }
+
+    /// Validates everything but `[sink]`.
+    pub(super) fn parse(&self, document: &Document) -> Result<Config, Failure> {
+        let env = |name: &str| match &self.credential {
+            Some((variable, value)) if *variable == name => Some(value.clone()),
+            _ => std::env::var(name).ok(),
+        };
+        let checked = document.config(self.path, env).and_then(|config| {
+            check_operator_settings(&config)?;
+            mz_sink_http::check_policy(&config)?;
+            for secret in &self.overrides.secrets {
+                check_secret(&config, &secret.name)?;
+            }
+            Ok(config)
+        });
+        checked.map_err(|error| blame(document, error))
+    }
+
+    /// Also validates `[sink]` if there is an `inspection`, and grants private ranges.
+    pub(super) fn finish(
+        &self,
+        inspection: Option<&Inspection>,
+        resolve: Resolve,
+    ) -> Result<Configured, Failure> {
+        let mut document = self.edited(inspection)?;
+        let config = self.parse(&document)?;
+        if let Some(inspection) = inspection {
+            let checked = config.check_sink(&inspection.config_schema);
+            checked.map_err(|error| blame(&document, error))?;
+        }
+        let targets = self.targets.iter().map(|url| ("--to", url));
+        let allowed = self.overrides.allowed.iter().map(|url| ("--allow", url));
+        let typed: Vec<_> = targets.chain(allowed).collect();
+        let notes = grants::grant_private_ranges(&mut document, &config, &typed, resolve)?;
+        let config = self.parse(&document)?;
+        Ok(Configured {
+            summary: [grants::summary(&config), notes].concat(),
+            config,
+            document,
+        })
+    }
+}
+
+/// Reads the file `path` with flags. Without a `component`, the file names it. Internal.
+#[doc(hidden)]
+pub async fn load_with(
+    path: &Path,
+    component: Option<&ComponentPlace>,
+    overrides: &Overrides,
+) -> Result<Configured, Failure> {
+    let draft = Draft::of_file(path, overrides)?;
+    let config = draft.parse(&draft.edited(None)?)?;
+    let inspection = match component.or(config.named_component()) {
+        Some(component) if overrides.sets("sink") => Some(inspect(component, &config).await?),
+        _ => None,
+    };
+    draft.finish(inspection.as_ref(), grants::system_resolver)
+}
+
+/// Loads a component with the registries, limits and digest of `config`.
+pub(super) async fn inspect(
+    component: &ComponentPlace,
+    config: &Config,
+) -> Result<Inspection, Failure> {
+    let file = fetch::file(component, Some(config)).await?;
+    let inspection = load::component(&file, config, None)?.inspect().await;
+    let inspection = inspection.map_err(|error| Failure::usage("component", error))?;
+    mz_sink_config::check_schema(&inspection.config_schema)?;
+    Ok(inspection)
+}
+
+fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
+    let value = config.secret(name)?;
+    let sendable = config.secrets_by(|_| Ok(String::new()))?;
+    let Some(secret) = sendable.into_iter().find(|it| it.name == name) else {
+        return Ok(());
+    };
+    let binding = Binding {
+        hosts: secret.hosts,
+        header: secret.header,
+        template: secret.template,
+    };
+    let checked = Secret::new(secret.name, value, &binding);
+    checked.map(drop).map_err(|error| config.refused(error))
+}
+
+/// Names the flag that caused an error.
+fn blame(document: &Document, error: ConfigError) -> Failure {
+    let problems = match &error {
+        ConfigError::Field { field, message, .. }
+            if !field.contains('.') && message.contains("expected one of") =>
+        {
+            vec![format!(
+                "{field}: there is no such section; for a setting of the component, write sink.{field}"
+            )]
+        }
+        ConfigError::Field { field, message, .. } => vec![format!("{field}: {message}")],
+        ConfigError::Refused { message, .. } => vec![message.clone()],
+        ConfigError::Sink { wrong, .. } => wrong.clone(),
+        _ => Vec::new(),
+    };
+    let with_flag = |problem: &String| {
+        let (field, message) = problem.split_once(' ')?;
+        let mut field = field.trim_end_matches(':').to_owned();
+        if let Some(rest) = message.strip_prefix("unknown setting `") {
+            field = format!("{field}.{}", rest.split('`').next()?);
+        }
+        // A conflict between two settings is reported for only one of them.
+        let mut mentioned = message.split([' ', ';', ',']).filter(|it| it.contains('.'));
+        let flag = document
+            .flag_for(&field)
+            .or_else(|| mentioned.find_map(|it| document.flag_for(it)))?;
+        let rest = if flag.ends_with(&field) {
+            message
+        } else {
+            problem
+        };
+        Some(format!("{flag}: {rest}"))
+    };
+    if problems.iter().all(|it| with_flag(it).is_none()) {
+        return error.into();
+    }
+    let problems = problems.into_iter().map(|it| with_flag(&it).unwrap_or(it));
+    bad_flag(problems.collect::<Vec<_>>().join("; "))
+}

@@ -1,0 +1,113 @@
+//! The grants that follow from typed URLs.
+
+use std::net::{IpAddr, ToSocketAddrs};
+
+use mz_sink_config::{Config, Document};
+use mz_sink_http::{AddressRules, HttpGrant, HttpPolicy, is_metadata, private_range};
+use url::{Host, Url};
+
+use super::bad_flag;
+use crate::Failure;
+
+/// Finds the addresses of a name; none if that fails.
+pub(super) type Resolve = fn(&str) -> Vec<IpAddr>;
+
+pub(super) fn system_resolver(name: &str) -> Vec<IpAddr> {
+    let found = (name, 0).to_socket_addrs().into_iter().flatten();
+    found.map(|address| address.ip()).collect()
+}
+
+/// Checks that a URL can be granted.
+pub(super) fn check_url(flag: &str, url: &str) -> Result<(), Failure> {
+    HttpPolicy::parse(&[HttpGrant::to(url)], &[])
+        .map_err(|error| bad_flag(error.to_string().replacen("grants.http[0]", flag, 1)))?;
+    let address: IpAddr = match Url::parse(url).ok().as_ref().and_then(Url::host) {
+        Some(Host::Ipv4(address)) => address.into(),
+        Some(Host::Ipv6(address)) => address.into(),
+        _ => return Ok(()),
+    };
+    if is_metadata(address) {
+        return Err(bad_flag(format!(
+            "{flag}: {address} is a link-local or cloud metadata address; use another URL"
+        )));
+    }
+    Ok(())
+}
+
+/// Grants the private ranges to which the `typed` URLs resolve, each given with its flag. Returns a
+/// note for each name that does not resolve.
+pub(super) fn grant_private_ranges(
+    document: &mut Document,
+    config: &Config,
+    typed: &[(&str, &String)],
+    resolve: Resolve,
+) -> Result<Vec<String>, Failure> {
+    let rules = AddressRules::parse("", &[], &config.grants.nat64).map_err(bad_flag)?;
+    let mut notes = Vec::new();
+    for (flag, url) in typed {
+        let grants = &config.grants.http;
+        let index = grants.iter().rposition(|it| it.url == **url);
+        let index = index.filter(|index| grants[*index].private.is_empty());
+        let url = Url::parse(url).ok();
+        let name = url.as_ref().and_then(Url::domain);
+        let Some((index, name)) = index.zip(name.filter(|name| *name != "localhost")) else {
+            continue;
+        };
+        let addresses = resolve(name);
+        let mut ranges: Vec<_> = addresses
+            .iter()
+            .copied()
+            .filter_map(private_range)
+            .collect();
+        ranges.sort();
+        ranges.dedup();
+        if !ranges.is_empty() {
+            let key = ["grants", "http", &index.to_string(), "private"];
+            document.set(flag, &key, ranges.into()).map_err(bad_flag)?;
+        } else if addresses.is_empty() {
+            notes.push(format!(
+                "note     {name} does not resolve now, so no private range is granted for it"
+            ));
+        } else if !addresses.iter().any(|address| rules.allow(*address)) {
+            let address = addresses[0];
+            let problem = if is_metadata(address) {
+                "a link-local or cloud metadata address; use another URL".into()
+            } else {
+                format!(
+                    "which is not granted automatically; to allow it, pass \
+                     --set 'grants.http[{index}].private=[\"{address}\"]'"
+                )
+            };
+            return Err(bad_flag(format!(
+                "{flag}: {name} resolves to {address}, {problem}"
+            )));
+        }
+    }
+    Ok(notes)
+}
+
+/// One line for everything that the sink can reach, and for each secret that it can send.
+pub(super) fn summary(config: &Config) -> Vec<String> {
+    let http = config.grants.http.iter().map(|grant| {
+        let methods = grant.methods.as_ref().map(|it| it.join(", ") + " ");
+        let mut line = format!("{}{}", methods.unwrap_or_default(), grant.url);
+        for (label, values) in [
+            ("headers", &grant.headers),
+            ("private range", &grant.private),
+        ] {
+            if !values.is_empty() {
+                line += &format!(" ({label} {})", values.join(", "));
+            }
+        }
+        line
+    });
+    let grants = config.target_addresses().into_values().chain(http);
+    let secrets = config.secret_sources.iter().filter_map(|(name, secret)| {
+        let hosts = secret.hosts.as_ref()?.join(", ");
+        Some(format!("secret   {name}, sent only to {hosts}"))
+    });
+    grants
+        .map(|it| format!("grant    {it}"))
+        .chain(secrets)
+        .collect()
+}

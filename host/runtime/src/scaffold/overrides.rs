@@ -1,0 +1,180 @@
+//! `--set`, `--secret`, `--allow` and `--sink-id`, for a file or a derived configuration.
+
+use mz_sink_config::Document;
+use serde_json::Value as Schema;
+use toml::Value;
+
+use super::assignment::Assignment;
+use super::{bad_flag, grants};
+use crate::Failure;
+
+/// The sections whose `secret` and `*_secret` settings name secrets that stay in the host.
+const HOST_SECTIONS: [&str; 5] = [
+    "capabilities",
+    "grants",
+    "postgres",
+    "registries",
+    "signing",
+];
+
+/// The flags that edit a configuration. Errors never quote a value, which may be a secret. Internal.
+#[doc(hidden)]
+pub struct Overrides {
+    sink_id: Option<String>,
+    assignments: Vec<Assignment>,
+    pub(super) secrets: Vec<SecretFlag>,
+    pub(super) allowed: Vec<String>,
+}
+
+/// `NAME=ENV_VAR[@URL,...]`.
+pub(super) struct SecretFlag {
+    pub(super) name: String,
+    variable: String,
+    scope: Vec<String>,
+}
+
+impl SecretFlag {
+    fn parse(argument: &str) -> Option<Self> {
+        let (name, source) = argument.split_once('=')?;
+        let (variable, scope) = match source.split_once('@') {
+            Some((variable, urls)) => (variable, urls.split(',').map(String::from).collect()),
+            None => (source, Vec::new()),
+        };
+        let is_name = |text: &str, others: &str| {
+            !text.is_empty()
+                && text
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+        };
+        let is_valid = is_name(name, "_-.")
+            && is_name(variable, "_")
+            && scope.iter().all(|url| url.contains("://"));
+        is_valid.then(|| Self {
+            name: name.into(),
+            variable: variable.into(),
+            scope,
+        })
+    }
+
+    fn flag(&self) -> String {
+        format!("--secret {}", self.name)
+    }
+
+    /// Replaces the source of the secret, and keeps how an existing one is sent.
+    fn define(&self, document: &mut Document) -> Result<(), String> {
+        let key = ["secrets", &self.name];
+        let mut secret = document
+            .get(&key)
+            .and_then(Value::as_table)
+            .cloned()
+            .unwrap_or_default();
+        secret.retain(|name, _| name != "file" && name != "command");
+        secret.insert("env".into(), self.variable.as_str().into());
+        if !self.scope.is_empty() {
+            secret.insert("hosts".into(), self.scope.clone().into());
+        }
+        document.set(&self.flag(), &key, secret.into())
+    }
+
+    /// Binds the secret to `targets`, unless it has hosts or the host uses it.
+    fn bind(&self, document: &mut Document, targets: &[String]) -> Result<(), String> {
+        let (name, flag) = (self.name.as_str(), self.flag());
+        let key = ["secrets", name, "hosts"];
+        let mut sections = HOST_SECTIONS.iter().filter_map(|it| document.get(&[it]));
+        if document.get(&key).is_some() || sections.any(|it| names_secret(it, name)) {
+            return Ok(());
+        }
+        if targets.is_empty() {
+            return Err(format!(
+                "{flag}: there is no HTTP --to that could receive it; write {flag}=ENV_VAR@URL, or \
+                 name it in a setting, as in --set postgres.main.password_secret={name}"
+            ));
+        }
+        document.set(&flag, &key, targets.to_vec().into())
+    }
+}
+
+fn names_secret(value: &Value, name: &str) -> bool {
+    value.as_table().into_iter().flatten().any(|(key, value)| {
+        (key.ends_with("secret") && value.as_str() == Some(name)) || names_secret(value, name)
+    })
+}
+
+impl Overrides {
+    /// Checks the syntax of the flags.
+    #[doc(hidden)]
+    pub fn parse(
+        sink_id: Option<&str>,
+        assignments: &[String],
+        secrets: &[String],
+        allowed: &[String],
+    ) -> Result<Self, Failure> {
+        let assignments: Option<_> = assignments.iter().map(|it| Assignment::parse(it)).collect();
+        let assignments = assignments.ok_or_else(|| {
+            bad_flag("--set must be DOTTED.KEY=VALUE; for example, --set commit.interval=5s")
+        })?;
+        let secrets: Option<Vec<_>> = secrets.iter().map(|it| SecretFlag::parse(it)).collect();
+        let secrets = secrets.ok_or_else(|| {
+            bad_flag(
+                "--secret must be NAME=ENV_VAR or NAME=ENV_VAR@URL, with the variable's name and not \
+                 its value; for example, --secret token=API_TOKEN",
+            )
+        })?;
+        for (index, secret) in secrets.iter().enumerate() {
+            if secrets[..index].iter().any(|it| it.name == secret.name) {
+                return Err(bad_flag(format!(
+                    "{} is given twice; keep one",
+                    secret.flag()
+                )));
+            }
+        }
+        allowed
+            .iter()
+            .try_for_each(|url| grants::check_url("--allow", url))?;
+        Ok(Self {
+            sink_id: sink_id.map(String::from),
+            assignments,
+            secrets,
+            allowed: allowed.to_vec(),
+        })
+    }
+
+    /// Whether a `--set` changes this dotted key or something below it.
+    pub(super) fn sets(&self, key: &str) -> bool {
+        let key: Vec<_> = key.split('.').map(String::from).collect();
+        self.assignments.iter().any(|it| it.key.starts_with(&key))
+    }
+
+    /// The id that replaces a derived one.
+    pub(super) fn sink_id(&self) -> Option<String> {
+        let set = self.assignments.iter().rfind(|it| it.key == ["sink_id"]);
+        let set = || set?.value(&Schema::Null).as_str().map(String::from);
+        self.sink_id.clone().or_else(set)
+    }
+
+    /// Edits `document`. `targets` are the URLs that `--to` has granted, and `schema` is the sink's.
+    pub(super) fn apply(
+        &self,
+        document: &mut Document,
+        targets: &[String],
+        schema: &Schema,
+    ) -> Result<(), String> {
+        for url in &self.allowed {
+            let grants = document.get(&["grants", "http"]).and_then(Value::as_array);
+            let end = grants.map_or(0, Vec::len).to_string();
+            document.set("--allow", &["grants", "http", &end], url.as_str().into())?;
+        }
+        for secret in &self.secrets {
+            secret.define(document)?;
+        }
+        for assignment in &self.assignments {
+            document.set(&assignment.flag, &assignment.key, assignment.value(schema))?;
+        }
+        if let Some(id) = &self.sink_id {
+            document.set("--sink-id", &["sink_id"], id.as_str().into())?;
+        }
+        self.secrets
+            .iter()
+            .try_for_each(|secret| secret.bind(document, targets))
+    }
+}

@@ -1,0 +1,241 @@
+//! From `--from`, `--to` and the other flags to a valid configuration.
+
+use std::path::Path;
+
+use mz_sink_builtins::{Builtin, Preset};
+use mz_sink_config::{ComponentPlace, Config, Document};
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::statements::identifier;
+use mz_sink_core::types::Envelope;
+use mz_sink_sandbox::Inspection;
+use toml::Value;
+
+use super::draft::{Configured, Draft, inspect};
+use super::source::{SourceObject, View, keys_by_source, missing_url};
+use super::{Overrides, Scaffold, URL, bad_flag, grants, portable_name, variable};
+use crate::{Failure, state};
+
+/// The flags of a sink without a file. Internal.
+#[doc(hidden)]
+pub struct Request<'a> {
+    /// The component.
+    pub component: &'a ComponentPlace,
+    /// Each `--from`.
+    pub objects: &'a [String],
+    /// `--query` and `--name`, instead of objects.
+    pub query: Option<(&'a str, &'a str)>,
+    /// Each `--key`.
+    pub keys: &'a [String],
+    /// Supplies the key of an object that has none; empty if it cannot.
+    pub ask_key: fn(&SourceObject) -> Result<Vec<String>, Failure>,
+    /// `--to`.
+    pub target: &'a str,
+    /// The other flags.
+    pub overrides: &'a Overrides,
+    /// The file that the configuration stands for.
+    pub path: &'a Path,
+}
+
+impl Request<'_> {
+    /// Derives the configuration. The preset's privileges include those in Materialize.
+    #[doc(hidden)]
+    pub async fn derive(&self) -> Result<(Configured, Preset), Failure> {
+        self.check_conflicts()?;
+        let (objects, flag) = match self.query {
+            Some((sql, _)) => (vec![ObjectRef::query(sql)], "--query"),
+            None => (
+                self.objects
+                    .iter()
+                    .map(|it| ObjectRef::from_released(it))
+                    .collect(),
+                "--from",
+            ),
+        };
+        if variable(URL).is_none() && !self.overrides.sets("materialize") {
+            return Err(missing_url(flag));
+        }
+        // Flags can say how Materialize and the component are reached, so they are parsed first.
+        let draft = self.draft(&self.scaffold(vec![View::example(); objects.len()], None)?)?;
+        let config = draft.parse(&draft.edited(None)?)?;
+        let mut sources = SourceObject::look_up_with(&config, &objects).await?;
+        if let Some((sql, name)) = self.query {
+            sources[0].query = Some((sql.into(), name.into()));
+        }
+        let keys = keys_by_source(&sources, self.keys)?;
+        let inspection = if self.builtin().is_none() || self.overrides.sets("sink") {
+            Some(inspect(self.component, &config).await?)
+        } else {
+            None
+        };
+        let inspection = inspection.as_ref();
+        let envelope = config.source.envelope.or(inspection.map(|it| it.envelope));
+        let mut views = Vec::new();
+        for (source, given) in sources.iter().zip(keys) {
+            views.push(source.view(match source.key(&given) {
+                Err(_) if given.is_empty() && envelope == Some(Envelope::Diff) => given,
+                Err(_) if given.is_empty() => source.key(&(self.ask_key)(source)?)?,
+                key => key?,
+            }));
+        }
+        let scaffold = self.scaffold(views, inspection)?;
+        let mut configured = self
+            .draft(&scaffold)?
+            .finish(inspection, grants::system_resolver)?;
+        self.check_names(&configured.config, &scaffold.views)?;
+        configured.summary = self.summary(&scaffold, &configured);
+        let privileges = SourceObject::privileges_of(&sources)
+            + &target_privileges(&scaffold, &configured.config);
+        let mut preset = scaffold.preset;
+        preset.privileges = privileges;
+        let identities = [
+            "signing.aws.identity",
+            "signing.google.identity",
+            "secrets.google_key",
+        ];
+        preset.needs_file.take_if(|_| {
+            identities
+                .iter()
+                .any(|it| configured.document.flag_for(it).is_some())
+        });
+        Ok((configured, preset))
+    }
+
+    fn builtin(&self) -> Option<&'static Builtin> {
+        Builtin::named(&self.component.to_string())
+    }
+
+    pub(super) fn scaffold(
+        &self,
+        views: Vec<View>,
+        inspection: Option<&Inspection>,
+    ) -> Result<Scaffold, Failure> {
+        // A path in a file is relative to that file.
+        let component = match self.component {
+            ComponentPlace::File(file) if self.path.parent() != Some(Path::new("")) => {
+                ComponentPlace::File(std::path::absolute(file).map_err(bad_flag)?)
+            }
+            other => other.clone(),
+        };
+        let mut scaffold = match self.builtin() {
+            Some(builtin) => Scaffold::of_builtin(builtin, views, self.target)?,
+            None => Scaffold::of_component(component, inspection, views, self.target)?,
+        };
+        if let Some(id) = self.overrides.sink_id() {
+            scaffold.sink_id = id;
+        }
+        Ok(scaffold)
+    }
+
+    pub(super) fn draft(&self, scaffold: &Scaffold) -> Result<Draft<'_>, Failure> {
+        let base = Document::parse(&scaffold.toml(), self.path)?;
+        let grants = base.get(&["grants", "http"]).and_then(Value::as_array);
+        let urls = grants
+            .into_iter()
+            .flatten()
+            .filter_map(|it| it.get("url").unwrap_or(it).as_str());
+        Ok(Draft {
+            targets: urls.map(String::from).collect(),
+            base,
+            path: self.path,
+            overrides: self.overrides,
+            credential: scaffold.preset.credential.clone(),
+        })
+    }
+
+    /// Refuses `--set` for what the sink id is derived from.
+    fn check_conflicts(&self) -> Result<(), Failure> {
+        let keys = [
+            "source.object",
+            "source.query",
+            "component.file",
+            "component.image",
+        ];
+        match keys.into_iter().find(|key| self.overrides.sets(key)) {
+            Some(key) => Err(bad_flag(format!(
+                "--set {key} conflicts with the other arguments; remove it"
+            ))),
+            None if self.query.is_some_and(|(_, name)| name.is_empty()) => Err(bad_flag(
+                "--name is empty; for example, --name large_orders",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the names under which the sink sees its views.
+    fn check_names(&self, config: &Config, views: &[View]) -> Result<(), Failure> {
+        let mut names = Vec::new();
+        for (index, (configured, view)) in config.source.views().into_iter().zip(views).enumerate()
+        {
+            let name = configured.name.unwrap_or_else(|| view.full_name[2].clone());
+            if names.contains(&name) {
+                return Err(bad_flag(format!(
+                    "--from names two objects that are called {name}; remove one, or rename it with \
+                     --set source.views.{index}.name=NAME"
+                )));
+            }
+            names.push(name);
+        }
+        // Releases accepted such a name, so a sink that has run with it continues.
+        if let Some((_, name)) = self.query
+            && let Some((schema, table)) = name.rsplit_once('.')
+            && config.postgres_for_sink().next().is_some()
+            && !self.overrides.sets("source.name")
+            && !state::has_run(config)
+        {
+            return Err(bad_flag(format!(
+                "--name {name} would create a table with a dot in its name; pass --name {table} \
+                 --set sink.schema={schema}, or add --set source.name={name} to keep the dot"
+            )));
+        }
+        Ok(())
+    }
+
+    fn summary(&self, scaffold: &Scaffold, configured: &Configured) -> Vec<String> {
+        let mut lines = vec![format!("sink id  {}", configured.config.sink_id)];
+        for (view, parsed) in scaffold.views.iter().zip(configured.config.source.views()) {
+            lines.push(format!("source   {}", view.label()));
+            if !parsed.key.is_empty() {
+                lines.push(format!("key      {}", parsed.key.join(", ")));
+            }
+        }
+        lines.extend_from_slice(&configured.summary);
+        if scaffold
+            .declaration
+            .as_ref()
+            .is_some_and(|it| it.setting.is_none())
+        {
+            lines.push(
+                "note     the component declares no setting for --to, so it is only granted".into(),
+            );
+        }
+        let output = ["sink", "source.name", "source.views", "source.envelope"];
+        if self.overrides.sink_id().is_none() && output.iter().any(|it| self.overrides.sets(it)) {
+            lines.push(
+                "note     commands that differ only in --set have the same sink id and may share a \
+                 checkpoint; give each its own --sink-id"
+                    .into(),
+            );
+        }
+        lines
+    }
+}
+
+/// The preset's privileges, for the schema, index or namespace that `--set` has chosen.
+fn target_privileges(scaffold: &Scaffold, config: &Config) -> String {
+    let setting = |name: &str| config.sink[name].as_str();
+    let mut privileges = scaffold.preset.privileges.clone();
+    if let Some(schema) = setting("schema").filter(|it| *it != "public") {
+        privileges = privileges.replacen(
+            "SCHEMA public",
+            &format!("SCHEMA {}", identifier(schema)),
+            1,
+        );
+    }
+    if let Some(name) = setting("namespace").or(setting("index")) {
+        let derived = portable_name(&scaffold.views[0].full_name[2]);
+        for end in ["*", "-*"] {
+            privileges = privileges.replace(&format!(" {derived}{end}"), &format!(" {name}{end}"));
+        }
+    }
+    privileges
+}
