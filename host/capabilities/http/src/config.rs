@@ -17,8 +17,7 @@ use crate::{
 /// Builds the client. Reads the secrets.
 pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     let refused = |error: PolicyError| config.refused(error);
-    let grants: Vec<_> = config.grants.http.iter().map(granted).collect();
-    let policy = HttpPolicy::parse(&grants, &config.grants.nat64).map_err(refused)?;
+    let policy = parse_policy(config)?;
     let stand_ins = config.test.stand_ins.iter();
     let stand_ins = stand_ins.map(|(place, url)| EndpointOverride::new("test.emulate", place, url));
     let stand_ins = stand_ins.collect::<Result<_, _>>().map_err(refused)?;
@@ -49,12 +48,12 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     })
 }
 
-/// Checks `grants.http` without reading a secret. Internal.
+/// Parses `grants.http` without reading a secret. Internal.
 #[doc(hidden)]
-pub fn check_policy(config: &Config) -> Result<(), ConfigError> {
+pub fn parse_policy(config: &Config) -> Result<HttpPolicy, ConfigError> {
     let grants: Vec<_> = config.grants.http.iter().map(granted).collect();
     let policy = HttpPolicy::parse(&grants, &config.grants.nat64);
-    policy.map(drop).map_err(|error| config.refused(error))
+    policy.map_err(|error| config.refused(error))
 }
 
 /// Checks that the secrets which the sink may send can be read.

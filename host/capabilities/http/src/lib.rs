@@ -54,7 +54,7 @@ mod wasi;
 pub use address::AddressRules;
 pub use client::{Exchange, HttpClient, HttpSetupError};
 #[doc(hidden)]
-pub use config::check_policy;
+pub use config::parse_policy;
 pub use config::{check_secrets, rate};
 pub use config_error::PolicyError;
 pub use denial::{Denial, Denied};

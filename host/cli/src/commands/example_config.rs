@@ -25,7 +25,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let Some(sink) = &arguments.sink else {
         return output::print(EXAMPLE);
     };
-    let file = block_on(fetch::file(sink, None))?;
+    let (file, _temporary) = block_on(fetch::scoped(sink, None))?;
     let inspection = inspect::ask(&load::component_only(&file, None)?)?;
     inspect::check_schema(&inspection)?;
     let mut text = match Builtin::resolve(&file) {

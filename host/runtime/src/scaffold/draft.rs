@@ -62,7 +62,7 @@ impl<'a> Draft<'a> {
         };
         let checked = document.config(self.path, env).and_then(|config| {
             check_operator_settings(&config)?;
-            mz_sink_http::check_policy(&config)?;
+            mz_sink_http::parse_policy(&config)?;
             for secret in &self.overrides.secrets {
                 check_secret(&config, &secret.name)?;
             }
@@ -117,7 +117,7 @@ pub(super) async fn inspect(
     component: &ComponentPlace,
     config: &Config,
 ) -> Result<Inspection, Failure> {
-    let file = fetch::file(component, Some(config)).await?;
+    let (file, _temporary) = fetch::scoped(component, Some(config)).await?;
     let inspection = load::component(&file, config, None)?.inspect().await;
     let inspection = inspection.map_err(|error| Failure::usage("component", error))?;
     mz_sink_config::check_schema(&inspection.config_schema)?;

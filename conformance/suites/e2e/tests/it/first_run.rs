@@ -2,6 +2,8 @@
 //! runs these tests against an installed one.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod flags;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -246,7 +248,7 @@ async fn bad_arguments_get_advice_instead_of_a_prompt_or_a_file() {
             "it has id, item",
         ),
         ("init turbopuffer --from absent TO", 1, "absent"),
-        ("run own.wasm --from totals TO", 2, "needs a built-in sink"),
+        ("run own.wasm --from totals TO", 2, "own.wasm"),
         (
             "run turbopuffer --from totals TO -c f",
             2,

@@ -404,6 +404,26 @@ async fn a_crash_during_an_update_leaves_one_whole_version() {
     assert_eq!(files.len(), 2 * versions, "{:?}", files.keys());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_project_of_new_is_deployed_without_the_settings_of_the_operator() {
+    let fixture = Fixture::start().await;
+    let directory = &fixture.directory;
+    let starter = include_str!("../../../../../../guest-sdk/starters/full/mz-wasm-sink.toml");
+    let config = starter
+        .replace("__name__", "s0")
+        .replace("items", &directory.sinks[0].1.name)
+        .replace("\"id\"", "\"k\"")
+        .replace("http://127.0.0.1:7070", &directory.kv.server.url());
+    directory
+        .write("../home/mz-wasm-sink.toml", &config)
+        .unwrap();
+    for line in ["deploy", "deploy ../home"] {
+        let deployed = fixture.run(DEPLOY, line).await;
+        deployed.assert(0, &["grants, sink_id, test", "acme/s0: deployed"]);
+    }
+}
+
 /// An idle webhook sends nothing, so only the check can refuse its URL.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]

@@ -1,0 +1,165 @@
+//! Components that are not built in, and the flags that stand in for a file.
+
+use std::fs;
+
+use e2e::PATIENCE;
+
+use super::{CONFIG, Shell, until};
+
+impl Shell {
+    fn copy_component(&self, name: &str) {
+        let file = self.directory.path().join("sink.wasm");
+        fs::copy(e2e::guest(name).unwrap(), file).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
+    let shell = Shell::new().await;
+    let statements = [
+        "CREATE TABLE items (id int, name text)",
+        "INSERT INTO items VALUES (1, 'tea')",
+    ];
+    shell.world.sql(&statements).await.unwrap();
+    shell.copy_component("minimal-typescript");
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    let mut lines = include_str!("../../../../../../README.md").lines();
+    let command = lines
+        .find_map(|it| it.strip_prefix("mz-wasm-sink "))
+        .unwrap();
+    let mut host = shell.start(&command.replace("http://127.0.0.1:7070", &store.url()));
+    until(&mut host, async || {
+        store
+            .contents("items")
+            .is_some_and(|it| it.values.contains_key("items/1"))
+    })
+    .await;
+    host.terminate().unwrap();
+    let grant = format!("grant    {}/stores/items\n", store.url());
+    let ended = host.end(PATIENCE).await.unwrap();
+    ended.assert(
+        0,
+        &[&grant, "items-my-sink-", "--set source.key_check=trust"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_killed_component_continues_after_a_rebuild_from_the_file_of_init() {
+    let shell = Shell::new().await;
+    shell.copy_component("kv-rust");
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    shell
+        .expect("run sink.wasm", 2, "--from OBJECT --to URL")
+        .await;
+    shell
+        .expect("example-config sink.wasm", 0, "[sink]\nurl = ")
+        .await;
+    shell.write("empty.toml", "");
+    let output = shell.expect("run sink.wasm -c empty.toml", 2, "").await;
+    for setting in [
+        "sink_id",
+        "source.object",
+        "grants.http",
+        "sink.url",
+        "sink.store",
+    ] {
+        assert!(
+            output.contains(&format!("{setting}: is missing (")),
+            "{output}"
+        );
+    }
+    let sink = format!(
+        "sink.wasm --from orders --from totals --key orders=id --to {}",
+        store.url()
+    );
+    shell
+        .expect(&format!("init {sink}"), 2, "--set sink.store=")
+        .await;
+
+    let sink = format!("{sink} --set sink.store=1");
+    let mut host = shell.start(&format!("run {sink}"));
+    shell.await_commit(&sink, &mut host).await;
+    assert!(host.kill_9().unwrap().output.contains("its own --sink-id"));
+    // A custom section changes the digest.
+    let file = shell.directory.path().join("sink.wasm");
+    fs::write(
+        &file,
+        [fs::read(&file).unwrap(), vec![0, 2, 1, b'2']].concat(),
+    )
+    .unwrap();
+    shell
+        .expect(&format!("init {sink}"), 0, "--set source.key_check=trust")
+        .await;
+    shell.expect("checkpoint show", 0, "totals").await;
+    shell.expect("run --once", 0, "").await;
+    shell.expect("verify", 0, "").await;
+
+    // Other commands see the flags of a process that runs a file.
+    let mut host = shell.start("run --set sink.store=2 --sink-id second");
+    shell.await_commit("second", &mut host).await;
+    assert!(store.contents("2").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn an_event_sink_gets_a_checkpoint_and_a_bearer_token() {
+    let mut shell = Shell::new().await;
+    shell.copy_component("webhook");
+    shell.variables.push(("API_TOKEN", "hunter2hunter2"));
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let line = format!(
+        r#"run sink.wasm --once --from totals --to {} --secret token=API_TOKEN --set sink.headers.authorization="Bearer\u0020{{{{secret:token}}}}""#,
+        receiver.url()
+    );
+    for _ in 0..2 {
+        let output = shell.expect(&line, 0, "token, sent only to").await;
+        assert!(!output.contains("hunter2"), "{output}");
+        let received = receiver.received();
+        assert_eq!(received.len(), 1);
+        assert_eq!(received[0].header("authorization"), "Bearer hunter2hunter2");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and the test components"]
+async fn a_database_url_becomes_a_connection_and_a_second_table_needs_its_own_id() {
+    let shell = Shell::new().await;
+    shell.copy_component("postgres");
+    let database = postgres_server::database().await.unwrap();
+    let first = format!("run sink.wasm --once --from totals --to {}", database.url());
+    shell.expect(&first, 0, "grant    postgres://").await;
+    let second = format!("{first} --set sink.tables.totals.name=t2");
+    shell
+        .expect(&second, 1, "a second sink, give it its own --sink-id")
+        .await;
+    shell.expect(&format!("{second} --sink-id t2"), 0, "").await;
+    let client = database.connect().await.unwrap();
+    let rows = client
+        .query("SELECT * FROM totals NATURAL JOIN t2", &[])
+        .await;
+    assert_eq!(rows.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_flag_is_named_before_anything_is_written() {
+    let shell = Shell::new().await;
+    for (flags, code, advice) in [
+        ("--from order", 1, "try --from orders"),
+        ("--from totals --from public.totals", 2, "--from names two"),
+        ("--from totals --key orders=id", 2, "--key: \"orders\""),
+        ("--from orders --key id,ID", 2, "--key repeats"),
+        ("--from totals --set sink.shema=a", 2, "--set sink.shema: "),
+        ("--from totals --secret a=PATH", 2, "--secret a: "),
+        (
+            "--query SELECT\tid\tFROM\torders --key id --name reporting.o2",
+            2,
+            "--name o2 --set sink.schema=reporting",
+        ),
+    ] {
+        let line = format!("init postgres {flags} --to {}", shell.world.url());
+        shell.expect(&line, code, advice).await;
+        assert!(shell.is_empty(), "{line} wrote {CONFIG}");
+    }
+}
