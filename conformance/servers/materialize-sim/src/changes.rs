@@ -3,12 +3,13 @@
 use crate::error::{SqlError, quoted};
 use crate::filter::Filter;
 use crate::lexer::Token;
+use crate::literal::stored_text;
 use crate::object::{Name, Object};
 use crate::privileges::Target;
 use crate::row::{Change, Row};
 use crate::session::Session;
 use crate::statement::{Grant, GrantOn, Literal, Statement};
-use crate::types::{Column, stored_text};
+use crate::types::Column;
 
 impl Session {
     /// Runs a statement that changes something, and returns its command tag.
@@ -38,6 +39,7 @@ impl Session {
                 self.apply_replacement(&view, &replacement)
             }
             Statement::CreateIndex { name, on, cluster } => self.create_index(name, &on, cluster),
+            Statement::AddColumn { table, column } => self.add_column(&table, column),
             Statement::CreateSchema { name } => self.create_schema(&name),
             Statement::SwapSchemas { schema, with } => self.swap_schemas(&schema, &with),
             Statement::RenameSchema { schema, to } => self.rename_schema(&schema, &to),

@@ -25,7 +25,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub(crate) fn watches_names(&self) -> bool {
-        matches!(self.subscribe.target, Target::Names(_))
+        matches!(self.subscribe.target, Target::Names(..))
     }
 }
 

@@ -18,6 +18,8 @@ pub(crate) enum Scalar {
     Column(usize),
     /// `round` of the `float8` column at this position.
     Round(usize),
+    /// The column at this position, cast to `int`.
+    ToInteger(usize),
     /// The MD5 of the whole row.
     Digest(RecordFormat),
     Number(i128),
@@ -95,6 +97,14 @@ impl Scalar {
                 let number = row[*at].as_deref().map(str::parse);
                 return number.transpose().map_err(|_| "invalid integer".to_owned());
             }
+            Self::ToInteger(at) => {
+                let parse = |text: &str| {
+                    let invalid =
+                        |cause| format!("invalid input syntax for type integer: {cause}: {text:?}");
+                    text.trim().parse::<i32>().map(i128::from).map_err(invalid)
+                };
+                return row[*at].as_deref().map(parse).transpose();
+            }
             Self::Round(_) | Self::Digest(_) => return Err("invalid integer".to_owned()),
             Self::Binary(operator, left, right) => (operator, left, right),
         };
@@ -146,6 +156,7 @@ impl Scalar {
         match self {
             Self::Number(number) if i32::try_from(*number).is_ok() => Ok(INT4),
             Self::Number(_) => Ok(INT8),
+            Self::ToInteger(_) => Ok(INT4),
             Self::Column(at) => match input[*at].oid {
                 oid @ (INT4 | INT8) => Ok(oid),
                 NUMERIC => Err(SqlError::unsupported("arithmetic of numerics")),

@@ -41,6 +41,18 @@ impl Control {
         self.world.ended.send_replace(Some(failure));
     }
 
+    /// Gives each error of a SELECT its own SQLSTATE, as releases after v26.40 do. FETCH keeps XX000.
+    #[doc(hidden)]
+    pub fn set_specific_sqlstates(&self, enabled: bool) {
+        self.world.inner().specific_sqlstates = enabled;
+    }
+
+    /// Fails the next change of rows outside a transaction, after it has committed or before.
+    #[doc(hidden)]
+    pub fn fail_next_write(&self, failure: Failure, commits: bool) {
+        self.world.inner().write_failure = Some((failure, commits));
+    }
+
     /// Cancels the running FETCH of every session. A session without one loses its next FETCH.
     pub fn cancel_statements(&self) {
         for backend in self.world.inner().backends.values() {

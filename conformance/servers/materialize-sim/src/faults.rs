@@ -19,6 +19,7 @@
 //! | a client falls behind | `set_max_buffered_bytes`, `fail_subscriptions` |
 //! | a batch is too large | `set_max_result_size`; `ALTER SYSTEM SET max_result_size` |
 //! | a dataflow fails | `poison` and `cure`; a view that divides by zero |
+//! | the outcome of a write is unknown | `fail_next_write` |
 //! | history is lost | `compact`, `set_retention`, `set_clock`; `ALTER .. SET (RETAIN HISTORY ..)` |
 //! | an index takes the place of an object | `create_index`; `CREATE INDEX`, before or while it is read |
 //! | an object or its cluster goes away | `drop_object`, `drop_cluster`; `DROP ..` |

@@ -20,13 +20,19 @@ pub(crate) const REFRESH: Feature = Feature {
     name: "REFRESH",
 };
 
+/// Not recorded.
+pub(crate) const ADD_COLUMN: Feature = Feature {
+    flag: "enable_alter_table_add_column",
+    name: "ALTER TABLE ... ADD COLUMN",
+};
+
 /// The features that are disabled.
 pub(crate) struct Features(Vec<String>);
 
 impl Features {
     pub(crate) fn new(enabled: bool) -> Self {
         let mut features = Self(Vec::new());
-        for feature in [RETAIN_HISTORY, REFRESH] {
+        for feature in [RETAIN_HISTORY, REFRESH, ADD_COLUMN] {
             features.set(feature.flag, enabled);
         }
         features

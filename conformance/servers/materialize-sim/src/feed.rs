@@ -8,6 +8,7 @@ use crate::datarow::RowBuffer;
 use crate::envelope::Shape;
 use crate::error::SqlError;
 use crate::ledger::Ledger;
+use crate::literal::round_floats;
 use crate::lock;
 use crate::row::{Row, SharedChange};
 use crate::slice::{Slice, row_size};
@@ -24,6 +25,7 @@ pub(crate) struct Request {
     pub(crate) final_progress: bool,
     /// The maximum size of all updates between two progress rows, in bytes.
     pub(crate) max_batch_bytes: u64,
+    pub(crate) lossy_float_digits: Option<i32>,
     pub(crate) buffers: Arc<Buffers>,
 }
 
@@ -225,6 +227,11 @@ fn encode(request: &Request, out: &mut Vec<u8>, time: u64, mut changes: Vec<Shar
         slice.apply(&mut changes);
     }
     let bytes = changes.iter().map(|(row, _)| row_size(row)).sum();
+    if let Some(digits) = request.lossy_float_digits {
+        for (row, _) in &mut changes {
+            round_floats(Arc::make_mut(row), &shape.oids, digits);
+        }
+    }
     let mut text = itoa::Buffer::new();
     let time = text.format(time).as_bytes();
     for row in shape.rows(&mut changes) {

@@ -19,7 +19,7 @@ use crate::object::{Name, Object};
 use crate::privileges::Target as Privilege;
 use crate::session::{Session, ended, no_cursor};
 use crate::statement::{Relation, Subscribe, Target, ViewQuery};
-use crate::timestamp::no_valid_timestamp;
+use crate::timestamp::{is_timeless, no_valid_timestamp};
 use crate::transaction::read_only;
 use crate::wire::Stop;
 use crate::world::{Deadline, Subscription};
@@ -60,7 +60,7 @@ impl Session {
         let object = match &subscribe.target {
             Target::Relation(relation) => self.relation(relation)?,
             Target::Query(query) => self.object_of(query.clone())?,
-            Target::Names(_) => self.world.inner().names.relation.clone(),
+            Target::Names(..) => self.world.inner().names.relation.clone(),
         };
         let mut columns = object.columns.clone();
         let slice = subscribe
@@ -71,7 +71,7 @@ impl Session {
         let shape = Shape::new(subscribe.progress, subscribe.key.as_deref(), &columns)?;
         let columns = shape.columns(&columns);
         let cluster = match subscribe.target {
-            Target::Names(_) => CATALOG_CLUSTER,
+            Target::Names(..) => CATALOG_CLUSTER,
             _ => self.variables.get("cluster"),
         };
         let cluster = cluster.to_owned();
@@ -180,8 +180,8 @@ impl Session {
             return Err(read_only());
         }
         self.may_read()?;
-        if let Target::Names(names) = &cursor.subscribe.target {
-            return self.start_names(cursor, names);
+        if let Target::Names(names, tables) = &cursor.subscribe.target {
+            return self.start_names(cursor, names, tables);
         }
         let Cursor {
             subscribe,
@@ -205,7 +205,11 @@ impl Session {
         self.check_privileges(input, cluster)?;
         self.check_replica(cluster)?;
         let now = self.world.inner().now();
-        let as_of = subscribe.as_of.unwrap_or_else(|| object.default_as_of(now));
+        let as_of = if is_timeless(object) {
+            u64::MAX
+        } else {
+            subscribe.as_of.unwrap_or_else(|| object.default_as_of(now))
+        };
         no_valid_timestamp(&self.world, input, cluster, as_of)?;
         if let Some(up_to) = subscribe.up_to.filter(|up_to| *up_to < as_of) {
             return Err(SqlError::new(
@@ -237,6 +241,7 @@ impl Session {
             up_to: subscribe.up_to,
             final_progress: !self.world.stock,
             max_batch_bytes,
+            lossy_float_digits: self.variables.lossy_float_digits(),
             buffers: self.world.buffers.clone(),
         })?;
         let number = self.world.inner().list_subscription(Subscription {

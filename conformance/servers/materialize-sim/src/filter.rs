@@ -4,11 +4,12 @@ use std::cmp::Ordering;
 
 use crate::changes::position;
 use crate::error::SqlError;
+use crate::literal::stored_text;
 use crate::object::Object;
 use crate::row::Row;
 use crate::slice::Slice;
 use crate::statement::Literal;
-use crate::types::{is_small_integer, stored_text};
+use crate::types::is_small_integer;
 
 /// `real`, `double precision`, `numeric` and `uint8`.
 const OTHER_NUMBERS: [u32; 4] = [700, 701, 1700, 16464];
@@ -33,6 +34,15 @@ pub(crate) enum Filter {
 pub(crate) type Predicate = Box<dyn Fn(&Row) -> Option<bool> + Send + Sync>;
 
 impl Filter {
+    /// Whether it is false whatever the row is.
+    pub(crate) fn is_false(&self) -> bool {
+        match self {
+            Self::And(parts) => parts.iter().any(Self::is_false),
+            Self::Or(parts) => parts.iter().all(Self::is_false),
+            _ => false,
+        }
+    }
+
     /// Resolves the columns, and converts the literals to their types.
     pub(crate) fn bind(&self, object: &Object) -> Result<Predicate, SqlError> {
         Ok(match self {

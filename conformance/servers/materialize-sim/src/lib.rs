@@ -19,6 +19,7 @@
 //! with encoded rows until the buffer is full, the frontier is reached, or the stream has ended. So
 //! a slow client blocks nothing and needs no memory.
 
+mod add_column;
 mod backend;
 mod bench;
 mod buffered;
@@ -43,6 +44,7 @@ mod filter;
 mod hold;
 mod ledger;
 mod lexer;
+mod literal;
 mod names;
 mod object;
 mod parser;

@@ -30,6 +30,9 @@ struct Arguments {
     /// Behave like a server with default feature flags, which refuses RETAIN HISTORY.
     #[arg(long)]
     stock: bool,
+    /// Give each error of a SELECT its own SQLSTATE, as releases after v26.40 do.
+    #[arg(long)]
+    specific_sqlstates: bool,
     /// Require this password.
     #[arg(long, env = "MZ_SIM_PASSWORD", hide_env_values = true)]
     password: Option<String>,
@@ -46,6 +49,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let server = Server::start(options).await?;
     let control = server.control();
+    control.set_specific_sqlstates(arguments.specific_sqlstates);
     for file in &arguments.replay {
         let options = ReplayOptions {
             speed: arguments.speed,

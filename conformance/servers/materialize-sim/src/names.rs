@@ -60,6 +60,8 @@ impl Names {
 /// One running subscription.
 struct Watch {
     names: Vec<Name>,
+    /// The ids of the objects whose columns are listed.
+    tables: Vec<String>,
     shape: Shape,
     /// The sum of the changes so far.
     rows: Vec<SharedChange>,
@@ -79,7 +81,21 @@ impl Watch {
                 (Arc::new(row.map(Some).into()), 1)
             })
         });
-        let rows = rows.collect();
+        let mut rows: Vec<SharedChange> = rows.collect();
+        for table in objects
+            .iter()
+            .filter(|it| self.tables.contains(&it.catalog_id()))
+        {
+            for column in &table.columns {
+                let row = [
+                    table.catalog_id(),
+                    String::new(),
+                    String::new(),
+                    column.name.clone(),
+                ];
+                rows.push((Arc::new(row.map(Some).into()), 1));
+            }
+        }
         let before = std::mem::replace(&mut self.rows, rows);
         let retracted: Vec<_> = before.into_iter().map(|(row, n)| (row, -n)).collect();
         consolidate(retracted.iter().chain(&self.rows))
@@ -164,7 +180,12 @@ impl Drop for NamesFeed {
 
 impl Session {
     /// Starts a names subscription. It needs no privilege, and does not use the session's cluster.
-    pub(crate) fn start_names(&self, cursor: &Cursor, names: &[Name]) -> Result<Running, SqlError> {
+    pub(crate) fn start_names(
+        &self,
+        cursor: &Cursor,
+        names: &[Name],
+        tables: &[String],
+    ) -> Result<Running, SqlError> {
         if !matches!(
             self.variables.get("auto_route_catalog_queries"),
             "on" | "true"
@@ -181,6 +202,7 @@ impl Session {
         let as_of = inner.take_names_time();
         let mut watch = Watch {
             names: names.to_vec(),
+            tables: tables.to_vec(),
             shape: cursor.shape.clone(),
             rows: Vec::new(),
             frontier: as_of,
@@ -225,7 +247,7 @@ impl Session {
                 Statement::Declare { subscribe, .. }
                 | Statement::Subscribe(subscribe)
                 | Statement::Copy(subscribe),
-            ) => matches!(subscribe.target, Target::Names(_)),
+            ) => matches!(subscribe.target, Target::Names(..)),
             _ => false,
         };
         self.cursors.values().any(Cursor::watches_names)

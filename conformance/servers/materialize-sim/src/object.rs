@@ -101,6 +101,8 @@ pub(crate) enum Content {
 pub(crate) struct Derivation {
     pub(crate) input: Arc<Object>,
     pub(crate) filter: Option<Predicate>,
+    /// Whether the optimizer would remove the input, because of `WHERE false`.
+    pub(crate) is_empty: bool,
     pub(crate) reduce: Option<Reduce>,
     pub(crate) outputs: Outputs,
 }
@@ -108,6 +110,9 @@ pub(crate) struct Derivation {
 impl Derivation {
     /// The history of a view that is created now.
     fn ledger(&self, now: u64, refresh: Option<Refresh>) -> Ledger {
+        if self.is_empty {
+            return Ledger::constant(Updates::default());
+        }
         let Content::Ledger(input) = &self.input.content else {
             return Ledger::new(now + 1);
         };
@@ -163,7 +168,7 @@ pub(crate) struct Identity {
 
 /// A table or view.
 pub(crate) struct Object {
-    identity: Mutex<Identity>,
+    pub(crate) identity: Mutex<Identity>,
     pub(crate) kind: Kind,
     pub(crate) columns: Vec<Column>,
     pub(crate) content: Content,
@@ -176,6 +181,7 @@ pub(crate) struct Object {
     pub(crate) declared_key: Mutex<Option<Vec<usize>>>,
     /// Of a temporary view, as `mz_views` has it.
     pub(crate) definition: OnceLock<String>,
+    pub(crate) created_at: u64,
     pub(crate) holds: Arc<Holds>,
     pub(crate) faults: Mutex<Faults>,
     retention_ms: AtomicU64,
@@ -251,6 +257,7 @@ impl Object {
             refresh: parts.refresh,
             declared_key: Mutex::default(),
             definition: OnceLock::new(),
+            created_at,
             holds: Arc::default(),
             faults: Mutex::default(),
             retention_ms: AtomicU64::new(parts.retention_ms.unwrap_or(DEFAULT_RETENTION_MS)),

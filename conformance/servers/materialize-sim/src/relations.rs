@@ -11,13 +11,17 @@ use rusqlite::types::ValueRef;
 
 use crate::catalog::catalog;
 use crate::dialect::RECORD_FUNCTION;
-use crate::error::{SqlError, quoted};
+use crate::error::SqlError;
 use crate::lexer::{Kind, Token};
+use crate::literal::array_element;
 use crate::object::{Content, Object};
 use crate::record::{RecordFormat, md5};
 use crate::row::Row;
 use crate::types::{BOOL, Column, INT4, INT8, MZ_TIMESTAMP, TEXT, TEXT_ARRAY, is_small_integer};
 use crate::world::World;
+
+/// How long a stale read misses a new object.
+const CATALOG_LAG_MS: u64 = 1000;
 
 /// The result of a SELECT.
 pub(crate) struct Answer {
@@ -36,6 +40,8 @@ pub(crate) struct View<'a> {
     pub(crate) schemas: Vec<&'a str>,
     /// The value of `mz_now()`.
     pub(crate) now: u64,
+    /// Whether it reads the catalog in the past, as in the recording `stale_catalog`.
+    pub(crate) is_stale: bool,
 }
 
 /// A user object that a SELECT reads, and the time at which it is read.
@@ -50,6 +56,18 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
     functions(&connection, view).map_err(translate)?;
     record_function(&connection, inputs).map_err(translate)?;
     catalog(&connection, view.world).map_err(translate)?;
+    if view.is_stale {
+        let objects = view.world.inner().objects.clone();
+        for new in objects
+            .iter()
+            .filter(|it| it.created_at + CATALOG_LAG_MS > view.now)
+        {
+            let hide = "DELETE FROM mz_object_fully_qualified_names WHERE id = ?";
+            connection
+                .execute(hide, [new.catalog_id()])
+                .map_err(translate)?;
+        }
+    }
     if sql.contains("mz_storage_shards") {
         let hidden = &mut view.world.inner().hidden_shard_queries;
         if *hidden > 0 {
@@ -158,7 +176,11 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
         let value = value.to_owned();
         connection.create_scalar_function(name, 0, flags, move |_| Ok(value.clone()))?;
     }
-    let schemas: Vec<String> = view.schemas.iter().copied().map(array_element).collect();
+    let schemas: Vec<String> = view
+        .schemas
+        .iter()
+        .map(|it| array_element(it.to_string()))
+        .collect();
     connection.create_scalar_function("current_schemas", 1, flags, move |context| {
         let implicit: &[&str] = if context.get(0)? {
             &["mz_catalog", "pg_catalog"]
@@ -217,14 +239,6 @@ fn record_function(connection: &Connection, inputs: &[Input]) -> rusqlite::Resul
             Ok(format.text(&row))
         },
     )
-}
-
-fn array_element(text: &str) -> String {
-    if text.contains([' ', ',', '{', '}', '"', '\\']) {
-        quoted(&text.replace('\\', "\\\\"))
-    } else {
-        text.to_owned()
-    }
 }
 
 /// Declares columns for SQLite. Their type keeps text unchanged and contains our own type.

@@ -10,6 +10,7 @@ use crate::faults::Failure;
 use crate::feed::too_large;
 use crate::hold::Hold;
 use crate::lexer::{Kind, Token};
+use crate::literal::round_floats;
 use crate::lock;
 use crate::object::{Content, Object};
 use crate::relations::{Answer, Input, View, input_table, render, select, series};
@@ -42,6 +43,16 @@ const NO_ALIAS: &[&str] = &[
     "intersect",
 ];
 
+/// From Materialize's pull request 38451. No recording has them.
+const SPECIFIC_SQLSTATES: [(&str, &str); 6] = [
+    ("division by zero", "22012"),
+    ("invalid input syntax", "22P02"),
+    ("out of range", "22003"),
+    ("more than one record", "21000"),
+    ("supported", "0A000"),
+    ("exceeds max size", "53200"),
+];
+
 impl Session {
     pub(crate) async fn select(
         &mut self,
@@ -72,7 +83,9 @@ impl Session {
         };
         let read_at = |object: &Object| read_time(object, as_of);
         let now = objects.iter().map(|o| read_at(o)).min().or(as_of);
-        let now = now.unwrap_or_else(|| self.world.inner().now());
+        let now = now
+            .filter(|now| *now != u64::MAX)
+            .unwrap_or_else(|| self.world.inner().now());
         let inputs: Vec<Input> = objects
             .into_iter()
             .map(|object| Input {
@@ -80,15 +93,32 @@ impl Session {
                 object,
             })
             .collect();
-        let answer = self.answer_to(&sql, &inputs, now)?;
+        let mut answer = self.answer_to(&sql, &inputs, now)?;
+        if let Some(digits) = self.variables.lossy_float_digits() {
+            let oids: Vec<_> = answer.columns.iter().map(|column| column.oid).collect();
+            for row in &mut answer.rows {
+                round_floats(row, &oids, digits);
+            }
+        }
         self.wire.describe(&answer.columns);
         let limit = self.world.inner().max_result_size;
         if answer.rows.iter().map(row_size).sum::<u64>() > limit {
-            return Err(too_large("total result", limit).into());
+            return Err(self.select_error(too_large("total result", limit)));
         }
         self.answer(&answer.rows).await?;
         self.wire.complete(format!("SELECT {}", answer.rows.len()));
         Ok(())
+    }
+
+    /// Sets the SQLSTATE that this generation of the server uses.
+    fn select_error(&self, mut error: SqlError) -> Stop {
+        let mut specific = SPECIFIC_SQLSTATES.into_iter();
+        if self.world.inner().specific_sqlstates
+            && let Some((_, code)) = specific.find(|(text, _)| error.message.contains(text))
+        {
+            error.code = code;
+        }
+        error.into()
     }
 
     /// Waits until the objects can be read, and returns the timestamp if it is fixed.
@@ -115,7 +145,7 @@ impl Session {
             if let Some(error) =
                 poison.or_else(|| object.evaluation_error(read_time(object, as_of)))
             {
-                return Err(error.into());
+                return Err(self.select_error(error));
             }
         }
         Ok(as_of)
@@ -140,9 +170,11 @@ impl Session {
         let schemas: Vec<_> = objects.iter().map(schema).collect();
         // The lock keeps the clock from compacting before the holds exist.
         let inner = self.world.inner();
-        let Some(latest) = objects.iter().filter_map(|object| object.latest()).min() else {
+        if objects.is_empty() {
             return Ok(None);
-        };
+        }
+        let changing = objects.iter().filter_map(|object| object.latest()).min();
+        let latest = changing.unwrap_or_else(|| inner.now());
         let domain = inner
             .objects
             .iter()
@@ -155,7 +187,7 @@ impl Session {
                 .max(since.unwrap_or(0))
                 .min(latest)
         } else {
-            linearize(objects).unwrap_or(latest)
+            changing.and_then(|_| linearize(objects)).unwrap_or(latest)
         };
         // A view without an index is computed from its input, whatever schema that is in.
         let cluster = self.variables.get("cluster");
@@ -200,6 +232,7 @@ impl Session {
             database,
             schemas: self.variables.search_path().filter(exists).collect(),
             now,
+            is_stale: self.variables.get("transaction_isolation") == "serializable",
         };
         select(&view, sql, inputs)
     }

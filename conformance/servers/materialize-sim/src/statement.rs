@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::derived::Operator;
-use crate::features::{Feature, REFRESH, RETAIN_HISTORY};
+use crate::features::{ADD_COLUMN, Feature, REFRESH, RETAIN_HISTORY};
 use crate::filter::Filter;
 use crate::lexer::Token;
 use crate::object::{Kind, Name};
@@ -109,6 +109,10 @@ pub(crate) enum Statement {
         name: String,
         paused: bool,
     },
+    AddColumn {
+        table: Vec<String>,
+        column: Column,
+    },
     AlterRetention {
         name: Vec<String>,
         kind: Kind,
@@ -162,6 +166,7 @@ impl Statement {
                 retention_ms: Some(_),
                 ..
             } => vec![RETAIN_HISTORY],
+            Self::AddColumn { .. } => vec![ADD_COLUMN],
             _ => Vec::new(),
         }
     }
@@ -246,8 +251,8 @@ pub(crate) enum Target {
     Relation(Relation),
     /// Any query that a view can have.
     Query(ViewQuery),
-    /// The rows of `mz_object_fully_qualified_names` for these names.
-    Names(Vec<Name>),
+    /// The rows of `mz_object_fully_qualified_names` for these names, and of `mz_columns` for these ids.
+    Names(Vec<Name>, Vec<String>),
 }
 
 /// The query of a view.
@@ -293,6 +298,8 @@ pub(crate) enum Expression {
     Max(String),
     /// `round(column)`.
     Round(String),
+    /// `column::int`.
+    ToInteger(String),
     /// `md5(alias::text)`, the digest of the whole row.
     Digest(String),
     Number(i128),

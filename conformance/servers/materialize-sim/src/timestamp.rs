@@ -15,6 +15,16 @@ pub(crate) fn computed_from(inner: &Inner, view: &Object, cluster: &str) -> Opti
     (view.kind == Kind::View && !is_indexed).then(|| derivation.input.clone())
 }
 
+/// Whether it is a plain view or a query that reads no stored object. The server then ignores AS OF,
+/// as in the recording `constant_plain_view`.
+pub(crate) fn is_timeless(view: &Object) -> bool {
+    view.kind == Kind::View
+        && match view.derivation() {
+            Some(derivation) => derivation.is_empty || is_timeless(&derivation.input),
+            None => view.frontiers().upper.is_none(),
+        }
+}
+
 /// Checks `as_of` against the read frontier, including that of an index in `cluster`.
 ///
 /// # Errors

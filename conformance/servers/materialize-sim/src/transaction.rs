@@ -72,10 +72,14 @@ impl Session {
                 None => self.writes.push((object.clone(), changes)),
             }
         }
-        match self.is_in_block() {
-            true => Ok(()),
-            false => self.commit(),
+        if self.is_in_block() {
+            return Ok(());
         }
+        let failure = self.world.inner().write_failure.take();
+        if failure.as_ref().is_none_or(|(_, commits)| *commits) {
+            self.commit()?;
+        }
+        failure.map_or(Ok(()), |(failure, _)| Err(failure.error()))
     }
 
     /// Writes the inserts of the transaction.

@@ -1,7 +1,6 @@
-//! SQL types: names, OIDs, sizes and type modifiers. Also converts a literal to the text that
-//! Materialize prints after it was stored in a column.
+//! SQL types: names, OIDs, sizes and type modifiers.
 
-use crate::error::{SimError, SqlError};
+use crate::error::SimError;
 
 /// OID of `mz_timestamp`.
 pub(crate) const MZ_TIMESTAMP: u32 = 16552;
@@ -186,65 +185,16 @@ pub(crate) fn type_size(oid: u32) -> i16 {
 }
 
 pub(crate) fn is_array(oid: u32) -> bool {
-    ARRAYS.iter().any(|(_, array)| *array == oid)
+    element_type(oid).is_some()
+}
+
+pub(crate) fn element_type(array: u32) -> Option<u32> {
+    ARRAYS.iter().find(|it| it.1 == array).map(|it| it.0)
 }
 
 /// Whether the values of this type are integers that fit into an `i64`.
 pub(crate) fn is_small_integer(oid: u32) -> bool {
     matches!(oid, 20 | 21 | 23 | 26 | 16460 | 16462)
-}
-
-/// Returns the text that a server prints for `literal` after it was stored in `column`.
-///
-/// This supports only what the simulator's own INSERT needs. Other literals are stored as written.
-///
-/// # Errors
-/// 22P02 for a literal that is not a value of the type.
-pub(crate) fn stored_text(column: &Column, literal: &str) -> Result<String, SqlError> {
-    let invalid = || {
-        SqlError::new(
-            "22P02",
-            format!("invalid input syntax for type {}", column.sql_type),
-        )
-    };
-    match column.oid {
-        BOOL => match literal.to_ascii_lowercase().as_str() {
-            "t" | "true" | "yes" | "on" | "1" => Ok("t".to_owned()),
-            "f" | "false" | "no" | "off" | "0" => Ok("f".to_owned()),
-            _ => Err(invalid()),
-        },
-        oid if is_small_integer(oid) || oid == 16464 => {
-            let value: i128 = literal.trim().parse().map_err(|_| invalid())?;
-            Ok(value.to_string())
-        }
-        NUMERIC => Ok(trim_numeric(literal.trim())),
-        1083 | 1114 | 1184 => Ok(leap_second(literal)),
-        1042 => {
-            let width = usize::try_from(column.typmod - 4).unwrap_or(1);
-            Ok(format!("{literal:width$}"))
-        }
-        _ => Ok(literal.to_owned()),
-    }
-}
-
-/// Materialize prints second 60 with a spurious fraction.
-fn leap_second(text: &str) -> String {
-    match text.split_once(":60") {
-        Some((before, zone)) if !zone.starts_with('.') => format!("{before}:60.1{zone}"),
-        _ => text.to_owned(),
-    }
-}
-
-/// Materialize prints a numeric without trailing zeros after the point.
-fn trim_numeric(text: &str) -> String {
-    if !text.contains('.') || text.contains(['e', 'E']) {
-        return text.to_owned();
-    }
-    let trimmed = text.trim_end_matches('0').trim_end_matches('.');
-    match trimmed {
-        "" | "-" | "-0" => "0".to_owned(),
-        other => other.to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -272,12 +222,5 @@ mod tests {
             );
         }
         assert_eq!(resolve("point"), None);
-    }
-
-    #[test]
-    fn a_numeric_is_printed_without_trailing_zeros() {
-        for (written, printed) in [("1.50", "1.5"), ("3", "3"), ("100", "100"), ("-0.00", "0")] {
-            assert_eq!(trim_numeric(written), printed);
-        }
     }
 }

@@ -41,6 +41,7 @@ pub(crate) const SYSTEM: &str = "mz_system";
 
 /// Variables that only ALTER SYSTEM can set, in addition to [`VARIABLES`].
 const SYSTEM_VARIABLES: &[&str] = &[
+    "enable_alter_table_add_column",
     "enable_rbac_checks",
     "enable_refresh_every_mvs",
     "enable_replacement_materialized_views",
@@ -154,6 +155,14 @@ impl Variables {
     /// The schema for new objects.
     pub(crate) fn schema(&self) -> &str {
         self.search_path().next().unwrap_or_default()
+    }
+
+    /// `extra_float_digits`, if it makes the server round floats.
+    pub(crate) fn lossy_float_digits(&self) -> Option<i32> {
+        self.get("extra_float_digits")
+            .parse()
+            .ok()
+            .filter(|digits| *digits <= 0)
     }
 
     /// How long a transaction may be idle; `None` for no limit.

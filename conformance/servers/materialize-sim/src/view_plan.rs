@@ -61,6 +61,7 @@ pub(crate) fn plan_view(
         columns.push(column);
     }
     let derivation = Derivation {
+        is_empty: filter.as_ref().is_some_and(Filter::is_false),
         filter: filter.map(|filter| filter.bind(&input)).transpose()?,
         reduce: scope.group_by.or(distinct_on),
         outputs: Outputs(computed),
@@ -127,6 +128,7 @@ impl Scope<'_> {
                 ));
             }
             Expression::Digest(_) => Scalar::Digest(RecordFormat::new(&input.columns)?),
+            Expression::ToInteger(name) => self.grouped(name, Scalar::ToInteger)?,
             Expression::Number(number) => Scalar::Number(*number),
             Expression::Binary(operator, left, right) => Scalar::Binary(
                 *operator,

@@ -102,6 +102,10 @@ pub(crate) struct Inner {
     pub(crate) own_timelines: BTreeSet<u64>,
     /// The error for all queries of the catalog.
     pub(crate) catalog_failure: Option<Failure>,
+    /// The error for the next change of rows, and whether that is committed anyway.
+    pub(crate) write_failure: Option<(Failure, bool)>,
+    /// Whether the errors of a SELECT have their own SQLSTATEs.
+    pub(crate) specific_sqlstates: bool,
     /// The next connection is cut after this many bytes.
     pub(crate) cut_next_after: Option<u64>,
     next_id: u64,
@@ -168,6 +172,8 @@ impl World {
                 password: None,
                 own_timelines: BTreeSet::new(),
                 catalog_failure: None,
+                write_failure: None,
+                specific_sqlstates: false,
                 cut_next_after: None,
                 next_id: first_id,
                 next_subscription: 1,

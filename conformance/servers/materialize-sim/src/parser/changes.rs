@@ -182,6 +182,13 @@ impl Parser<'_> {
             let to = self.identifier()?;
             return Ok(Statement::Rename { kind, name, to });
         }
+        if kind == Kind::Table && self.word("add") {
+            let _ = self.word("column");
+            return Ok(Statement::AddColumn {
+                table: name,
+                column: self.column()?,
+            });
+        }
         if self.word("apply replacement") {
             return Ok(Statement::ApplyReplacement {
                 view: name,

@@ -41,6 +41,9 @@ impl Parser<'_> {
                 "a condition that is nested this deeply",
             ));
         }
+        if self.word("false") {
+            return Ok(Filter::Or(Vec::new()));
+        }
         if self.word("not") {
             return Ok(Filter::Not(self.predicate(depth + 1)?.into()));
         }

@@ -72,7 +72,7 @@ impl Parser<'_> {
             }
         }
         let is_plain = subscribe.key.is_none() && subscribe.as_of.or(subscribe.up_to).is_none();
-        if matches!(subscribe.target, Target::Names(_)) && !is_plain {
+        if matches!(subscribe.target, Target::Names(..)) && !is_plain {
             let what = "AS OF, UP TO or an envelope in a SUBSCRIBE to the catalog";
             return Err(SqlError::unsupported(what));
         }
@@ -84,6 +84,16 @@ impl Parser<'_> {
         self.phrase("( select id , database_name , schema_name , name")?;
         self.phrase("from mz_internal . mz_object_fully_qualified_names")?;
         self.phrase("where ( database_name , schema_name , name ) in (")
+    }
+
+    /// Its optional second part, up to its list of ids.
+    fn columns_query(&mut self) -> Option<()> {
+        self.phrase("union all select id ,")?;
+        for _ in 0..2 {
+            self.string().ok().filter(String::is_empty)?;
+            self.phrase(",")?;
+        }
+        self.phrase("name from mz_catalog . mz_columns where id in (")
     }
 
     fn name_tuple(&mut self) -> Parsed<Name> {
@@ -100,8 +110,10 @@ impl Parser<'_> {
     fn target(&mut self) -> Parsed<Target> {
         if self.attempt(Self::names_query).is_some() {
             let names = self.list(Self::name_tuple)?;
+            let columns = self.attempt(Self::columns_query);
+            let tables = columns.map_or(Ok(Vec::new()), |()| self.list(Self::string))?;
             self.need_symbol(")")?;
-            return Ok(Target::Names(names));
+            return Ok(Target::Names(names, tables));
         }
         if self.symbol("(") {
             let words = ["select", "values", "with", "table", "("];

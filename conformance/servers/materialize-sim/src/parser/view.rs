@@ -232,6 +232,9 @@ impl Parser<'_> {
             Some(Err(_)) => Err(SqlError::unsupported("views of anything but integers")),
             None => {
                 let name = self.identifier()?;
+                if self.attempt(|parser| parser.phrase(":: int")).is_some() {
+                    return Ok(Expression::ToInteger(name));
+                }
                 if !self.symbol("(") {
                     return Ok(Expression::Column(name));
                 }

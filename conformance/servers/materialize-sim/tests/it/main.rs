@@ -2,6 +2,7 @@
 
 mod catalog;
 mod faults;
+mod generations;
 mod names;
 mod recorded;
 mod replay;

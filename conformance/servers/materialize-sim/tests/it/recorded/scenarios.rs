@@ -113,12 +113,19 @@ const V26_39: Scenario = Scenario {
     ..STOCK
 };
 
+const V26_40: Scenario = Scenario {
+    version: Some("v26.40.0-dev.0 (1b5caa399)"),
+    ..STOCK
+};
+
+const NO_VIEW: &str = "views have no subqueries, unsafe functions or assertions";
+
 const EXTENDED: Differs = all(
     "[extended]",
     "the host sends simple queries; the rest is refused with 0A000, never answered wrongly",
 );
 
-/// The scenarios of `wire`, `wire-v26.35` and `wire-v26.39`.
+/// The scenarios of all `wire` folders.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "session_start",
@@ -236,7 +243,7 @@ pub const SCENARIOS: &[Scenario] = &[
         differs: &[
             all(
                 "INSERT INTO ty",
-                "literals are stored as written, without the checks of their types; what a \
+                "literals are refused with other errors, and extreme floats are not; what a \
                  SUBSCRIBE sends is loaded by the replay",
             ),
             EXTENDED,
@@ -442,5 +449,27 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "plain_views",
         first_id: 1033,
         ..V26_39
+    },
+    Scenario {
+        name: "constant_plain_view",
+        ..V26_40
+    },
+    Scenario {
+        name: "stale_catalog",
+        first_id: 1122,
+        ..V26_40
+    },
+    Scenario {
+        name: "view_error_texts",
+        differs: &[
+            all("CREATE MATERIALIZED VIEW ra.e2", NO_VIEW),
+            all("CREATE MATERIALIZED VIEW ra.e3", NO_VIEW),
+            all("CREATE MATERIALIZED VIEW ra.e4", NO_VIEW),
+            all("SELECT mz_now() FROM ra.e2", NO_VIEW),
+            all("SELECT mz_now() FROM ra.e4", NO_VIEW),
+            all("DECLARE c CURSOR FOR SUBSCRIBE ra.e2", NO_VIEW),
+            all("DECLARE c CURSOR FOR SUBSCRIBE ra.e4", NO_VIEW),
+        ],
+        ..V26_40
     },
 ];

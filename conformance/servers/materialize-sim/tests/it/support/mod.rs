@@ -140,7 +140,7 @@ pub fn recordings() -> PathBuf {
 }
 
 /// The folders of [`recordings`] that have scenarios.
-pub const WIRE_FOLDERS: [&str; 3] = ["wire", "wire-v26.35", "wire-v26.39"];
+pub const WIRE_FOLDERS: [&str; 4] = ["wire", "wire-v26.35", "wire-v26.39", "wire-v26.40"];
 
 /// Reads the lines of a recorded scenario.
 pub fn recorded(scenario: &str) -> Vec<Value> {
