@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect, not_connected};
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::classify::{ErrorClass, Phase, classify};
+use mz_sink_core::classify::{ErrorClass, Phase, classify, is_indeterminate};
 use mz_sink_core::server_error::ServerError;
 use tokio::runtime::Handle;
 use tokio::time::error::Elapsed;
@@ -129,7 +129,7 @@ impl Connection {
                     self.connected = None;
                     return Err(Trouble::NotSent(self.read_only()));
                 }
-                if is_refusal {
+                if is_refusal && !is_indeterminate(&told) {
                     return Err(Trouble::Refused(told));
                 }
                 told.to_string()

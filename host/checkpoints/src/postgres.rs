@@ -3,6 +3,7 @@
 use mz_sink_connect::ConnectSource;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::classify::is_permanent;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
 
@@ -14,6 +15,8 @@ use crate::table::{Rows, Statement, Table};
 pub struct PostgresCheckpoint {
     sink_id: String,
     connection: Connection,
+    /// Whether the sink's row was read or written, which proves that the table is usable.
+    has_worked: bool,
 }
 
 impl std::fmt::Debug for PostgresCheckpoint {
@@ -61,6 +64,7 @@ impl PostgresCheckpoint {
         Self {
             sink_id,
             connection: Connection::new(table, connect),
+            has_worked: false,
         }
     }
 
@@ -95,7 +99,17 @@ impl PostgresCheckpoint {
         let table = self.connection.table.clone();
         let running = table.execute(self.connection.client().await?, &self.sink_id, statement);
         let result = tokio::time::timeout(PATIENCE, running).await;
-        self.connection.finish(result)
+        match self.connection.finish(result) {
+            // An unknown error does not prove that nothing was written.
+            Err(Trouble::Refused(error))
+                if self.has_worked
+                    && !is_permanent(&error)
+                    && !self.connection.is_temporary(&error) =>
+            {
+                Err(Trouble::Lost(format!("{}: {error}", table.connection())))
+            }
+            result => result.inspect(|rows| self.has_worked |= rows.count > 0),
+        }
     }
 
     fn explain(&self, trouble: Trouble) -> SinkError {

@@ -2,7 +2,7 @@
 
 use mz_sink_connect::SessionInfo;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::statements::{identifier, literal};
+use mz_sink_core::statements::{literal, session_settings};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
@@ -65,13 +65,8 @@ impl Table {
             return SessionInfo::read(client).await;
         };
         // A role's default may allow stale reads, which would defeat fencing.
-        client
-            .batch_execute("SET transaction_isolation = 'strict serializable'")
-            .await?;
-        if let Some(cluster) = cluster {
-            client
-                .batch_execute(&format!("SET cluster = {}", identifier(cluster)))
-                .await?;
+        for statement in session_settings(cluster.as_deref()) {
+            client.batch_execute(&statement).await?;
         }
         Ok(SessionInfo::default())
     }

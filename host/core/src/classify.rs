@@ -1,13 +1,17 @@
 //! What an error of the server means: all matching of server text is in this module.
 //!
 //! Codes are shared between unrelated conditions, so some classes need the text. Texts differ
-//! between versions; where two are known, both are here. Text that matches nothing fails
-//! visibly as [`ErrorClass::Fatal`] or [`ErrorClass::StreamPoisoned`], and never loops.
+//! between versions; where two are known, both are here. An error that matches nothing is
+//! [`ErrorClass::Fatal`]. A sink that has worked retries it, unless it is known to be permanent.
 //! Pinned by `conformance/fixtures/vectors/error_classes.json`.
+
+#[doc(hidden)]
+pub mod view_error;
 
 use serde::{Deserialize, Serialize};
 
 use crate::server_error::ServerError;
+use crate::types::CLOSED;
 
 /// What the connection was used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,12 +50,49 @@ pub enum ErrorClass {
     Fatal,
 }
 
-const DATAFLOW_ERRORS: [&str; 4] = [
-    "Evaluation error",
-    "Decode error",
-    "Source error",
-    "Envelope error",
+/// SQLSTATEs, or their classes, that only a change of the configuration or the catalog resolves.
+const PERMANENT_CODES: [&str; 9] = [
+    "08P01", "0A", "22001", "22023", "23", "3D", "3F", "42", "P0",
 ];
+
+/// The same for messages whose SQLSTATE is generic.
+const PERMANENT_MESSAGES: [&str; 7] = [
+    "invalid id ",
+    "subscription lower bound",
+    "unknown catalog item",
+    "unknown cluster",
+    "unknown database",
+    "unknown schema",
+    "role is not allowed to login",
+];
+
+/// Whether an error of the class [`ErrorClass::Fatal`] is known to repeat. Internal.
+#[doc(hidden)]
+pub fn is_permanent(error: &ServerError) -> bool {
+    let code = error.code.as_deref().unwrap_or_default();
+    PERMANENT_CODES.iter().any(|it| code.starts_with(it))
+        || PERMANENT_MESSAGES
+            .iter()
+            .any(|it| error.message.starts_with(it))
+}
+
+/// Whether the server reports that a write may have been committed. Internal.
+#[doc(hidden)]
+pub fn is_indeterminate(error: &ServerError) -> bool {
+    matches!(error.code.as_deref(), Some("08007" | "40003"))
+        || error.message.contains("outcome is indeterminate")
+}
+
+/// Whether `UP TO` was refused because a plain view of constants is read at the maximum timestamp.
+pub(crate) fn is_bound_on_constant(error: &ServerError) -> bool {
+    error.message.starts_with("subscription lower bound")
+        && error.message.contains(&format!(": {CLOSED} > "))
+}
+
+/// Whether a login failed, for any reason.
+pub(crate) fn is_login_failure(error: &ServerError) -> bool {
+    error.code.as_deref().is_some_and(|it| it.starts_with("28"))
+}
 
 /// Whether a login was rejected. The server says the same when its login service is down.
 pub fn is_login_rejected(code: Option<&str>) -> bool {
@@ -88,6 +129,8 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
     let dropped = message.starts_with("subscribe has been terminated because underlying")
         && message.ends_with("was dropped");
     match code {
+        // First, because the rest of its text can be a row's value.
+        _ if view_error::matches(code, message) => C::StreamPoisoned,
         "08000" | "08001" | "08003" | "08004" | "08006" | "57P01" | "57P02" | "57P03" | "57P05"
         | "25P03" => C::Transient,
         // The connection limit.
@@ -95,6 +138,8 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
         "0A000" if message.contains("has no replicas available") => C::Transient,
         "28000" if message.contains("expired") => C::CredentialsExpired,
         "57014" => C::Canceled,
+        // "result exceeds max size of 1.0 MiB", later "total result exceeds max size of ...".
+        "XX000" | "53200" if message.contains("result exceeds max size") => C::ResultTooLarge,
         "53200" => C::FellBehind,
         "42704" if phase == Phase::Fetch => C::ObjectDropped,
         "22000"
@@ -104,17 +149,10 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
         {
             C::HistoryLost
         }
-        // A SELECT meets these as well as a FETCH.
-        "XX000" if DATAFLOW_ERRORS.iter().any(|kind| message.starts_with(kind)) => {
-            C::StreamPoisoned
-        }
         // Dropped between DECLARE and the first FETCH.
         "XX000" if phase == Phase::Fetch && message.starts_with("invalid id ") => C::ObjectDropped,
         "XX000" if dropped => C::ObjectDropped,
         "XX000" if message.starts_with("SUBSCRIBE fell behind") => C::FellBehind,
-        // "result exceeds max size of 1.0 MiB", later "total result exceeds max size of ...".
-        "XX000" if message.contains("result exceeds max size") => C::ResultTooLarge,
-        "XX000" if phase == Phase::Fetch => C::StreamPoisoned,
         _ => C::Fatal,
     }
 }

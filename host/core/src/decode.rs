@@ -7,7 +7,7 @@
 use crate::chunk::Chunk;
 use crate::slice::{BUCKET_COLUMN, BucketOrdinals};
 use crate::text::{self, parse_signed, parse_unsigned};
-use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
+use crate::types::{CLOSED, ColumnType, Envelope, Op, Timestamp, View};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -96,6 +96,8 @@ pub struct Decoder {
     bucket: Option<usize>,
     /// See [`SourcePolicy::marks_violations`](crate::session::SourcePolicy::marks_violations).
     pub(crate) marks_violations: bool,
+    /// See [`Self::set_constant_time`].
+    constant_time: Timestamp,
 }
 
 #[derive(Clone, Debug)]
@@ -155,7 +157,15 @@ impl Decoder {
             data,
             bucket: find(BUCKET_COLUMN).ok(),
             marks_violations: false,
+            constant_time: CLOSED,
         })
+    }
+
+    /// Sets the time for the rows of a plain view of constants. The server sends them at the maximum
+    /// timestamp, whatever AS OF says (recording `constant_plain_view`). Internal.
+    #[doc(hidden)]
+    pub fn set_constant_time(&mut self, time: Timestamp) {
+        self.constant_time = time;
     }
 
     /// The timestamp of a row, if that much of it is valid.
@@ -214,6 +224,11 @@ impl Decoder {
         };
         let time = parse_unsigned(needed(self.timestamp, "mz_timestamp")?)
             .ok_or_else(|| bad("mz_timestamp", "time in milliseconds"))?;
+        let time = if time == CLOSED {
+            self.constant_time
+        } else {
+            time
+        };
         match needed(self.progressed, "mz_progressed")? {
             b"t" => return Ok(Decoded::Progress(time)),
             b"f" => {}

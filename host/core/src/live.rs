@@ -13,10 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::chunk::Chunk;
+use crate::classify::is_bound_on_constant;
 use crate::cut;
 use crate::decode::{Decoder, Fields};
 use crate::json;
 use crate::release::{Accepted, Held, Segment, SegmentId, Start, StreamError};
+use crate::server_error::ServerError;
 use crate::statements;
 use crate::types::{Column, ColumnType, Envelope, Frontier, Timestamp, View};
 
@@ -120,6 +122,8 @@ pub struct Live {
     lower: Option<Frontier>,
     proves_end: bool,
     has_ended: bool,
+    /// Whether the server has refused `UP TO`, because the result is constant.
+    is_constant: bool,
     last_shown: Duration,
     /// Bytes in memory of the batch that is being shown.
     showing: usize,
@@ -151,6 +155,7 @@ impl Live {
             lower: None,
             proves_end: false,
             has_ended: false,
+            is_constant: false,
             last_shown: Duration::ZERO,
             showing: 0,
             spilled: 0,
@@ -169,8 +174,20 @@ impl Live {
             key: &self.config.key,
             with_snapshot: self.config.with_snapshot,
             as_of: self.config.as_of,
-            up_to: self.config.up_to,
+            up_to: self.config.up_to.filter(|_| !self.is_constant),
         })
+    }
+
+    /// Returns whether the cursor that failed with `error` can be opened again. Internal.
+    #[doc(hidden)]
+    pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
+        is_bound_on_constant(error) && !std::mem::replace(&mut self.is_constant, true)
+    }
+
+    /// What is read, in SQL. Internal.
+    #[doc(hidden)]
+    pub fn relation_name(&self) -> &str {
+        &self.config.of
     }
 
     /// What to do after the cursor was opened, or after a FETCH that gave so many rows in so long.

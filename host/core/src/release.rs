@@ -7,7 +7,8 @@
 //!
 //! Rules (from recordings of a real server): the first progress row equals AS OF and proves
 //! nothing; a progress row `T` closes everything below `T`; a timestamp never straddles two
-//! of the server's batches.
+//! of the server's batches. A plain view of constants ignores AS OF: its only progress row and its
+//! changes have the maximum timestamp.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,10 +20,12 @@ use crate::slice::BucketOrdinals;
 use crate::types::{CLOSED, Frontier, Timestamp};
 
 mod error;
+mod start;
 #[cfg(test)]
 mod tests;
 
 pub use error::StreamError;
+pub use start::{Start, resume_as_of};
 
 /// A chunk is sealed when it reaches this many bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -71,17 +74,6 @@ impl Segment {
     }
 }
 
-/// Where a stream starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// With the snapshot, at an AS OF that the server chooses.
-    Snapshot,
-    /// With the snapshot at this AS OF.
-    SnapshotAt(Timestamp),
-    /// After everything below this frontier.
-    Resume(Frontier),
-}
-
 /// The changes of one view that are not yet in a batch.
 #[derive(Debug)]
 pub struct Held {
@@ -98,6 +90,8 @@ pub struct Held {
     read_early: Option<(Timestamp, Timestamp)>,
     /// The first progress row.
     as_of: Option<Timestamp>,
+    /// Whether the stream began at the maximum timestamp.
+    is_constant: bool,
     /// The latest progress row.
     announced: Timestamp,
     /// No change below it may come any more.
@@ -123,22 +117,6 @@ pub enum Accepted {
     KeyViolation(Arc<Chunk>),
 }
 
-impl Start {
-    /// Whether the stream begins with the snapshot.
-    pub fn is_snapshot(self) -> bool {
-        !matches!(self, Self::Resume(_))
-    }
-
-    /// The stream's AS OF; `None` if the server chooses it.
-    pub fn as_of(self) -> Option<Timestamp> {
-        match self {
-            Self::Snapshot => None,
-            Self::SnapshotAt(as_of) => Some(as_of),
-            Self::Resume(frontier) => Some(resume_as_of(frontier)),
-        }
-    }
-}
-
 impl Held {
     /// Nothing yet. `empty` gives the shape of chunks.
     pub fn new(empty: Chunk, start: Start) -> Self {
@@ -153,6 +131,7 @@ impl Held {
             end: CLOSED,
             read_early: None,
             as_of: None,
+            is_constant: false,
             announced: 0,
             frontier: match start {
                 Start::Snapshot | Start::SnapshotAt(_) => 0,
@@ -225,7 +204,10 @@ impl Held {
             Decoded::KeyViolation(time) => (time, true),
         };
         let at = self.open.rows() - 1;
-        if let Some((read_at, as_of)) = self.read_early
+        if time == CLOSED {
+            time = self.instead_of_maximum();
+            self.open.timestamps[at] = time;
+        } else if let Some((read_at, as_of)) = self.read_early
             && time <= as_of
         {
             if time != read_at {
@@ -279,6 +261,16 @@ impl Held {
         Ok(accepted)
     }
 
+    /// The time that replaces the maximum timestamp, which no frontier could close.
+    fn instead_of_maximum(&self) -> Timestamp {
+        match self.start {
+            Start::SnapshotAt(as_of) if self.is_constant => as_of,
+            Start::Resume(frontier) if self.as_of.is_none() => resume_as_of(frontier),
+            Start::Snapshot if self.is_constant => self.end.saturating_sub(1),
+            _ => CLOSED - 1,
+        }
+    }
+
     fn in_snapshot(&self, time: Timestamp) -> bool {
         self.start.is_snapshot() && self.as_of == Some(time)
     }
@@ -311,7 +303,11 @@ impl Held {
         Ok(())
     }
 
-    fn progress(&mut self, time: Timestamp) -> Result<Accepted, StreamError> {
+    fn progress(&mut self, mut time: Timestamp) -> Result<Accepted, StreamError> {
+        if time == CLOSED {
+            self.is_constant |= self.as_of.is_none();
+            time = self.instead_of_maximum();
+        }
         if self.as_of.is_none() {
             let expected = self.start.as_of().unwrap_or(time);
             if time != expected {
@@ -476,17 +472,4 @@ impl Held {
         let chunk = segment.chunk.take()?;
         Some((segment.id, chunk, segment.bytes))
     }
-}
-
-/// The AS OF with which a consumer resumes without a snapshot if it holds everything below
-/// `frontier`. It is one less, because without a snapshot the server sends changes strictly after
-/// AS OF. Only this function may subtract this 1.
-pub fn resume_as_of(frontier: Frontier) -> Timestamp {
-    if planted::is(Planted::ResumeAtFrontier) {
-        return frontier;
-    }
-    if planted::is(Planted::ResumeTooEarly) {
-        return frontier.saturating_sub(2);
-    }
-    frontier.saturating_sub(1)
 }

@@ -12,9 +12,10 @@ mod pacing;
 
 use crate::decode::Fields;
 use crate::release::Start;
+use crate::server_error::ServerError;
 use crate::slice::{Relation, Slice};
 use crate::text::parse_unsigned;
-use crate::types::{CLOSED, Frontier};
+use crate::types::{CLOSED, Frontier, Timestamp};
 use pacing::Pacing;
 
 /// The first window, in milliseconds: about one tick of the server's clock.
@@ -128,8 +129,9 @@ impl Scan {
             return true;
         };
         if !std::mem::replace(&mut self.has_piece_started, true) {
+            self.relation.is_constant |= time == CLOSED;
             if self.start == Start::Snapshot {
-                self.start = Start::SnapshotAt(time);
+                self.start = Start::SnapshotAt(time.min(CLOSED - 1));
             }
             return !std::mem::replace(&mut self.has_started, true);
         }
@@ -144,6 +146,24 @@ impl Scan {
             self.doublings = DOUBLINGS;
         }
         true
+    }
+
+    /// Returns whether the piece that failed with `error` can be opened again. Internal.
+    #[doc(hidden)]
+    pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
+        self.relation.drop_refused_bound(error)
+    }
+
+    /// The time that the rows of a plain view of constants stand for. Internal.
+    #[doc(hidden)]
+    pub fn constant_time(&self) -> Timestamp {
+        self.start.as_of().unwrap_or(CLOSED - 1)
+    }
+
+    /// The name of the relation in SQL. Internal.
+    #[doc(hidden)]
+    pub fn relation_name(&self) -> &str {
+        &self.relation.name
     }
 
     fn lower(&self) -> Option<Frontier> {

@@ -1,8 +1,10 @@
 //! Divides the rows of one timestamp by a hash, so that each part fits into `max_result_size`.
 
 use crate::catalog::{CatalogError, Object, Table};
+use crate::classify::is_bound_on_constant;
 use crate::decode::Fields;
 use crate::release::Start;
+use crate::server_error::ServerError;
 use crate::session::SessionConfig;
 use crate::statements::{self, LiveSubscribe};
 use crate::text::parse_unsigned;
@@ -35,6 +37,10 @@ impl Slice {
 #[derive(Clone, Debug)]
 pub struct Relation {
     sql: String,
+    /// In SQL, for messages.
+    pub(crate) name: String,
+    /// Whether it has turned out to be a plain view of constants, whose stream ends without `UP TO`.
+    pub(crate) is_constant: bool,
     /// Empty for the diff envelope.
     key: Vec<String>,
     /// The key if there is one, because the upsert envelope must see all of its rows together.
@@ -54,6 +60,8 @@ impl Relation {
         };
         Self {
             sql: statements::by_id(&object.id, &object.full_name),
+            name: object.sql_name(),
+            is_constant: false,
             key,
             hashed,
             has_buckets: config.guarantee == Guarantee::AtLeastOnce,
@@ -75,8 +83,13 @@ impl Relation {
             key: &self.key,
             with_snapshot: start.is_snapshot(),
             as_of: start.as_of(),
-            up_to,
+            up_to: up_to.filter(|_| !self.is_constant),
         })
+    }
+
+    /// Returns whether a subscription that failed with `error` can be repeated, now without `UP TO`.
+    pub(crate) fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
+        is_bound_on_constant(error) && !std::mem::replace(&mut self.is_constant, true)
     }
 
     /// Divides a slice into about `parts`, at least two. Returns `None` if it is indivisible.

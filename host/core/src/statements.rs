@@ -37,12 +37,18 @@ fn identifiers(names: &[String], separator: &str) -> String {
 }
 
 /// What a session needs before anything else: values in the text form that the decoder knows,
-/// and no limit on how long a cursor may be open.
+/// a current catalog, and no limit on how long a cursor may be open. A role, the server or the URL
+/// can have other defaults. `DateStyle`, `IntervalStyle`, `client_encoding` and
+/// `standard_conforming_strings` have only one value in Materialize.
 pub fn session_settings(cluster: Option<&str>) -> Vec<String> {
     let mut statements = vec![
         "SET timezone = 'UTC'".to_string(),
         "SET statement_timeout = 0".to_string(),
         "SET idle_in_transaction_session_timeout = 0".to_string(),
+        "SET extra_float_digits = 3".to_string(),
+        "SET transaction_isolation = 'strict serializable'".to_string(),
+        "SET auto_route_catalog_queries = true".to_string(),
+        "SET max_query_result_size = '1GB'".to_string(),
     ];
     if let Some(cluster) = cluster {
         statements.push(format!("SET cluster = {}", identifier(cluster)));
@@ -331,15 +337,26 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// Opens a cursor over the catalog ids of the objects that have these names (recording `watch_names`).
+/// It also has a row without a database and a schema for each column of `tables`, which are ids.
 #[doc(hidden)]
-pub fn subscribe_names<'a>(names: impl IntoIterator<Item = &'a [String; 3]>) -> [String; 2] {
+pub fn subscribe_names<'a>(
+    names: impl IntoIterator<Item = &'a [String; 3]>,
+    tables: impl IntoIterator<Item = &'a str>,
+) -> [String; 2] {
     let tuple = |name: &[String; 3]| format!("({})", literals(name.iter().map(String::as_str)));
     let tuples: Vec<_> = names.into_iter().map(tuple).collect();
+    // Unlike a join, this keeps no copy of the catalog in the server's memory.
+    let columns = match literals(tables).as_str() {
+        "" => String::new(),
+        ids => format!(
+            " UNION ALL SELECT id, '', '', name FROM mz_catalog.mz_columns WHERE id IN ({ids})"
+        ),
+    };
     subscribe_live(&LiveSubscribe {
         of: format!(
             "(SELECT id, database_name, schema_name, name \
              FROM mz_internal.mz_object_fully_qualified_names \
-             WHERE (database_name, schema_name, name) IN ({}))",
+             WHERE (database_name, schema_name, name) IN ({}){columns})",
             tuples.join(", ")
         ),
         key: &[],

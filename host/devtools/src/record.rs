@@ -89,12 +89,15 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     };
     let mut until = None;
     while until.is_none_or(|until| Instant::now() < until) {
-        let fetch = statements::fetch(Duration::from_secs(1));
+        let fetch = until.map_or_else(statements::fetch_or_end, |_| {
+            statements::fetch(Duration::from_secs(1))
+        });
+        let before = recording.rows + recording.progress;
         let server_error = |error| {
-            failed(look_up::server_error(
-                mz_sink_core::classify::Phase::Fetch,
-                error,
-            ))
+            failed(
+                look_up::server_error(mz_sink_core::classify::Phase::Fetch, error)
+                    .in_relation(&object.sql_name()),
+            )
         };
         source.fetch(&fetch).await.map_err(server_error)?;
         loop {
@@ -105,6 +108,10 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
             if end == BlockEnd::Complete {
                 break;
             }
+        }
+        if until.is_none() && recording.rows + recording.progress == before {
+            let text = "a view of constants has no changes to record; put its rows into a scenario";
+            return Err(cannot(io::Error::other(text)));
         }
         // The second progress closes the snapshot.
         if recording.progress > 1 && until.is_none() {

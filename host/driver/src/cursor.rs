@@ -7,6 +7,7 @@ use mz_sink_core::decode::Fields;
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
+use mz_sink_core::types::Timestamp;
 use tokio::time::Instant;
 
 use crate::disk::blocking;
@@ -24,7 +25,7 @@ pub(crate) trait Consumer {
     type Error: From<SessionError>;
 
     /// Called before the first row, and when the columns change.
-    fn columns(&mut self, names: &[String]) -> Result<(), Self::Error>;
+    fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), Self::Error>;
 
     /// May block.
     fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
@@ -101,21 +102,21 @@ impl<'a, S: Source> Cursor<'a, S> {
         let mut block = S::Block::default();
         let end = self.source.next_block(&mut block, SILENCE).await;
         let end = match end.map_err(|error| server_error(Phase::Fetch, error)) {
-            Err(SessionError::Server {
-                class: ErrorClass::ResultTooLarge,
-                ..
-            }) if self.scan.narrow().is_ok() => {
+            Err(SessionError::Server { class, error })
+                if self.scan.drop_refused_bound(&error)
+                    || (class == ErrorClass::ResultTooLarge && self.scan.narrow().is_ok()) =>
+            {
                 self.next_piece().await?;
                 return Ok(true);
             }
-            end => end?,
+            end => end.map_err(|error| error.in_relation(self.scan.relation_name()))?,
         };
 
         if block.rows().next().is_some() {
             self.has_rows = true;
             if self.names != block.names() {
                 self.names = block.names().to_vec();
-                consumer.columns(&self.names)?;
+                consumer.columns(&self.names, self.scan.constant_time())?;
             }
             blocking(|| {
                 block

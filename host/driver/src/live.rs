@@ -143,8 +143,16 @@ pub async fn tail<S: Source>(
                         }
                     }
                     Some(What::Fetched(Ok(()))) => fetched = Some((rows, since.elapsed())),
-                    Some(What::Fetched(Err(error))) => {
-                        return Err(LiveFailure::Server(server_error(Phase::Fetch, error)));
+                    Some(What::Fetched(Err(error))) if live.drop_refused_bound(&error) => {
+                        for sql in ["ROLLBACK".into()].into_iter().chain(live.statements()) {
+                            sources[0].send(SourceCommand::Run { sql });
+                        }
+                        send(&mut sources[0], live.next(None)?);
+                    }
+                    Some(What::Ran(Ok(_))) => {}
+                    Some(What::Fetched(Err(error)) | What::Ran(Err(error))) => {
+                        let error = server_error(Phase::Fetch, error);
+                        return Err(LiveFailure::Server(error.in_relation(live.relation_name())));
                     }
                     _ => {
                         let text = io::Error::other("the source task stopped");

@@ -3,7 +3,7 @@
 use mz_sink_core::catalog::{
     BatchLookUp, CatalogError, LookUpResult, Object, ObjectName, ResolvedObject, Table,
 };
-use mz_sink_core::classify::{ErrorClass, Phase, classify};
+use mz_sink_core::classify::{ErrorClass, Phase, classify, view_error};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::{SessionConfig, SessionError};
@@ -15,9 +15,10 @@ use crate::source::Source;
 /// How often a lookup is repeated while the catalog lists no storage for a new object.
 const STORAGE_RETRIES: u32 = 4;
 
-/// Says what an error means that came in this phase.
+/// Says what an error means that came in this phase. A view's error loses the values that it quotes.
 pub fn server_error(phase: Phase, error: ServerError) -> SessionError {
     let class = classify(phase, error.code.as_deref(), &error.message);
+    let error = view_error::redact(error);
     SessionError::Server { class, error }
 }
 

@@ -1,7 +1,7 @@
-//! Watches which objects have the names that sinks read, with one subscription for all sinks of a
-//! role.
+//! Watches which objects have the names that sinks read, and the columns of their tables, with one
+//! subscription for all sinks of a role.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use mz_sink_core::catalog::Names;
 use mz_sink_core::decode::Fields;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::session::Event;
+use mz_sink_core::session::{Event, WatchedNames};
 use mz_sink_core::statements;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -39,7 +39,7 @@ pub struct NameWatch {
 }
 
 struct Watcher {
-    names: Vec<[String; 3]>,
+    watched: WatchedNames,
     events: mpsc::UnboundedSender<Event>,
     progress: Arc<Progress>,
     /// What it was sent last.
@@ -61,12 +61,12 @@ impl NameWatch {
     /// Replaces the names of the worker that reads `events`. Returns false if the task has panicked.
     pub(crate) fn watch(
         &self,
-        names: Vec<[String; 3]>,
+        watched: WatchedNames,
         events: mpsc::UnboundedSender<Event>,
         progress: Arc<Progress>,
     ) -> bool {
         let watcher = Watcher {
-            names,
+            watched,
             events,
             progress,
             reported: None,
@@ -120,17 +120,22 @@ impl Watchers {
         self.all.retain(|watcher| !watcher.events.is_closed());
     }
 
+    fn tables(&self) -> impl Iterator<Item = &String> {
+        self.all.iter().flat_map(|it| it.watched.tables.keys())
+    }
+
     /// Reports changes until another set of names is needed.
     async fn follow<S: Source>(&mut self, source: &mut S) -> Result<(), ServerError> {
         self.update();
-        let all = self.all.iter().flat_map(|watcher| &watcher.names);
+        let all = self.all.iter().flat_map(|watcher| &watcher.watched.names);
         let watched: BTreeSet<_> = all.cloned().collect();
         if watched.is_empty() {
             return Ok(());
         }
+        let tables: BTreeSet<_> = self.tables().cloned().collect();
         // The server runs this on its catalog cluster, whatever the session's cluster is.
         log_in(source, None).await?;
-        for statement in statements::subscribe_names(&watched) {
+        for statement in statements::subscribe_names(&watched, tables.iter().map(String::as_str)) {
             source.run(&statement).await?;
         }
         let (mut catalog, mut block) = (Catalog::default(), S::Block::default());
@@ -151,17 +156,24 @@ impl Watchers {
                 return Err(malformed());
             }
             self.update();
-            let mut needed = self.all.iter().flat_map(|watcher| &watcher.names);
-            if self.all.is_empty() || needed.any(|name| !watched.contains(name)) {
+            let mut needed = self.all.iter().flat_map(|watcher| &watcher.watched.names);
+            if self.all.is_empty()
+                || needed.any(|name| !watched.contains(name))
+                || self.tables().any(|id| !tables.contains(id))
+            {
                 return Ok(());
             }
             if let Some(names) = &catalog.closed {
-                self.report(names, std::mem::take(&mut catalog.has_changed));
+                self.report(
+                    names,
+                    &catalog.columns,
+                    std::mem::take(&mut catalog.has_changed),
+                );
             }
         }
     }
 
-    fn report(&mut self, names: &Names, has_changed: bool) {
+    fn report(&mut self, names: &Names, columns: &BTreeMap<String, usize>, has_changed: bool) {
         let has_recovered = self.failing.take().is_some();
         for watcher in &mut self.all {
             if has_recovered || watcher.reported.is_none() {
@@ -170,9 +182,11 @@ impl Watchers {
             if !has_changed && watcher.reported.is_some() {
                 continue;
             }
+            let tables = &watcher.watched.tables;
+            let is_altered = |id: &str| tables.contains_key(id) && columns.get(id) > tables.get(id);
             let own = names
                 .iter()
-                .filter(|(_, name)| watcher.names.contains(name));
+                .filter(|(id, name)| watcher.watched.names.contains(name) && !is_altered(id));
             let own: Names = own.map(|(id, name)| (id.clone(), name.clone())).collect();
             if watcher.reported.replace(own.clone()).as_ref() != Some(&own) {
                 // The worker may have ended.
@@ -221,6 +235,8 @@ struct Catalog {
     open: BTreeSet<(u64, bool, String, [String; 3])>,
     /// The names, once the snapshot is complete.
     closed: Option<Names>,
+    /// The number of columns of each watched table.
+    columns: BTreeMap<String, usize>,
     has_changed: bool,
 }
 
@@ -238,7 +254,10 @@ impl Catalog {
             let names = self.closed.get_or_insert_default();
             // The retractions of a timestamp sort before its insertions.
             for (_, is_insert, id, name) in self.open.extract_if(.., |change| change.0 < time) {
-                if is_insert {
+                if name[1].is_empty() {
+                    let count = self.columns.entry(id).or_default();
+                    *count = count.checked_add_signed(if is_insert { 1 } else { -1 })?;
+                } else if is_insert {
                     names.insert(id, name);
                 } else {
                     names.remove(&id);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use materialize_sim::{Options, Server};
+use materialize_sim::{Failure, Options, Server};
 use mz_sink_checkpoints::PostgresCheckpoint;
 use mz_sink_connect::{ConnectOptions, Names, connect};
 use mz_sink_core::batch::SinkError;
@@ -87,6 +87,26 @@ async fn a_connection_lost_at_any_message_leaves_the_old_checkpoint_or_the_new_o
             let _fault = proxy.on(Target::like(&messages, number), action);
             change(&format!("cut_{name}_{number}")).await;
             proxy.clear_faults();
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_indeterminate_or_unknown_error_is_an_unknown_outcome() {
+    let server = server().await;
+    let (before, next) = (text(1, "before"), text(2, "next"));
+    for message in ["write outcome is indeterminate", "something new"] {
+        for (commits, stored) in [(false, &before), (true, &next)] {
+            let open = || store(&server.url(), "public", &format!("{message} {commits}"));
+            let mut crashing = open();
+            crashing.replace(None, &before).await.unwrap();
+            server
+                .control()
+                .fail_next_write(Failure::new("XX000", message), commits);
+            let result = crashing.replace(Some(&before), &next).await;
+            assert!(matches!(result, Err(SinkError::Unknown(_))), "{result:?}");
+            drop(crashing);
+            assert_eq!(open().read().await, Ok(Some(stored.clone())));
         }
     }
 }

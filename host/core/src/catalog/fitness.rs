@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{CatalogError, Frontiers, Object};
+use crate::checkpoint::ViewIdentity;
 use crate::types::{CLOSED, Frontier};
 
 /// A checkpoint may be this much ahead of what the catalog says of an object, in milliseconds:
@@ -72,6 +73,20 @@ impl Object {
             }),
             _ => Ok(()),
         }
+    }
+
+    /// [`Self::check_reached`] for a frontier that was committed for these views. The stream of a
+    /// plain view can end although its inputs continue, as with `WHERE false`.
+    pub(crate) fn check_resumable(
+        &self,
+        from: Frontier,
+        committed: &[ViewIdentity],
+    ) -> Result<(), CatalogError> {
+        if from == CLOSED && self.is_computed() && committed.iter().any(|it| it.shard == self.shard)
+        {
+            return Ok(());
+        }
+        self.check_reached(from)
     }
 
     /// Refuses an `up_to` that has passed: a first run begins with a current snapshot.

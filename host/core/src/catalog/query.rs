@@ -33,7 +33,6 @@ type Described = Result<Description, CatalogError>;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Isolation,
     Session,
     Create,
     Definition,
@@ -64,15 +63,13 @@ impl QueryLookUp {
             view: format!("mz_wasm_sink_query_{number}_"),
             earlier,
             found: Description::default(),
-            step: Step::Isolation,
+            step: Step::Session,
         }
     }
 
     pub(super) fn statement(&self) -> String {
         let view = &self.view;
         match &self.step {
-            // At a weaker level, the catalog may not list the view yet.
-            Step::Isolation => "SET transaction_isolation = 'strict serializable'".into(),
             Step::Session => "SELECT pg_backend_pid()".into(),
             // Nothing follows the query, so there is nothing for it to hide or break out of.
             Step::Create => format!("CREATE TEMPORARY VIEW {view} AS {}", self.sql),
@@ -116,7 +113,6 @@ impl QueryLookUp {
     pub(super) fn handle(&mut self, table: &Table) -> Option<Described> {
         let drop_view = |outcome| Step::Drop { outcome };
         self.step = match std::mem::replace(&mut self.step, Step::Session) {
-            Step::Isolation => Step::Session,
             Step::Session => {
                 let Some(pid) = table.text(0, 0).and_then(|pid| pid.parse::<i64>().ok()) else {
                     return Some(Err(CatalogError::Shape("pg_backend_pid()")));

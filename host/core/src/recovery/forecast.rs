@@ -159,7 +159,7 @@ impl<'a> Forecast<'a> {
             self.ledger = LedgerState::Incomparable;
         }
         if self.decide(cause, from) == Recovery::Resume {
-            found.object.check_reached(from)?;
+            found.object.check_resumable(from, &stored.views)?;
             let read = found.object.frontiers.map_or(0, |it| it.read);
             if resume_as_of(from) < read && from != CLOSED {
                 cause = self.expiry(found);

@@ -65,7 +65,7 @@ pub enum Event {
     #[doc(hidden)]
     State(Result<crate::owner::Owner, SessionError>),
     /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
-    /// names now. Internal.
+    /// names now, except for tables that have gained a column. Internal.
     #[doc(hidden)]
     Names(Arc<Names>),
     /// The time given by `Session::poll_timeout` has come.
@@ -129,7 +129,7 @@ pub enum Command {
     WriteWithLedger(Box<Write>, ledger::Plan),
     /// Watch exactly these names. Internal.
     #[doc(hidden)]
-    WatchNames(Vec<[String; 3]>),
+    WatchNames(WatchedNames),
     /// Reserve a part of the memory budget for a connection, and then call
     /// `Session::handle_reserved`. Internal.
     #[doc(hidden)]
@@ -193,6 +193,15 @@ pub enum CatalogResponse {
     LookedUp(Result<Vec<LookUpResult>, ServerError>),
     /// Frontiers and names by catalog id. An id without a name was dropped.
     Polled(Arc<BTreeMap<String, Frontiers>>, Arc<Names>),
+}
+
+/// What a session needs to notice in the catalog. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchedNames {
+    pub names: Vec<[String; 3]>,
+    /// The number of columns of each object that `ALTER TABLE` could extend, by catalog id.
+    pub tables: BTreeMap<String, usize>,
 }
 
 /// What is to be done with a connection.

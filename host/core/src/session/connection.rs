@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::command::{Command, SourceCommand, SourceEvent};
 use super::{Now, SessionConfig, SessionError};
 use crate::catalog::{CatalogError, Table};
-use crate::classify::Phase;
+use crate::classify::{Phase, view_error};
 use crate::decode::Fields;
 use crate::planted::{self, Planted};
 use crate::server_error::ServerError;
@@ -188,10 +188,11 @@ impl Connection {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<Step, SourceError> {
+        let failed = |phase, error| SourceError::Server(phase, view_error::redact(error));
         match (self.state, event) {
             (State::Closed | State::Ended, _) => Ok(Step::Pending),
             (State::Connecting, SourceEvent::Connected(result)) => {
-                result.map_err(|error| SourceError::Server(Phase::SetUp, error))?;
+                result.map_err(|error| failed(Phase::SetUp, error))?;
                 let settings = statements::session_settings(config.cluster.as_deref());
                 for sql in settings.into_iter().rev() {
                     self.queue.push_front((sql, Phase::SetUp, Then::Continue));
@@ -200,7 +201,7 @@ impl Connection {
             }
             (State::Running(phase, then), SourceEvent::Ran(result)) => {
                 self.state = State::Idle;
-                let table = result.map_err(|error| SourceError::Server(phase, error))?;
+                let table = result.map_err(|error| failed(phase, error))?;
                 Ok(match then {
                     Then::Continue => self.run_next(out),
                     Then::Respond => {
@@ -221,7 +222,7 @@ impl Connection {
                 },
                 SourceEvent::Fetched(result),
             ) => {
-                result.map_err(|error| SourceError::Server(Phase::Fetch, error))?;
+                result.map_err(|error| failed(Phase::Fetch, error))?;
                 if (proves_end || planted::is(Planted::EmptyFetchIsEnd)) && !has_rows {
                     self.disconnect(out);
                     self.state = State::Ended;
@@ -239,7 +240,7 @@ impl Connection {
             }
             (State::Sizing(size), SourceEvent::Fetched(result)) => {
                 self.state = State::Idle;
-                result.map_err(|error| SourceError::Server(Phase::Declare, error))?;
+                result.map_err(|error| failed(Phase::Declare, error))?;
                 Ok(Step::Sized(
                     size.ok_or(CatalogError::Shape("the size of the object"))?,
                 ))

@@ -3,7 +3,7 @@
 use crate::batch::{Failure, SinkError};
 use crate::catalog::CatalogError;
 use crate::checkpoint::CheckpointError;
-use crate::classify::ErrorClass;
+use crate::classify::{ErrorClass, view_error};
 use crate::ledger::GapCause;
 use crate::release::StreamError;
 use crate::server_error::ServerError;
@@ -311,6 +311,16 @@ impl SessionError {
             SinkError::Conflict(_) => Self::SinkConfused(call),
             SinkError::Store(text) => Self::CheckpointStore(text),
         }
+    }
+
+    /// Names the relation that was being read, in SQL, if it has computed this error. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_relation(mut self, relation: &str) -> Self {
+        if let Self::Server { error, .. } = &mut self {
+            view_error::add_hint(error, [relation]);
+        }
+        self
     }
 
     /// What happened, without the advice for an operator. This is for errors that are retried.

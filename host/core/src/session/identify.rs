@@ -191,7 +191,9 @@ impl Session {
         match found.as_ref().and_then(|found| found.frontier) {
             None => self.reader.check_not_over(self.config.up_to)?,
             Some(frontier) => {
-                if !self.has_reached(frontier)? || self.looks_before_rewind(frontier) {
+                if !self.has_reached(frontier, found.as_ref())?
+                    || self.looks_before_rewind(frontier)
+                {
                     self.writer.forget_opened();
                     return Ok(());
                 }
@@ -227,8 +229,13 @@ impl Session {
 
     /// Whether the objects have reached a frontier that was committed. Another worker may have
     /// committed more while this one waited, so the catalog is read again before this is an error.
-    pub(super) fn has_reached(&mut self, from: Frontier) -> Result<bool, CatalogError> {
-        match self.reader.check_not_ahead(from) {
+    pub(super) fn has_reached(
+        &mut self,
+        from: Frontier,
+        stored: Option<&Checkpoint>,
+    ) -> Result<bool, CatalogError> {
+        let committed = stored.map_or(self.writer.identities(), |it| &it.views);
+        match self.reader.check_not_ahead(from, committed) {
             Ok(()) => {
                 self.ahead = None;
                 Ok(true)

@@ -311,6 +311,8 @@ impl KeyWatch {
     fn time_of(&self, row: &(impl Fields + ?Sized)) -> Result<Timestamp, SessionError> {
         let parse = || std::str::from_utf8(row.get(TIMESTAMP)?).ok()?.parse().ok();
         let time = (row.len() >= KEY + self.key.len()).then(parse).flatten();
+        // A plain view of constants ignores AS OF.
+        let time = time.map(|time| if time == CLOSED { self.as_of } else { time });
         time.ok_or_else(|| self.invalid("mz_timestamp", "time in milliseconds"))
     }
 
@@ -336,8 +338,7 @@ fn size(key: &Key) -> usize {
 fn redact(mut failure: SourceError) -> SourceError {
     if let SourceError::Server(Phase::Declare, error) = &mut failure
         && let Some(code) = &error.code
-        && let ErrorClass::Fatal | ErrorClass::StreamPoisoned =
-            classify(Phase::Declare, Some(code), &error.message)
+        && classify(Phase::Declare, Some(code), &error.message) == ErrorClass::Fatal
     {
         error.message =
             format!("the query for the row of a formerly duplicated key failed with {code}");

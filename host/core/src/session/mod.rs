@@ -44,6 +44,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use command::WatchedNames;
 pub use command::{
     CatalogRequest, CatalogResponse, Command, DeadLetter, Event, Notice, Outcome, SourceCommand,
     SourceEvent, StreamedRows, Write,
@@ -440,7 +442,7 @@ impl Session {
         let forgets = planted::is(Planted::HandedOverForgotten);
         let lower = self.reader.backlog.lower.filter(|_| !forgets);
         let from = lower.max(self.writer.committed());
-        if !from.map_or(Ok(true), |from| self.has_reached(from))? {
+        if !from.map_or(Ok(true), |from| self.has_reached(from, None))? {
             return Ok(());
         }
         if self.writer.is_complete(self.config.end()) {

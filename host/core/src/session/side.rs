@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use super::command::{Command, SourceEvent};
 use super::connection::{Connection, SourceError, Step};
 use super::{Now, SessionConfig};
-use crate::catalog::{self, Frontiers, Names, ResolvedObject};
+use crate::catalog::{self, CatalogError, Frontiers, Names, ResolvedObject};
 use crate::classify::Phase;
 use crate::statements::{self, Isolation};
-use crate::types::Timestamp;
+use crate::types::{CLOSED, Timestamp};
 
 #[derive(Debug, Default)]
 enum State {
@@ -117,7 +117,13 @@ impl Side {
             (State::OpeningHold, Ok(table)) => {
                 self.state = State::Holding;
                 self.isolation = Isolation::default();
-                return Ok(SideResponse::Held(catalog::timestamp(&table)?));
+                return match catalog::timestamp(&table)? {
+                    // Only the strict level reads constants at the present.
+                    CLOSED => Err(SourceError::Temporary(
+                        CatalogError::Shape("mz_now()").into(),
+                    )),
+                    time => Ok(SideResponse::Held(time)),
+                };
             }
             (State::PollingFrontiers { ids, .. }, Ok(table)) => {
                 self.state = State::PollingNames(catalog::frontiers(&table)?);

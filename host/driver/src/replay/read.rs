@@ -191,7 +191,8 @@ async fn present(
     found: &ResolvedObject,
 ) -> Result<Timestamp, SessionError> {
     for statement in statements::snapshot_hold(&found.hold_targets(), Isolation::default()) {
-        run(source, &statement).await?;
+        let held = run(source, &statement).await;
+        held.map_err(|error| error.in_relation(&found.object.sql_name()))?;
     }
     let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
     run(source, "COMMIT").await?;
@@ -248,9 +249,11 @@ struct CurrentRows<'a, R> {
 impl<R: AcceptsRows> Consumer for CurrentRows<'_, R> {
     type Error = ReplayFailure;
 
-    fn columns(&mut self, names: &[String]) -> Result<(), ReplayFailure> {
-        let decoder = Decoder::new(self.view, self.envelope, names);
-        self.decoder = Some(decoder.map_err(ReplayError::from)?);
+    fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), ReplayFailure> {
+        let decoder = Decoder::new(self.view, self.envelope, names).map_err(ReplayError::from)?;
+        self.decoder
+            .insert(decoder)
+            .set_constant_time(constant_time);
         Ok(())
     }
 

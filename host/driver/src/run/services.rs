@@ -6,7 +6,7 @@ use std::time::Duration;
 use mz_sink_core::hold::{HoldTarget, ResumePoint};
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::session::context::{PriorRun, RunContext};
-use mz_sink_core::session::{CatalogRequest, Event};
+use mz_sink_core::session::{CatalogRequest, Event, WatchedNames};
 use tokio::sync::mpsc;
 
 use crate::budget::{BudgetShare, Reservations};
@@ -97,7 +97,7 @@ impl Shared {
         catalog.send(id, request, reply_to).then_some(())
     }
 
-    pub(super) fn watch(&self, watched: Vec<[String; 3]>) -> Option<()> {
+    pub(super) fn watch(&self, watched: WatchedNames) -> Option<()> {
         let (reply_to, progress) = (self.reply_to.clone(), self.progress.clone());
         let names = self.services.names.as_ref()?;
         names.watch(watched, reply_to, progress).then_some(())

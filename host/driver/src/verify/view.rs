@@ -180,9 +180,11 @@ impl<'a> ViewRows<'a> {
 impl Consumer for ViewRows<'_> {
     type Error = VerifyFailure;
 
-    fn columns(&mut self, names: &[String]) -> Result<(), VerifyFailure> {
-        self.decoder =
-            Some(Decoder::new(self.view, self.envelope, names).map_err(StreamError::from)?);
+    fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), VerifyFailure> {
+        let decoder = Decoder::new(self.view, self.envelope, names).map_err(StreamError::from)?;
+        self.decoder
+            .insert(decoder)
+            .set_constant_time(constant_time);
         Ok(())
     }
 
@@ -237,7 +239,8 @@ async fn present(
         return Ok(Start::Snapshot);
     }
     for statement in statements::snapshot_hold(&found.hold_targets(), Default::default()) {
-        run(side, &statement).await?;
+        let held = run(side, &statement).await;
+        held.map_err(|error| error.in_relation(&found.object.sql_name()))?;
     }
     let held = run(side, &statements::held_timestamp()).await?;
     Ok(Start::SnapshotAt(catalog::timestamp(&held)?))

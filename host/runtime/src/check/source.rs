@@ -137,7 +137,7 @@ async fn key(
     // Materialize does not apply statement_timeout to SELECT.
     let sql = check::doubled_key(object, key);
     let answer = match tokio::time::timeout(KEY_LIMIT, look_up::run(source, &sql)).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Ok(answer) => answer.map_err(|error| error.in_relation(&object.sql_name()).to_string()),
         Err(_) => {
             // This abandons the query. If it fails, so do the checks that follow.
             let _ = look_up::connect(source, cluster).await;
@@ -221,7 +221,7 @@ pub(super) async fn probe_subscriptions(
                      and is not overloaded"
                 ),
             ),
-            Err(error) => check::failed("subscribe", &name, &error),
+            Err(error) => check::failed("subscribe", &name, &error.in_relation(&object.sql_name())),
         })?;
     }
     source.disconnect().await;

@@ -276,3 +276,13 @@ async fn what_cannot_be_shown_is_told_with_the_next_step() {
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("error[object-dropped]"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_constant_collection_is_shown_at_the_requested_time() {
+    let world = World::start().await.unwrap();
+    let mut tail = Tail::start(&world, &["VALUES (1)", "--as-of", "5", "--up-to", "6"]);
+    let batch = tail.next().unwrap();
+    assert_eq!(batch["rows"].as_array().unwrap().len(), 1);
+    assert_eq!(batch["upper"], 6);
+    assert_eq!(tail.end(None).0, Some(0));
+}

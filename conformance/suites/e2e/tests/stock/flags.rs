@@ -1,6 +1,8 @@
-//! Preview features: RETAIN HISTORY and REFRESH EVERY.
+//! Preview features: RETAIN HISTORY, REFRESH EVERY and ADD COLUMN.
 
-use crate::scenario::{QUICK, ROWS, Scenario, TABLE, logged, outlast_retention, stop, until};
+use crate::scenario::{
+    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
+};
 use crate::values::{stalls_until_resnapshot, waits_for_the_view};
 
 const FLAGS: &[&str] = &[
@@ -122,4 +124,22 @@ async fn check_compares_the_retention_with_the_refresh_period() {
             });
         assert_eq!(found, warns, "{output}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn an_added_column_is_a_schema_change() {
+    let s = Scenario::with_flags(&["enable_alter_table_add_column"]).await;
+    s.configure(&[TABLE, QUICK]);
+    let host = s.run("t", ROWS).await;
+    s.sql("ALTER TABLE $a.t ADD COLUMN x int").await;
+    let output = exits(host, 1).await;
+    assert!(output.contains("added x integer"), "{output}");
+
+    s.configure(&[TABLE, QUICK, "source.on_schema_change = 'follow'"]);
+    let mut host = s.run("t", "(1,a,) (2,b,)").await;
+    s.sql("ALTER TABLE $a.t ADD COLUMN y int; INSERT INTO $a.t VALUES (3, 'c', 4, 5)")
+        .await;
+    s.delivered(&mut host, "t", "(1,a,,) (2,b,,) (3,c,4,5)")
+        .await;
 }

@@ -11,6 +11,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod computed;
+mod constants;
 mod flags;
 mod history;
 mod keys;

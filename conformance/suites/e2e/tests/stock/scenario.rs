@@ -145,6 +145,9 @@ impl Scenario {
             .query_pairs_mut()
             .append_pair("connect_timeout", "60")
             .extend_pairs(options.map(|options| ("options", self.expand(options))));
+        // A PostgreSQL URL does not decode `+`.
+        let query = source.query().map(|query| query.replace('+', "%20"));
+        source.set_query(query.as_deref());
         let config = format!(
             "sink_id = 'e2e'\nmaterialize.url = {}\npostgres.main.url = {}\ncomponent.cache_dir = {}\n{}\n",
             json!(source.as_str()),

@@ -18,6 +18,10 @@ async fn refused_logins_are_retried_once_a_connection_has_worked() {
     for (v, failure) in [
         ("x", Failure::connection_limit(2, 5)),
         ("y", Failure::invalid_password()),
+        (
+            "z",
+            Failure::new("28000", "failed to fetch OIDC provider configuration"),
+        ),
     ] {
         control.set_logins(Logins::Refused(failure));
         let before = control.logins();
@@ -239,4 +243,12 @@ async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
         !receiver.received().is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_sink_waits_for_a_view_whose_error_has_its_own_sqlstate() {
+    let (s, control) = Scenario::simulated().await;
+    control.set_specific_sqlstates(true);
+    crate::values::waits_for_the_view(&s, "").await;
 }

@@ -1,4 +1,4 @@
-//! Leap seconds, and views that compute errors.
+//! Leap seconds, session defaults, and views that compute errors.
 
 use crate::scenario::{QUICK, Scenario, exits, logged};
 
@@ -80,4 +80,33 @@ async fn a_sink_can_wait_until_its_view_recovers() {
 #[ignore = "needs PostgreSQL"]
 async fn a_view_error_stalls_and_names_the_command_that_recovers() {
     stalls_until_resnapshot(&Scenario::start().await, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_view_error_names_its_kind_and_a_query_but_no_value() {
+    let s = Scenario::start().await;
+    s.sql("UPDATE $a.t SET v = '7'; CREATE MATERIALIZED VIEW $a.m AS SELECT id, v::int AS v FROM $a.t").await;
+    s.configure(&[VIEW]);
+    let host = s.run("m", "(1,7) (2,7)").await;
+    s.sql("INSERT INTO $a.t VALUES (3, 'confidential')").await;
+    let run = exits(host, 1).await;
+    let check = s.spawn("check").end(e2e::PATIENCE).await.unwrap().output;
+    for output in [run, check, s.command("verify", 1).await] {
+        assert!(output.contains("syntax for type integer"), "{output}");
+        assert!(output.contains("`SELECT * FROM "), "{output}");
+        assert!(!output.contains("confidential"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn session_defaults_neither_hide_a_new_table_nor_round_floats() {
+    let s = Scenario::start().await;
+    s.configure_with(
+        Some("--transaction_isolation=serializable --extra_float_digits=0"),
+        &["source = { object = '$a.f', key = ['id'] }"],
+    );
+    s.sql("CREATE TABLE $a.f (id int NOT NULL, x float8); INSERT INTO $a.f VALUES (1, 0.30000000000000004)").await;
+    s.run("f", "(1,0.30000000000000004)").await;
 }

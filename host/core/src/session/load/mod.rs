@@ -21,7 +21,7 @@ use super::reservation::{Read, Reservation};
 use super::{Command, Notice, Now, SessionConfig, SessionError, SourceEvent};
 use crate::budget::{MemoryBudget, SnapshotPlan};
 use crate::chunk::Chunk;
-use crate::classify::{ErrorClass, Phase, classify, is_login_rejected};
+use crate::classify::{ErrorClass, Phase, classify, is_permanent, view_error};
 use crate::release::{STREAMED, Segment, SegmentId, Start};
 use crate::retry::Retries;
 use crate::server_error::ServerError;
@@ -321,16 +321,23 @@ impl Load {
         &mut self,
         now: Now,
         phase: Phase,
-        error: ServerError,
+        mut error: ServerError,
         jitter: f64,
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         use ErrorClass::{Canceled, CredentialsExpired, FellBehind, ResultTooLarge, Transient};
         self.end_slice(out);
+        if let Some((view, _)) = self.current() {
+            let (relation, _) = &mut self.plan.relations[view];
+            if relation.drop_refused_bound(&error) {
+                return Ok(());
+            }
+            view_error::add_hint(&mut error, [&relation.name]);
+        }
         let class = classify(phase, error.code.as_deref(), &error.message);
         let is_transient = matches!(class, Transient | FellBehind | CredentialsExpired)
-            || is_login_rejected(error.code.as_deref());
+            || (class == ErrorClass::Fatal && !is_permanent(&error));
         let error = SessionError::Server { class, error };
         if is_transient && let Some(wait) = self.retries.next_wait(&config.retry, now, None, jitter)
         {

@@ -31,6 +31,7 @@ impl Load {
         let view = &self.plan.views[index];
         let mut decoder =
             Decoder::new(view, config.envelope, names).map_err(|error| broken(error.into()))?;
+        decoder.set_constant_time(self.plan.read_at);
         decoder.marks_violations = self.plan.marks_violations;
         let open = self
             .open

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
 use crate::catalog::CatalogError;
-use crate::classify::{ErrorClass, classify};
+use crate::classify::{ErrorClass, classify, view_error};
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, Recovery, Strategy};
 use crate::server_error::ServerError;
@@ -44,6 +44,10 @@ impl Reader {
         {
             error.message += &format!(" (in {})", found.object.name());
         }
+        view_error::add_hint(
+            &mut error,
+            self.objects.get(view).map(|it| it.object.sql_name()),
+        );
         let after_error = self.spec.preferred(Cause::ViewError);
         let again = match class {
             ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {
@@ -161,7 +165,11 @@ impl Reader {
             }
             SourceError::Final(error) => Outcome::Failed(error),
             SourceError::Temporary(error) => self.again(now, true, error, out),
-            SourceError::Server(phase, error) => {
+            SourceError::Server(phase, mut error) => {
+                view_error::add_hint(
+                    &mut error,
+                    self.objects.iter().map(|it| it.object.sql_name()),
+                );
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
                     // The transaction waited until its own time was over. The next one gets a new
                     // time. The streams say whether the history since the last commit is there.

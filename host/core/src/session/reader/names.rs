@@ -1,5 +1,5 @@
-//! Notices that another object has taken a view's name. The subscription would continue with the old
-//! object, without an error.
+//! Notices that another object has taken a view's name, or that a table has gained a column. The
+//! subscription would continue with the old object or columns, without an error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use super::{Phase, Reader};
 use crate::catalog::{Names, ResolvedObject};
 use crate::recovery::Runner;
-use crate::session::command::{Command, Notice};
+use crate::session::command::{Command, Notice, WatchedNames};
 
 #[derive(Debug, Default)]
 pub(super) struct NameWatch {
-    watched: Vec<[String; 3]>,
+    watched: WatchedNames,
     /// Each update is checked only once, because it can be older than the last lookup.
     unchecked: Option<Arc<Names>>,
 }
@@ -19,7 +19,18 @@ pub(super) struct NameWatch {
 impl Reader {
     pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
         let objects = self.objects.iter().flat_map(ResolvedObject::named);
-        let names: Vec<_> = objects.map(|it| it.full_name.clone()).collect();
+        // A view's columns are fixed when it is created, but a query's `*` is expanded at each lookup.
+        let alterable = self
+            .objects
+            .iter()
+            .filter(|it| it.kind == "TABLE" || it.object.is_query());
+        let tables = alterable
+            .flat_map(ResolvedObject::named)
+            .filter(|it| !it.is_computed());
+        let names = WatchedNames {
+            names: objects.map(|it| it.full_name.clone()).collect(),
+            tables: tables.map(|it| (it.id.clone(), it.columns.len())).collect(),
+        };
         if self.context.watches_names && names != self.lookups.names.watched {
             self.lookups.names = NameWatch {
                 watched: names.clone(),

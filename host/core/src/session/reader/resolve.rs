@@ -148,6 +148,9 @@ impl Reader {
             {
                 retry(QueryRefused(error))
             }
+            (Err(QueryRefused(error)), Some(_)) if !classify::is_permanent(&error) => {
+                retry(QueryRefused(error))
+            }
             (Err(error), _) if error.is_temporary() => retry(error),
             (result, _) => Ok(result?.restrict(self.spec.settings.allowed_objects.as_deref())?),
         }?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::classify::{self, ErrorClass, is_login_rejected};
+use crate::classify::{self, ErrorClass};
 use crate::retry::{Entropy, Retries, RetryPolicy};
 use crate::server_error::ServerError;
 
@@ -11,6 +11,8 @@ pub(super) struct SourceRetries {
     pub(super) budget: Retries,
     pub(super) entropy: Entropy,
     pub(super) was_connected: bool,
+    /// Whether the sink has read or committed anything, so that its configuration is plausible.
+    pub(super) has_worked: bool,
     pub(super) looked_up_again: bool,
     /// Whether another object takes a name, and has not been read yet.
     pub(super) has_new_object: bool,
@@ -25,6 +27,7 @@ impl SourceRetries {
             budget: Retries::default(),
             entropy: Entropy::new(seed),
             was_connected,
+            has_worked: was_connected,
             looked_up_again: false,
             has_new_object: false,
             renewed_credentials: false,
@@ -34,6 +37,7 @@ impl SourceRetries {
 
     /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
     pub(super) fn recovered(&mut self) {
+        self.has_worked = true;
         self.budget.reset();
         self.renewed_credentials = false;
         self.looked_up_again = false;
@@ -61,7 +65,11 @@ impl SourceRetries {
             // Before the first connection nothing is retried, so that a wrong URL is reported at
             // once. A supervisor can restart the process.
             ErrorClass::Transient => self.was_connected,
-            ErrorClass::Fatal if is_login_rejected(error.code.as_deref()) => self.was_connected,
+            ErrorClass::Fatal if classify::is_login_failure(error) => {
+                self.was_connected && !classify::is_permanent(error)
+            }
+            // A newer server can have temporary errors that are not known here.
+            ErrorClass::Fatal if self.has_worked && !classify::is_permanent(error) => true,
             // A deployment may grant privileges a moment after it has created the object.
             ErrorClass::Fatal if self.has_new_object && classify::is_denied(error) => true,
             ErrorClass::FellBehind => true,
@@ -73,8 +81,7 @@ impl SourceRetries {
             ErrorClass::HistoryLost | ErrorClass::ObjectDropped => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }
-            // An unknown error may be temporary: a newer server can have codes for temporary errors
-            // that are not known here. So it is retried once.
+            // The statement names an object, so the same applies.
             ErrorClass::Fatal if phase != classify::Phase::SetUp => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Plan, Reader};
 use crate::catalog::CatalogError;
+use crate::checkpoint::ViewIdentity;
 use crate::planted::{self, Planted};
 use crate::release::{Start, resume_as_of};
 use crate::scan::Scan;
@@ -37,6 +38,7 @@ impl Reader {
         }
         self.views = views;
         self.backlog.lower = from;
+        self.retries.has_worked |= from.is_some();
         let all = 0..self.streams.len();
         let plan = Plan {
             from,
@@ -72,7 +74,11 @@ impl Reader {
             && plan.from.is_none()
             && !plan.is_streamed
             && !self.watches_key(0);
-        let may_choose = is_one_snapshot && !self.is_second_snapshot_of_events(&plan);
+        // For a plain view of constants, it would choose the maximum timestamp.
+        let first = &self.objects[0].object;
+        let may_be_constant = first.is_computed() && !first.has_own_timeline;
+        let may_choose =
+            is_one_snapshot && !may_be_constant && !self.is_second_snapshot_of_events(&plan);
         if let Some(read_at) = plan.read_at {
             self.start_at(now, plan, read_at, out);
         } else if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
@@ -87,11 +93,15 @@ impl Reader {
     }
 
     /// Refuses a committed frontier that an object has not reached, unless it is read whole anyway.
-    pub(in crate::session) fn check_not_ahead(&self, from: Frontier) -> Result<(), CatalogError> {
+    pub(in crate::session) fn check_not_ahead(
+        &self,
+        from: Frontier,
+        committed: &[ViewIdentity],
+    ) -> Result<(), CatalogError> {
         let objects = self.objects.iter().enumerate();
         objects
             .filter(|(view, _)| !self.expired.contains(*view))
-            .try_for_each(|(_, found)| found.object.check_reached(from))
+            .try_for_each(|(_, found)| found.object.check_resumable(from, committed))
     }
 
     /// Whether an object must be read whole, and the committed frontier may be too late for that.
@@ -158,7 +168,15 @@ impl Reader {
                 // This is no failure, and ends when the source goes on.
                 let shortest = self.config.retry.min_backoff.min(TICK);
                 let wait = Duration::from_millis(earliest - as_of).clamp(shortest, 60 * TICK);
-                self.wait(now, wait, error.into(), out);
+                let mut frontiers = self.objects.iter().map(|it| it.object.frontiers);
+                if wait <= TICK && frontiers.all(|it| it.is_some_and(|it| it.write == CLOSED)) {
+                    // Constants are held at the server's clock, so no frontier has to advance.
+                    self.disconnect(out);
+                    let until = now.saturating_add(wait);
+                    self.phase = Phase::Waiting { until };
+                } else {
+                    self.wait(now, wait, error.into(), out);
+                }
                 return Outcome::Nothing;
             }
             self.expired.first_held = None;

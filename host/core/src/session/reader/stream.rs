@@ -105,6 +105,13 @@ impl Reader {
             self.sizing_step(now, view, step, out)?;
             return Ok(Outcome::Nothing);
         }
+        if let (Err(SourceError::Server(_, error)), Some(scan)) = (&step, &mut stream.scan)
+            && scan.drop_refused_bound(error)
+        {
+            stream.connection.disconnect(out);
+            self.open_piece(view, out);
+            return Ok(Outcome::Nothing);
+        }
         match (step, &mut stream.scan) {
             (Err(SourceError::Server(phase, error)), Some(scan))
                 if classify(phase, error.code.as_deref(), &error.message)

@@ -361,14 +361,29 @@ fn errors_that_a_retry_repeats_stop_at_once() {
 }
 
 #[test]
-fn an_error_that_nobody_has_seen_is_tried_again_once_and_then_stops() {
-    let unseen = || server_error("99999", "an error nobody has seen before");
+fn an_unknown_error_is_retried_until_the_budget_is_spent() {
+    for code in ["99999", "XX000", "28000"] {
+        let unseen = || server_error(code, "an error nobody has seen before");
+        let mut script = Script::resumed(config(), 100);
+        let mut told = script.on(fetched(Err(unseen())));
+        for _ in 0..config().retry.attempts {
+            assert_eq!(told, ["disconnect", "retry after server-error"]);
+            script.later();
+            told = script.on(connected(Err(unseen())));
+        }
+        assert_eq!(told, ["disconnect", "stop: server-error"]);
+    }
+}
+
+#[test]
+fn a_permanent_error_stops_after_one_more_lookup() {
+    let denied = || server_error("42501", "permission denied");
     let mut script = Script::resumed(config(), 100);
-    let told = script.on(fetched(Err(unseen())));
+    let told = script.on(fetched(Err(denied())));
     assert_eq!(told, ["disconnect", "retry after server-error"]);
     script.later();
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 99", "fetch"]);
-    let told = script.on(fetched(Err(unseen())));
+    let told = script.on(fetched(Err(denied())));
     assert_eq!(told, ["disconnect", "stop: server-error"]);
 }

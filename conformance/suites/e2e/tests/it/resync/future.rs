@@ -136,3 +136,25 @@ async fn status_and_check_predict_how_a_scheduled_view_recovers() {
         logged(&mut site.start("run"), log, 1).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_sink_follows_a_plain_view_of_constants_and_is_reset() {
+    let mut site = Site::new().await;
+    site.recreate(CONSTANT).await;
+    site.init(&site.webhook(), "").await;
+    let mut host = site.start("run");
+    logged(&mut host, "can never change", 1).await;
+    assert_eq!(site.new_events(), [(1, false), (2, false)]);
+    let create = format!("CREATE VIEW public.orders {OTHER_CONSTANT}");
+    site.sql(&["DROP MATERIALIZED VIEW public.orders", &create])
+        .await;
+    logged(&mut host, "can never change", 2).await;
+    assert_eq!(site.new_events(), [(2, true), (3, true)]);
+
+    host.kill_9().unwrap();
+    site.command("checkpoint reset --yes", 0).await;
+    let mut host = site.start("run");
+    logged(&mut host, "can never change", 1).await;
+    assert_eq!(site.new_events(), [(1, false), (3, false)]);
+    assert!(!host.output().contains("stands-still"), "{}", host.output());
+}

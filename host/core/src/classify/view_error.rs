@@ -1,0 +1,187 @@
+//! Errors that a view computes. Their messages can quote row values in any position and without
+//! quotation marks, so only known phrases are kept.
+
+use crate::server_error::ServerError;
+
+const CATEGORIES: [&str; 5] = [
+    "Evaluation error",
+    "Decode error",
+    "Source error",
+    "Envelope error",
+    "Invalid data in source",
+];
+
+/// Phrases that name the kind of an error, longer ones before their parts.
+const KINDS: &[&str] = &[
+    "division by zero",
+    "more than one record produced in subquery",
+    "invalid input syntax",
+    "numeric field overflow",
+    "value out of range: overflow",
+    "value out of range: underflow",
+    "smallint out of range",
+    "integer out of range",
+    "bigint out of range",
+    "interval out of range",
+    "timestamp out of range",
+    "date out of range",
+    "out of range",
+    "value too long",
+    "must not be null",
+    "cannot cast jsonb",
+    "cannot take square root of a negative number",
+    "not defined for negative numbers",
+    "not defined for zero",
+    "invalid regular expression",
+    "invalid time zone",
+    "invalid byte sequence",
+    "invalid encoding name",
+    "invalid hash algorithm",
+    "invalid hexadecimal",
+    "decoding base64 sequence",
+    "unterminated escape sequence in LIKE",
+    "range lower bound must be less than or equal to range upper bound",
+    "exceeded the recursion limit",
+    "requested length too large",
+    "not yet supported",
+    "not supported",
+    "not recognized",
+    "source must be dropped and recreated",
+    "saw retractions",
+    "internal error",
+];
+
+const OMITTED: &str = "(details omitted, because they can quote a row)";
+
+/// Up to v26.40 the code is XX000. Later, a SELECT has the code of the specific error.
+pub(super) fn matches(code: &str, message: &str) -> bool {
+    // Timestamps and session variables have the two other codes.
+    let is_data_exception = code.starts_with("22") && !matches!(code, "22000" | "22023");
+    is_data_exception || code == "21000" || category(message).is_some()
+}
+
+fn is_view_error(error: &ServerError) -> bool {
+    error
+        .code
+        .as_deref()
+        .is_some_and(|code| matches(code, &error.message))
+}
+
+fn category(message: &str) -> Option<&'static str> {
+    CATEGORIES.into_iter().find(|it| message.starts_with(it))
+}
+
+/// The part of a message that says what went wrong, and has no value.
+fn kind(cause: &str) -> Option<&str> {
+    // These two name a column or a type, which are part of the schema.
+    if cause.starts_with("column \"") && cause.ends_with("\" must not be null") {
+        return Some(cause);
+    }
+    if cause.starts_with("invalid input syntax for type ")
+        && let Some((kind, _)) = cause.split_once(':')
+    {
+        return Some(kind);
+    }
+    let found = KINDS
+        .iter()
+        .filter_map(|kind| Some((cause.find(kind)?, *kind)));
+    found.min_by_key(|(at, _)| *at).map(|(_, kind)| kind)
+}
+
+/// Reduces a view's error to its kind. Other errors are returned unchanged.
+pub fn redact(error: ServerError) -> ServerError {
+    if !is_view_error(&error) {
+        return error;
+    }
+    let category = category(&error.message);
+    let cause = error.message[category.map_or(0, str::len)..].trim_start_matches([':', ' ']);
+    let category = category.unwrap_or(CATEGORIES[0]);
+    let message = match kind(cause) {
+        Some(kind) if kind == cause => format!("{category}: {kind}"),
+        Some(kind) => format!("{category}: {kind} {OMITTED}"),
+        None => format!("{category} {OMITTED}"),
+    };
+    ServerError {
+        message,
+        detail: None,
+        hint: None,
+        ..error
+    }
+}
+
+/// Adds the statements that show a view's whole error. `relations` are in SQL.
+pub fn add_hint(error: &mut ServerError, relations: impl IntoIterator<Item = impl AsRef<str>>) {
+    let statement = |relation: &str| {
+        // The text of a query does not belong in a log.
+        if relation.starts_with('(') {
+            "the query".to_owned()
+        } else {
+            format!("`SELECT * FROM {relation}`")
+        }
+    };
+    let statements: Vec<_> = relations
+        .into_iter()
+        .map(|it| statement(it.as_ref()))
+        .collect();
+    if is_view_error(error) && !statements.is_empty() {
+        let statements = statements.join(" or ");
+        error.hint = Some(format!(
+            "run {statements} in Materialize to see the full error"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server_error::ErrorKind;
+
+    #[test]
+    fn the_kind_is_kept_and_values_are_omitted() {
+        for (code, message, expected) in [
+            ("22012", "$: division by zero", "$: division by zero"),
+            (
+                "XX000",
+                "$: column \"x\" must not be null",
+                "$: column \"x\" must not be null",
+            ),
+            (
+                "22P02",
+                "$: invalid input syntax for type integer: invalid digit found in string: \"secret\"",
+                "$: invalid input syntax for type integer ~",
+            ),
+            (
+                "22007",
+                "invalid input syntax for type date: unknown units secret: \"secret\"",
+                "$: invalid input syntax for type date ~",
+            ),
+            (
+                "22003",
+                "$: \"4111111111\" integer out of range",
+                "$: integer out of range ~",
+            ),
+            (
+                "XX000",
+                "$: invalid time zone 'secret'",
+                "$: invalid time zone ~",
+            ),
+            ("0A000", "$: secret has no replicas available", "$ ~"),
+            (
+                "XX000",
+                "Decode error: Text: secret (original bytes: [73])",
+                "Decode error ~",
+            ),
+            ("42501", "permission denied", "permission denied; detail"),
+        ] {
+            let expand = |text: &str| text.replace('$', CATEGORIES[0]).replace('~', OMITTED);
+            let error = ServerError {
+                kind: ErrorKind::Server,
+                code: Some(code.into()),
+                message: expand(message),
+                detail: Some("detail".into()),
+                hint: None,
+            };
+            assert_eq!(redact(error).to_string(), expand(expected));
+        }
+    }
+}
