@@ -23,7 +23,7 @@ mod identity;
 mod json_schema;
 mod ledger;
 mod limits;
-mod memory_budget;
+mod materialize;
 mod parse;
 mod postgres;
 mod rate;
@@ -47,15 +47,16 @@ use serde_json::Value;
 pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
-pub use dead_letter::DeadLetterStore;
+pub use dead_letter::{DeadLetter, DeadLetterStore};
 pub use error::ConfigError;
-pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
+pub use file::{Buffer, Commit, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
 #[doc(hidden)]
 pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
 #[doc(hidden)]
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
+pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
 pub use registry::{ComponentPlace, Image, Registry};
@@ -138,6 +139,8 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    /// Selects the defaults of `source`.
+    version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
@@ -255,6 +258,7 @@ impl Config {
             .collect();
         Ok(Self {
             sink_id: file.sink_id,
+            version: file.version.unwrap_or(1),
             memory_budget: file.materialize.memory_budget,
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
@@ -349,7 +353,7 @@ impl Config {
     /// All settings by name, and where each comes from. This reads the file again.
     pub fn settings(&self) -> Vec<tenants::Setting> {
         let text = std::fs::read_to_string(&self.file).unwrap_or_default();
-        tenants::collect("", &[(&self.file, &text)])
+        tenants::collect(self.version, "", &[(&self.file, &text)])
     }
 
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
@@ -455,3 +459,7 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
         *path = directory.join(&*path);
     }
 }
+
+/// The default `User-Agent` of the host's HTTP clients. Firewalls refuse requests without one.
+#[doc(hidden)]
+pub const USER_AGENT: &str = concat!("mz-wasm-sink/", env!("CARGO_PKG_VERSION"));

@@ -117,6 +117,16 @@ pub enum Accepted {
     KeyViolation(Arc<Chunk>),
 }
 
+/// What a key watch has made of a row. The other rows keep their ordinals, and so their idempotency keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Change,
+    /// It takes an ordinal, but the sink does not get it.
+    Withheld,
+    /// The server has not sent it. Its key identifies it within its timestamp, so its ordinal is fixed.
+    Substitute,
+}
+
 impl Held {
     /// Nothing yet. `empty` gives the shape of chunks.
     pub fn new(empty: Chunk, start: Start) -> Self {
@@ -193,6 +203,15 @@ impl Held {
         decoder: &Decoder,
         row: &(impl Fields + ?Sized),
     ) -> Result<Accepted, StreamError> {
+        self.accept_as(Role::Change, decoder, row)
+    }
+
+    pub(crate) fn accept_as(
+        &mut self,
+        role: Role,
+        decoder: &Decoder,
+        row: &(impl Fields + ?Sized),
+    ) -> Result<Accepted, StreamError> {
         let (mut time, is_violation) = match decoder.decode(row, &mut self.open)? {
             Decoded::Progress(time) => {
                 return self.progress(self.read_early.map_or(time, |(_, as_of)| time.max(as_of)));
@@ -243,10 +262,17 @@ impl Held {
             self.buckets.reset();
         }
         if let Some(ordinal) = self.open.ordinals.last_mut() {
-            *ordinal = decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?;
+            *ordinal = match role {
+                Role::Substitute => BucketOrdinals::FIRST - 1,
+                _ => decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?,
+            };
         }
         self.next_ordinal = self.next_ordinal.saturating_add(1);
         self.last = time;
+        if role == Role::Withheld {
+            self.open.pop();
+            return Ok(accepted);
+        }
         // Measuring goes through all columns, so it is not done for every row. But a few large rows
         // must not make the chunk too large.
         let size = |i| row.get(i).map_or(0, <[u8]>::len);

@@ -1,4 +1,4 @@
-//! Where a stream starts, and the AS OF that follows from it.
+//! Where a subscription starts.
 
 use crate::planted::{self, Planted};
 use crate::types::{Frontier, Timestamp};

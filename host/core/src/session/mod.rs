@@ -29,6 +29,7 @@ mod error;
 mod identify;
 mod key_watch;
 mod load;
+mod once;
 mod policy;
 mod progress;
 mod reader;
@@ -96,6 +97,7 @@ pub struct Session {
     stored: Option<Frontier>,
     /// The time from which history is held.
     held_from: Option<Timestamp>,
+    has_flushed_progress: bool,
     now: Now,
     /// How the session ends, once this is known.
     ending: Option<Outcome>,
@@ -116,6 +118,7 @@ impl Session {
         let context = RunContext {
             shares_catalog: policy.shares_catalog,
             watches_names: false,
+            is_once: false,
             prior: policy.has_connected.then_some(PriorRun::Connected),
         };
         Self::with_spec(policy.to_spec(&config), config, context, seed)
@@ -150,6 +153,7 @@ impl Session {
             ahead: None,
             stored: None,
             held_from: None,
+            has_flushed_progress: false,
             now: Duration::ZERO,
             ending: None,
             ends_by: None,
@@ -169,7 +173,10 @@ impl Session {
         let is_ready = |c: &Command| self.letters == 0 || !c.is_write();
         let next = self.commands.iter().position(is_ready)?;
         let command = self.commands.remove(next)?;
-        self.letters += usize::from(matches!(command, Command::DeadLetter(_)));
+        self.letters += usize::from(matches!(
+            command,
+            Command::DeadLetter(_) | Command::ClearViolations(_)
+        ));
         Some(command)
     }
 
@@ -414,6 +421,7 @@ impl Session {
             }
         }
         self.rebuild_if_due();
+        self.finish_if_caught_up();
         self.maintain_if_due();
         self.write_if_due();
         self.reader

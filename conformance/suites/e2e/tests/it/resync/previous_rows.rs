@@ -216,8 +216,7 @@ async fn dead_letters_outlive_an_added_column_and_a_snapshot_repeats_their_delet
         .await;
     site.await_events(&mut host, 4).await;
     site.committed(&mut host).await;
-    // The watch that `init` has turned on does not apply.
-    assert!(host.output().contains("is not proved unique"));
+    assert!(host.output().contains("is watched for duplicates"));
     terminate(host).await;
 
     let output = site.command("resnapshot --yes", 0).await;
@@ -393,18 +392,18 @@ async fn a_swap_after_skipped_history_invents_no_transitions() {
     const SKIP: &str = "on_history_loss = 'skip-to-now'\nhold_limit = '15m'\n";
     const FOLLOW: &str = "on_schema_change = \"follow\"";
     // Unless it follows, the worker that skips does not open the ledger.
-    for on_change in [FOLLOW, ""] {
+    for on_change in [FOLLOW, "on_schema_change = 'stop'"] {
         let site = Site::with_format("before-after").await;
         let mut host = site.start("run");
         site.committed(&mut host).await;
         terminate(host).await;
         site.gap().await;
         let skipping = format!("{SKIP}{on_change}");
-        site.edit(FOLLOW, &skipping);
+        site.edit("[source]", &format!("[source]\n{skipping}"));
         let mut host = site.start("run");
         site.committed(&mut host).await;
         let mut predecessor = None;
-        if on_change.is_empty() {
+        if on_change != FOLLOW {
             // Its hold lets the successor resume.
             site.edit(&skipping, &format!("{SKIP}{FOLLOW}"));
             predecessor = Some(std::mem::replace(&mut host, site.start("run")));
