@@ -7,7 +7,8 @@
 //!
 //! Rules (from recordings of a real server): the first progress row equals AS OF and proves
 //! nothing; a progress row `T` closes everything below `T`; a timestamp never straddles two
-//! of the server's batches.
+//! of the server's batches. A plain view of constants ignores AS OF: its only progress row and its
+//! changes have the maximum timestamp.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -89,6 +90,8 @@ pub struct Held {
     read_early: Option<(Timestamp, Timestamp)>,
     /// The first progress row.
     as_of: Option<Timestamp>,
+    /// Whether the stream began at the maximum timestamp.
+    is_constant: bool,
     /// The latest progress row.
     announced: Timestamp,
     /// No change below it may come any more.
@@ -138,6 +141,7 @@ impl Held {
             end: CLOSED,
             read_early: None,
             as_of: None,
+            is_constant: false,
             announced: 0,
             frontier: match start {
                 Start::Snapshot | Start::SnapshotAt(_) => 0,
@@ -219,7 +223,10 @@ impl Held {
             Decoded::KeyViolation(time) => (time, true),
         };
         let at = self.open.rows() - 1;
-        if let Some((read_at, as_of)) = self.read_early
+        if time == CLOSED {
+            time = self.instead_of_maximum();
+            self.open.timestamps[at] = time;
+        } else if let Some((read_at, as_of)) = self.read_early
             && time <= as_of
         {
             if time != read_at {
@@ -280,6 +287,16 @@ impl Held {
         Ok(accepted)
     }
 
+    /// The time that replaces the maximum timestamp, which no frontier could close.
+    fn instead_of_maximum(&self) -> Timestamp {
+        match self.start {
+            Start::SnapshotAt(as_of) if self.is_constant => as_of,
+            Start::Resume(frontier) if self.as_of.is_none() => resume_as_of(frontier),
+            Start::Snapshot if self.is_constant => self.end.saturating_sub(1),
+            _ => CLOSED - 1,
+        }
+    }
+
     fn in_snapshot(&self, time: Timestamp) -> bool {
         self.start.is_snapshot() && self.as_of == Some(time)
     }
@@ -312,7 +329,11 @@ impl Held {
         Ok(())
     }
 
-    fn progress(&mut self, time: Timestamp) -> Result<Accepted, StreamError> {
+    fn progress(&mut self, mut time: Timestamp) -> Result<Accepted, StreamError> {
+        if time == CLOSED {
+            self.is_constant |= self.as_of.is_none();
+            time = self.instead_of_maximum();
+        }
         if self.as_of.is_none() {
             let expected = self.start.as_of().unwrap_or(time);
             if time != expected {
