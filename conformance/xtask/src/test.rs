@@ -88,7 +88,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "guests",
         about: "build the components that tests run",
-        run: |_| passed(guests::run(&[])),
+        run: |options| passed(guests::all_except(&options.share().unused_components())),
         is_quick: false,
     },
     Step {
@@ -107,7 +107,10 @@ const STEPS: &[Step] = &[
         name: "tests",
         about: "the tests that `cargo test` ignores, and those of the other crates",
         run: |options| {
-            guests::run(&[])?;
+            guests::all_except(&match options.arguments[..] {
+                [] => options.share().unused_components(),
+                _ => Vec::new(),
+            })?;
             passed(match &options.arguments[..] {
                 [] => cargo_test::remaining(&options.share()),
                 arguments => cargo_test::selected(arguments, &options.share()),
@@ -155,6 +158,12 @@ const STEPS: &[Step] = &[
         name: "meilisearch",
         about: "a leased sink with a real Meilisearch",
         run: |_| with_server(meilisearch::test()?),
+        is_quick: false,
+    },
+    Step {
+        name: "embeddings",
+        about: "semantic search with llama.cpp and a small model from Hugging Face",
+        run: |_| with_server(crate::embeddings::test()?),
         is_quick: false,
     },
     Step {
@@ -220,7 +229,7 @@ const STEPS: &[Step] = &[
 ];
 
 /// The steps that run only with `--full`, or if they are named.
-const FULL_ONLY: [&str; 3] = ["install", "valkey", "slow"];
+const FULL_ONLY: [&str; 4] = ["embeddings", "install", "valkey", "slow"];
 
 /// These mostly wait, so a run that includes `tests` starts them in the background after that step.
 const WAITING: [&str; 2] = ["kubernetes", "soak"];
@@ -396,7 +405,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| !["materialize", "turbopuffer"].contains(name));
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["install", "valkey", "slow"].contains(name));
+        all.retain(|name| !["embeddings", "install", "valkey", "slow"].contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only slow --rotation 3"), ["slow"]);

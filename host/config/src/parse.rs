@@ -7,40 +7,12 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Issue, line};
 use super::expand::{Notes, expand};
 use super::{postgres, shape};
 
 /// The newest format that this program knows.
-const VERSION: i64 = 1;
-
-/// An error or a warning about one field.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{field}: {message}")]
-pub(crate) struct Issue {
-    field: String,
-    span: Range<usize>,
-    message: String,
-}
-
-impl Issue {
-    pub fn new(field: &str, span: Range<usize>, message: &str) -> Self {
-        Self {
-            field: field.into(),
-            span,
-            message: message.into(),
-        }
-    }
-
-    pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
-        ConfigError::Field {
-            file: path.to_owned(),
-            line: line(text, Some(self.span.clone())),
-            field: self.field.clone(),
-            message: self.message.clone(),
-        }
-    }
-}
+pub(crate) const VERSION: i64 = 2;
 
 impl Notes {
     /// Replaces an error about a field by its likely cause, an unset variable in that field.
@@ -55,6 +27,19 @@ impl Notes {
         }
         error
     }
+}
+
+pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
+    std::fs::read_to_string(path).map_err(|source| {
+        let file = path.to_owned();
+        match source.kind() {
+            std::io::ErrorKind::InvalidData => ConfigError::Refused {
+                file,
+                message: "is not UTF-8; save it as UTF-8".into(),
+            },
+            _ => ConfigError::Read { file, source },
+        }
+    })
 }
 
 /// Reads the text of the file `path` literally.
@@ -133,12 +118,12 @@ fn paste_hint(text: &str, span: Option<Range<usize>>) -> &'static str {
 
 fn check_version(table: &toml::Table) -> Result<(), String> {
     match table.get("version").map(toml::Value::as_integer) {
-        None | Some(Some(VERSION)) => Ok(()),
+        None | Some(Some(1..=VERSION)) => Ok(()),
         Some(Some(newer)) if newer > VERSION => Err(format!(
-            "the file has version {newer}, but this mz-wasm-sink supports version {VERSION}; use a \
-             newer mz-wasm-sink"
+            "the file has version {newer}, but this mz-wasm-sink supports up to version {VERSION}; \
+             use a newer mz-wasm-sink"
         )),
-        Some(_) => Err(format!("must be {VERSION}")),
+        Some(_) => Err(format!("must be 1 or {VERSION}")),
     }
 }
 
@@ -201,9 +186,4 @@ fn without_values(message: &str) -> String {
         }
         _ => message.into(),
     }
-}
-
-fn line(text: &str, span: Option<Range<usize>>) -> Option<usize> {
-    let before = text.get(..span?.start)?;
-    Some(before.matches('\n').count() + 1)
 }

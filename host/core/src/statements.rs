@@ -37,12 +37,18 @@ fn identifiers(names: &[String], separator: &str) -> String {
 }
 
 /// What a session needs before anything else: values in the text form that the decoder knows,
-/// and no limit on how long a cursor may be open.
+/// a current catalog, and no limit on how long a cursor may be open. A role, the server or the URL
+/// can have other defaults. `DateStyle`, `IntervalStyle`, `client_encoding` and
+/// `standard_conforming_strings` have only one value in Materialize.
 pub fn session_settings(cluster: Option<&str>) -> Vec<String> {
     let mut statements = vec![
         "SET timezone = 'UTC'".to_string(),
         "SET statement_timeout = 0".to_string(),
         "SET idle_in_transaction_session_timeout = 0".to_string(),
+        "SET extra_float_digits = 3".to_string(),
+        "SET transaction_isolation = 'strict serializable'".to_string(),
+        "SET auto_route_catalog_queries = true".to_string(),
+        "SET max_query_result_size = '1GB'".to_string(),
     ];
     if let Some(cluster) = cluster {
         statements.push(format!("SET cluster = {}", identifier(cluster)));
@@ -120,6 +126,24 @@ pub fn rows_by_key(
     keys: &[Vec<Option<String>>],
     as_of: Timestamp,
 ) -> String {
+    format!("{} AS OF {as_of}", select_by_key(relation, columns, keys))
+}
+
+/// [`rows_by_key`] for keys that may have any number of rows.
+pub(crate) fn limited_rows_by_key(
+    relation: &str,
+    columns: &[String],
+    keys: &[Vec<Option<String>>],
+    as_of: Timestamp,
+    limit: usize,
+) -> String {
+    format!(
+        "{} LIMIT {limit} AS OF {as_of}",
+        select_by_key(relation, columns, keys)
+    )
+}
+
+fn select_by_key(relation: &str, columns: &[String], keys: &[Vec<Option<String>>]) -> String {
     let equals = |(column, value): (&String, &Option<String>)| match value {
         None => format!("{} IS NULL", identifier(column)),
         // The wire protocol cannot carry NUL in a statement.
@@ -134,10 +158,7 @@ pub fn rows_by_key(
         format!("({})", terms.join(" AND "))
     };
     let conditions: Vec<_> = keys.iter().map(condition).collect();
-    format!(
-        "SELECT * FROM {relation} WHERE {} AS OF {as_of}",
-        conditions.join(" OR ")
-    )
+    format!("SELECT * FROM {relation} WHERE {}", conditions.join(" OR "))
 }
 
 /// What a subscription that is never resumed reads, and from when on.
@@ -331,15 +352,26 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// Opens a cursor over the catalog ids of the objects that have these names (recording `watch_names`).
+/// It also has a row without a database and a schema for each column of `tables`, which are ids.
 #[doc(hidden)]
-pub fn subscribe_names<'a>(names: impl IntoIterator<Item = &'a [String; 3]>) -> [String; 2] {
+pub fn subscribe_names<'a>(
+    names: impl IntoIterator<Item = &'a [String; 3]>,
+    tables: impl IntoIterator<Item = &'a str>,
+) -> [String; 2] {
     let tuple = |name: &[String; 3]| format!("({})", literals(name.iter().map(String::as_str)));
     let tuples: Vec<_> = names.into_iter().map(tuple).collect();
+    // Unlike a join, this keeps no copy of the catalog in the server's memory.
+    let columns = match literals(tables).as_str() {
+        "" => String::new(),
+        ids => format!(
+            " UNION ALL SELECT id, '', '', name FROM mz_catalog.mz_columns WHERE id IN ({ids})"
+        ),
+    };
     subscribe_live(&LiveSubscribe {
         of: format!(
             "(SELECT id, database_name, schema_name, name \
              FROM mz_internal.mz_object_fully_qualified_names \
-             WHERE (database_name, schema_name, name) IN ({}))",
+             WHERE (database_name, schema_name, name) IN ({}){columns})",
             tuples.join(", ")
         ),
         key: &[],

@@ -3,7 +3,7 @@
 use crate::batch::{Failure, SinkError};
 use crate::catalog::CatalogError;
 use crate::checkpoint::CheckpointError;
-use crate::classify::ErrorClass;
+use crate::classify::{ErrorClass, view_error};
 use crate::ledger::GapCause;
 use crate::release::StreamError;
 use crate::server_error::ServerError;
@@ -47,6 +47,12 @@ pub enum SessionError {
     /// Materialize did not answer at the first attempt.
     #[error("Materialize is unreachable: {0}; start the sink again once it is reachable")]
     Unreachable(ServerError),
+    /// A session that runs once has met an error that another would wait out. Internal.
+    #[doc(hidden)]
+    #[error(
+        "the object produced an error: {0}. --once does not wait; run it again when the object can be queried"
+    )]
+    ViewBroken(ServerError),
     /// The object cannot be subscribed to, or is not the same any more.
     #[error(transparent)]
     Catalog(#[from] CatalogError),
@@ -167,7 +173,7 @@ pub enum SessionError {
     },
     /// The key watch cannot track so many duplicates.
     #[error(
-        "the duplicated keys of {0} exceed 64 MiB; choose columns in source.key that identify a row, and run `mz-wasm-sink resnapshot`"
+        "the duplicated keys of {0} exceed 64 MiB or have too many rows; choose columns in source.key that identify a row, and run `mz-wasm-sink resnapshot`"
     )]
     TooManyDuplicates(String),
     /// A snapshot has to start again.
@@ -242,6 +248,7 @@ impl SessionError {
                 ErrorClass::Fatal => "server-error",
             },
             Self::Unreachable(_) => "connection",
+            Self::ViewBroken(_) => "stream-poisoned",
             Self::Catalog(error) => match error {
                 CatalogError::Unknown(_) | CatalogError::UnknownInput(_) => "unknown-object",
                 CatalogError::BadQuery(_) | CatalogError::QueryRefused(_) => "bad-query",
@@ -311,6 +318,16 @@ impl SessionError {
             SinkError::Conflict(_) => Self::SinkConfused(call),
             SinkError::Store(text) => Self::CheckpointStore(text),
         }
+    }
+
+    /// Names the relation that was being read, in SQL, if it has computed this error. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_relation(mut self, relation: &str) -> Self {
+        if let Self::Server { error, .. } = &mut self {
+            view_error::add_hint(error, [relation]);
+        }
+        self
     }
 
     /// What happened, without the advice for an operator. This is for errors that are retried.
