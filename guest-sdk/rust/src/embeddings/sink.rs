@@ -25,6 +25,12 @@ pub trait StoresEmbeddings: Sink {
         transforms: Vec<Transform>,
     ) -> Result<(Self, Option<String>)>;
 
+    /// The sink's own part of [`Diagnose::diagnose`].
+    #[doc(hidden)]
+    fn diagnose_target(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// [`Sink::write`] for a sink that was opened in that way.
     fn write_embedded<B: Batch>(
         &mut self,
@@ -147,7 +153,7 @@ impl<S: StoresEmbeddings<Host: Http + Clock + Log + Default>> Diagnose for WithE
         for transform in &self.transforms {
             check_service(&S::Host::default(), transform)?;
         }
-        Ok(Vec::new())
+        self.sink.diagnose_target()
     }
 }
 
