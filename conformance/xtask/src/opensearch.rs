@@ -46,6 +46,9 @@ const JAVA_OPTIONS: &str = "\
 -Djava.io.tmpdir=${OPENSEARCH_TMPDIR}
 ";
 
+/// It replaces the security manager in version 3.
+const AGENT: &str = "agent/opensearch-agent.jar";
+
 const LOG: &str = "\
 status = error
 appender.console.type = Console
@@ -142,7 +145,11 @@ impl Server {
             "{SETTINGS}path.data: {place}/data\npath.logs: {place}/logs\npath.repo: {place}/tmp\n"
         );
         fs::write(config.join("opensearch.yml"), settings)?;
-        fs::write(config.join("jvm.options"), JAVA_OPTIONS)?;
+        let mut options = JAVA_OPTIONS.to_owned();
+        if home(installed).join(AGENT).exists() {
+            options += &format!("-javaagent:{AGENT}\n");
+        }
+        fs::write(config.join("jvm.options"), options)?;
         fs::write(config.join("log4j2.properties"), LOG)?;
         let log = fs::File::create(folder.join("log"))?;
         let mut command = as_user(&home(installed).join("bin/opensearch"), &folder)?;

@@ -256,11 +256,26 @@ async fn a_restored_index_stops_the_sink_until_a_resnapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documents_that_the_server_rewrites_are_compared_by_value() {
-    let mut search = Search::start().await.unwrap();
-    let plugins = search.ask("GET", "/_nodes/plugins", &json!({})).await;
-    if !plugins.is_ok_and(|it| json!(it).to_string().contains("opensearch-knn")) {
-        search = Search::emulated().await.unwrap();
-    }
+    let vector = "fields.e = { type = 'knn_vector', dimension = 2 }";
+    compare_rewritten(&Search::emulated().await.unwrap(), vector).await;
+    // The real server of these tests has no k-NN plugin, but a `_source` filter has the same effect.
+    let search = Search::start().await.unwrap();
+    let template = json!({
+        "index_patterns": [format!("{}*", search.alias)],
+        "template": { "mappings": { "_source": { "excludes": ["e"] } } },
+    });
+    let path = format!("/_index_template/{}", search.alias);
+    search.ask("PUT", &path, &template).await.unwrap().unwrap();
+    compare_rewritten(&search, "").await;
+    let checked = command(&search, "check").await;
+    checked.assert(
+        0,
+        &[&format!("index template `{}` omits `e`", search.alias)],
+    );
+    search.ask("DELETE", &path, &json!({})).await.unwrap();
+}
+
+async fn compare_rewritten(search: &Search, setting: &str) {
     let columns = [
         ("k", "jsonb"),
         ("j", "jsonb"),
@@ -274,11 +289,10 @@ async fn documents_that_the_server_rewrites_are_compared_by_value() {
     let insert = format!(
         "INSERT INTO t VALUES ('{json}', '{json}', 0.0000000001, 0.00001, '{{0.00001}}', '{{1,2}}')"
     );
-    run(&search, &table, &[&insert]).await;
-    let fields = "fields.n.type = 'double'\nfields.a.type = 'double'\n\
-                  fields.e = { type = 'knn_vector', dimension = 2, method = { name = 'hnsw', engine = 'lucene' } }\n";
+    run(search, &table, &[&insert]).await;
+    let fields = format!("fields.n.type = 'double'\nfields.a.type = 'double'\n{setting}\n");
     let mut host = search
-        .host_with(&(search.config(&table).unwrap() + fields))
+        .host_with(&(search.config(&table).unwrap() + &fields))
         .unwrap();
     while search
         .documents()
@@ -289,11 +303,11 @@ async fn documents_that_the_server_rewrites_are_compared_by_value() {
         assert!(host.runs().unwrap(), "{}", host.output());
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    command(&search, "verify").await.assert_clean();
+    command(search, "verify").await.assert_clean();
     let update = format!("/{}/_update/{json}?refresh=true", search.alias);
     let edit = json!({ "doc": { "j": { "b": 0.00002 } } });
     search.ask("POST", &update, &edit).await.unwrap().unwrap();
-    command(&search, "verify")
+    command(search, "verify")
         .await
         .assert(1, &["different values in j"]);
 }
