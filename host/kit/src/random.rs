@@ -1,5 +1,6 @@
 //! Random scenarios with random faults. A seed always gives the same one.
 
+use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::fault::{Fault, Point};
@@ -47,6 +48,7 @@ pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>)
     };
     let mut dice = Dice { seed, thrown: 0 };
     let mut text = format!("# Random changes.\n{VIEWS}");
+    let (mut last_puts, mut deleted) = (HashMap::new(), Vec::<String>::new());
     for batch in 0..3 + dice.below(4) {
         if batch > 0 {
             text += match dice.below(12) {
@@ -57,15 +59,31 @@ pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>)
             };
         }
         text += "batch\n";
+        // By chance alone, a deleted row would too rarely return unchanged.
+        text.extend(
+            deleted
+                .drain(..)
+                .filter(|_| !is_for_events && dice.below(2) == 0),
+        );
         for _ in 0..dice.below(7) {
             let (id, value) = (dice.below(keys), dice.below(values));
-            text += &match dice.below(6) {
-                0 => format!("- a [{id}]\n"),
-                1 | 2 => format!("= a [{id}, \"text{value:03}\"]\n"),
-                3 => format!("- b [\"p{}\", {id}]\n", id % 2),
-                4 => format!("= b [\"p{}\", {id}, {value}]\n", id % 2),
-                _ => "then\n".into(),
+            let choice = dice.below(6);
+            let (key, value) = match choice {
+                0..=2 => (format!("a [{id}"), format!("\"text{value:03}\"")),
+                3 | 4 => (format!("b [\"p{}\", {id}", id % 2), value.to_string()),
+                _ => {
+                    text += "then\n";
+                    continue;
+                }
             };
+            if matches!(choice, 0 | 3) {
+                text += &format!("- {key}]\n");
+                deleted.extend(last_puts.get(&key).cloned());
+            } else {
+                let put = format!("= {key}, {value}]\n");
+                text += &put;
+                last_puts.insert(key, put);
+            }
         }
     }
     let faults = (0..dice.below(4)).map(|_| Point {
