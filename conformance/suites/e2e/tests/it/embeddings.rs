@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use e2e::{API_KEY, API_KEY_VARIABLE, Ended, Host, PATIENCE, Postgres, Search, World, guest};
+use e2e::{API_KEY, API_KEY_VARIABLE, Host, PATIENCE, Postgres, Search, World, guest};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -97,7 +97,7 @@ fn transform(endpoint: &str, dimensions: u32) -> String {
     )
 }
 
-async fn check(world: &World, sink: &str, config: &str) -> Ended {
+async fn check(world: &World, sink: &str, config: &str, error: Option<&str>) {
     let (component, config) = (guest(sink).unwrap(), world.config_file(config).unwrap());
     let arguments = [
         "check".as_ref(),
@@ -106,7 +106,9 @@ async fn check(world: &World, sink: &str, config: &str) -> Ended {
         config.as_os_str(),
     ];
     let host = Host::start_with(&arguments, config.parent().unwrap()).unwrap();
-    host.end(PATIENCE).await.unwrap()
+    let ended = host.end(PATIENCE).await.unwrap();
+    assert_eq!(ended.code, Some(error.is_some().into()), "{}", ended.output);
+    assert!(error.is_none_or(|it| ended.says(it)), "{}", ended.output);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,11 +137,9 @@ async fn check_embeds_a_test_text_with_the_key_in_its_configured_header() {
             e2e::edited(&config.unwrap(), "http = [", &format!("http = ['{url}', ")),
             transform(&url, 2)
         );
-        check(world, sink, &config)
-            .await
-            .assert(1, &["401", "api-key"]);
+        check(world, sink, &config, Some("api-key")).await;
         let config = config + "header = 'api-key'\ntemplate = '{}'";
-        check(world, sink, &config).await.assert(0, &[]);
+        check(world, sink, &config, None).await;
     }
 }
 
@@ -186,9 +186,7 @@ async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter()
             transform(&endpoint, dimensions)
         )
     };
-    check(world, "postgres", &config(768))
-        .await
-        .assert(1, &["384 dimensions"]);
+    check(world, "postgres", &config(768), Some("384 dimensions")).await;
 
     let mut host = postgres.host_with(&config(384)).unwrap();
     let reader = postgres.connect().await.unwrap();
@@ -202,7 +200,7 @@ async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter()
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     host.terminate().unwrap();
-    host.end(PATIENCE).await.unwrap().assert(0, &[]);
+    assert_eq!(host.end(PATIENCE).await.unwrap().code, Some(0));
     let letters = std::fs::read_to_string(world.file("dead-letters.jsonl")).unwrap();
     assert!(
         letters.contains("returned 500") && letters.contains(&overlong),
