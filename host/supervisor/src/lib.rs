@@ -27,17 +27,26 @@ mod launcher;
 mod launches;
 mod lifecycle;
 pub mod locate;
+mod names;
 pub mod plan;
 mod reconcile;
 mod resources;
 mod shard;
 mod single;
 mod source;
+
+/// The content of an environment variable.
+fn env(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
 #[cfg(test)]
 mod tests;
 mod versions;
 mod watcher;
 
+#[doc(hidden)]
+pub use admin::tokens as admin_tokens;
 pub use deploy::WritableDirectory;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;

@@ -25,12 +25,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let Some(sink) = &arguments.sink else {
         return output::print(EXAMPLE);
     };
-    let file = block_on(fetch::file(sink, None))?;
+    let (file, _temporary) = block_on(fetch::scoped(sink, None))?;
     let inspection = inspect::ask(&load::component_only(&file, None)?)?;
     inspect::check_schema(&inspection)?;
     let mut text = match Builtin::resolve(&file) {
         Some(builtin) => Scaffold::example(builtin)?.file(),
-        None => "[sink]\n".into(),
+        None => Scaffold::example_of(sink, &inspection)?.file(),
     };
     text += "\n# Settings in [sink]:\n";
     let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();

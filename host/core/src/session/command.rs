@@ -9,6 +9,7 @@ use crate::batch::{BatchInfo, SinkError};
 use crate::budget::Demand;
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
 use crate::chunk::Chunk;
+use crate::duplicates::ResolvedViolations;
 use crate::hold::HoldTarget;
 use crate::ledger::{self, Gap};
 use crate::release::{Segment, SegmentId, Start};
@@ -65,7 +66,7 @@ pub enum Event {
     #[doc(hidden)]
     State(Result<crate::owner::Owner, SessionError>),
     /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
-    /// names now. Internal.
+    /// names now, except for tables that have gained a column. Internal.
     #[doc(hidden)]
     Names(Arc<Names>),
     /// The time given by `Session::poll_timeout` has come.
@@ -129,7 +130,7 @@ pub enum Command {
     WriteWithLedger(Box<Write>, ledger::Plan),
     /// Watch exactly these names. Internal.
     #[doc(hidden)]
-    WatchNames(Vec<[String; 3]>),
+    WatchNames(WatchedNames),
     /// Reserve a part of the memory budget for a connection, and then call
     /// `Session::handle_reserved`. Internal.
     #[doc(hidden)]
@@ -161,6 +162,9 @@ pub enum Command {
     /// Disk: write rows durably to the dead-letter log. This must finish before the next disk
     /// command, which may delete those of the rows that were spilled.
     DeadLetter(Box<DeadLetter>),
+    /// Disk: remove these dead letters, and respond with [`Event::DeadLettered`]. Internal.
+    #[doc(hidden)]
+    ClearViolations(ResolvedViolations),
     /// Report something to people and metrics.
     Tell(Notice),
     /// The end: close the sink if it is open. Nothing follows.
@@ -193,6 +197,15 @@ pub enum CatalogResponse {
     LookedUp(Result<Vec<LookUpResult>, ServerError>),
     /// Frontiers and names by catalog id. An id without a name was dropped.
     Polled(Arc<BTreeMap<String, Frontiers>>, Arc<Names>),
+}
+
+/// What a session needs to notice in the catalog. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchedNames {
+    pub names: Vec<[String; 3]>,
+    /// The number of columns of each object that `ALTER TABLE` could extend, by catalog id.
+    pub tables: BTreeMap<String, usize>,
 }
 
 /// What is to be done with a connection.
@@ -282,6 +295,9 @@ pub enum Notice {
         /// The columns.
         key: Vec<String>,
     },
+    /// Materialize has not proved the configured key unique, so it is watched. Internal.
+    #[doc(hidden)]
+    KeyWatched { object: String, key: Vec<String> },
     /// The object retains too little history, so the host holds it while it runs.
     HoldingHistory {
         /// The object.

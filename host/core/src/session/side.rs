@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use super::command::{Command, SourceEvent};
 use super::connection::{Connection, SourceError, Step};
 use super::{Now, SessionConfig};
-use crate::catalog::{self, Frontiers, Names, ResolvedObject};
+use crate::catalog::{self, CatalogError, Frontiers, Names, ResolvedObject};
 use crate::classify::Phase;
 use crate::statements::{self, Isolation};
-use crate::types::Timestamp;
+use crate::types::{CLOSED, Timestamp};
 
 #[derive(Debug, Default)]
 enum State {
@@ -72,6 +72,12 @@ impl Side {
         self.state = State::OpeningHold;
     }
 
+    /// [`Self::hold`] that never falls back to an earlier time than the present.
+    pub(super) fn hold_present(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
+        self.isolation = Isolation::StrictSerializable;
+        self.hold(objects, out);
+    }
+
     /// Asks for the frontiers and the names of these catalog ids.
     pub(super) fn poll(&mut self, ids: Vec<String>, out: &mut VecDeque<Command>) {
         let is_reused = self.connection.is_idle();
@@ -117,7 +123,13 @@ impl Side {
             (State::OpeningHold, Ok(table)) => {
                 self.state = State::Holding;
                 self.isolation = Isolation::default();
-                return Ok(SideResponse::Held(catalog::timestamp(&table)?));
+                return match catalog::timestamp(&table)? {
+                    // Only the strict level reads constants at the present.
+                    CLOSED => Err(SourceError::Temporary(
+                        CatalogError::Shape("mz_now()").into(),
+                    )),
+                    time => Ok(SideResponse::Held(time)),
+                };
             }
             (State::PollingFrontiers { ids, .. }, Ok(table)) => {
                 self.state = State::PollingNames(catalog::frontiers(&table)?);

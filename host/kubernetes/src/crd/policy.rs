@@ -9,9 +9,8 @@ use serde_json::{Value, json};
 use crate::api::{GROUP, VERSION};
 
 /// Fields that are accepted although the schema omits them.
-const UNLISTED: [(&str, &str, &[&str]); 5] = [
+const UNLISTED: [(&str, &str, &[&str]); 4] = [
     ("Sink", "", &["apiVersion", "kind", "metadata"]),
-    ("Sink", "spec.", &["version"]),
     ("SinkTenant", "", &["apiVersion", "kind", "metadata"]),
     ("SinkTenant", "spec.", &["version", "expand_env"]),
     ("SinkTenant", "spec.grants.", &["http_private"]),

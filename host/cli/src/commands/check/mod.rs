@@ -3,12 +3,14 @@
 mod report;
 
 use clap::Args;
+use mz_sink_core::check::{Finding, Level};
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Config};
+use crate::output;
 use crate::telemetry::{self, LogFormat};
 use report::Printer;
 
@@ -35,12 +37,17 @@ pub struct Arguments {
 /// when an error was found.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (component, config) = arguments.sink.find()?;
     let options = CheckOptions {
         skip_data: arguments.no_data,
         skip_target: arguments.no_target,
     };
-    print(&component, config, options, arguments.json)
+    let checked = arguments.sink.summarized().and_then(|(sink, summary)| {
+        for line in summary.iter().filter(|_| !arguments.json) {
+            drop(output::tell(line));
+        }
+        print(&sink.component()?, sink.config, options, arguments.json)
+    });
+    checked.map_err(|error| arguments.sink.with_all_missing(error))
 }
 
 /// Runs the checks and prints their findings.
@@ -52,6 +59,15 @@ pub(super) fn print(
 ) -> Result<(), Failure> {
     let printer = Printer::new(json);
     let mut report = Report::new(move |finding| printer.print(finding));
+    if let Err(failure) = mz_sink_supervisor::admin_tokens(&config.admin) {
+        report.add(Finding::bad("admin", "", Level::Error, failure.text()))?;
+    }
+    if config.admin.listen.is_some() {
+        report.skipped(
+            &["admin"],
+            "admin.listen is not bound, because the sink may be running",
+        )?;
+    }
     block_on(async {
         let deployment = Deployment::load(component, config, None).await?;
         check::run(&deployment, options, &mut report).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
 use crate::catalog::CatalogError;
-use crate::classify::{ErrorClass, classify};
+use crate::classify::{ErrorClass, classify, view_error};
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, Recovery, Strategy};
 use crate::server_error::ServerError;
@@ -26,6 +26,11 @@ impl Reader {
     ) -> Outcome {
         let (phase, mut error) = match failure {
             SourceError::Server(phase, error) => (phase, error),
+            SourceError::Temporary(SessionError::Catalog(CatalogError::Awaited(name)))
+                if self.context.is_once =>
+            {
+                return Outcome::Failed(CatalogError::Dropped(name).into());
+            }
             SourceError::Temporary(error @ SessionError::Catalog(CatalogError::Awaited(_))) => {
                 self.retries.has_new_object = true;
                 let wait = self.retries.backoff(&self.config.retry).min(MAX_AWAIT);
@@ -44,6 +49,10 @@ impl Reader {
         {
             error.message += &format!(" (in {})", found.object.name());
         }
+        view_error::add_hint(
+            &mut error,
+            self.objects.get(view).map(|it| it.object.sql_name()),
+        );
         let after_error = self.spec.preferred(Cause::ViewError);
         let again = match class {
             ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {
@@ -51,6 +60,11 @@ impl Reader {
                 {
                     let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
+                    // The error may lie in the past, so the view is read at the present before giving up.
+                    if self.context.is_once {
+                        self.look_up_again(out);
+                        return Outcome::Nothing;
+                    }
                 }
                 return self.wait_until_healthy(now, error, out);
             }
@@ -88,6 +102,9 @@ impl Reader {
         error: ServerError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
+        if self.context.is_once {
+            return Outcome::Failed(SessionError::ViewBroken(error));
+        }
         let wait = self.retries.backoff(&self.config.retry);
         let class = ErrorClass::StreamPoisoned;
         self.wait(now, wait, SessionError::Server { class, error }, out);
@@ -146,7 +163,7 @@ impl Reader {
         failure: SourceError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let is_needless = !matches!(self.phase, Phase::Holding(_));
+        let is_needless = !matches!(self.phase, Phase::Holding(_)) && !self.awaits_goal();
         match failure {
             // The session can do without this connection: the frontiers are only for information,
             // and a view that has begun to read keeps its own history.
@@ -161,7 +178,11 @@ impl Reader {
             }
             SourceError::Final(error) => Outcome::Failed(error),
             SourceError::Temporary(error) => self.again(now, true, error, out),
-            SourceError::Server(phase, error) => {
+            SourceError::Server(phase, mut error) => {
+                view_error::add_hint(
+                    &mut error,
+                    self.objects.iter().map(|it| it.object.sql_name()),
+                );
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
                     // The transaction waited until its own time was over. The next one gets a new
                     // time. The streams say whether the history since the last commit is there.

@@ -3,12 +3,14 @@
 
 mod dead_letters;
 mod diff_events;
+mod duplicates;
 mod events;
 mod future;
 mod guards;
 mod identity;
 mod keyed;
 mod ledger;
+mod once;
 mod previous_rows;
 mod queries;
 mod state;
