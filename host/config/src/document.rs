@@ -143,7 +143,7 @@ impl Document {
             }
             error
         })?;
-        config.edited_settings = Some(tenants::collect("", &[(path, &text)]));
+        config.edited_settings = Some(tenants::collect(config.version, "", &[(path, &text)]));
         Ok(config)
     }
 
