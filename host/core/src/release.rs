@@ -479,12 +479,8 @@ impl Held {
 
     /// Bytes held in memory.
     pub fn memory_bytes(&self) -> usize {
-        let sealed = self
-            .segments
-            .iter()
-            .filter(|s| s.chunk.is_some())
-            .map(|s| s.bytes)
-            .sum::<usize>();
+        let in_memory = self.segments.iter().filter(|s| s.chunk.is_some());
+        let sealed: usize = in_memory.map(|s| s.bytes).sum();
         // An empty chunk has a few bytes of offsets, which would look like unwritten changes.
         if self.open.rows() == 0 {
             return sealed;

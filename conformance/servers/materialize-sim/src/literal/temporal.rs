@@ -2,7 +2,6 @@
 
 use jiff::SignedDuration;
 use jiff::civil::Date;
-use jiff::tz::TimeZone;
 
 const SECOND: i64 = 1_000_000;
 const MINUTE: i64 = 60 * SECOND;
@@ -80,7 +79,7 @@ fn offset(zone: &str, date: Date, time: i64) -> Option<i64> {
             .at(0, 0, 0, 0)
             .checked_add(SignedDuration::from_micros(time))
             .ok()?;
-        let zoned = local.to_zoned(TimeZone::get(zone).ok()?).ok()?;
+        let zoned = local.in_tz(zone).ok()?;
         return Some(i64::from(zoned.offset().seconds()) * SECOND);
     };
     let (hours, minutes) = digits
