@@ -121,6 +121,32 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
     }
     assert_eq!(server.front.seen(), []);
 
+    let url = kv.server.url();
+    let flags = format!(
+        "{settings}materialize.url = {}\nsink.store = other",
+        kv.world.url()
+    );
+    let flags = flags
+        .lines()
+        .map(|it| format!("--set={}", it.replacen(" = ", "=", 1)));
+    let init = [
+        "init",
+        &name,
+        "--from",
+        &table.name,
+        "--key",
+        "k",
+        "--to",
+        &url,
+    ];
+    let init: Vec<_> = init.into_iter().map(String::from).chain(flags).collect();
+    let folder = e2e::folder().unwrap();
+    for words in [init, vec!["check".into()]] {
+        let words: Vec<_> = words.iter().map(OsStr::new).collect();
+        let host = Host::start_from(folder.path(), &words, folder.path(), &[]).unwrap();
+        shows_no_secret(&host.end(PATIENCE).await.unwrap().assert_clean());
+    }
+
     // Not even root can create a directory in place of a file.
     let cache = config.with_file_name("cache");
     std::fs::remove_dir_all(&cache).unwrap();
