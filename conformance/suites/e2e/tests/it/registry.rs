@@ -152,7 +152,8 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
     std::fs::remove_dir_all(&cache).unwrap();
     std::fs::write(cache, "").unwrap();
     let says = ["is not cached", "compiling without the cache"];
-    ended("check", &name).await.assert(0, &says);
+    let output = ended("check", &name).await.assert_clean();
+    assert!(says.iter().all(|it| output.contains(it)), "{output}");
 }
 
 #[tokio::test]

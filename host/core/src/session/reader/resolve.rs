@@ -17,7 +17,7 @@ use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{SourceError, Step};
 use crate::session::{KeyCheck, Now, OnHistoryLoss};
-use crate::types::{CLOSED, Frontier, Timestamp};
+use crate::types::{Frontier, Timestamp};
 
 /// Time between two checks of how far the history reaches back and which objects have the names.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -215,8 +215,7 @@ impl Reader {
             return Outcome::Nothing;
         }
         self.report_once(out);
-        // Constants may be read at the maximum timestamp, which a successor of theirs never reaches.
-        if self.context.is_once && self.goal.is_none_or(|goal| goal == CLOSED) {
+        if self.context.is_once && self.goal.is_none() {
             self.side.hold_present(&self.objects, out);
             self.phase = Phase::Resolving(Resolving::Goal);
             return Outcome::Nothing;

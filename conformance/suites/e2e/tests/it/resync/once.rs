@@ -62,11 +62,11 @@ async fn it_ends_on_constant_and_scheduled_views_and_follows_their_replacements(
 #[tokio::test(flavor = "multi_thread")]
 async fn it_rebuilds_a_ledger_and_reports_the_dead_letters_of_earlier_runs() {
     let site = Site::with_stock_flags(false).await;
-    site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
-        .await;
     site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
         .await;
     site.init(&site.webhook(), "").await;
+    site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
+        .await;
     let output = site.command(ONCE, 0).await;
     assert!(output.contains("1 in this run, and 1 stored"), "{output}");
     fs::remove_file(site.file("ledger")).unwrap();
