@@ -53,3 +53,18 @@ async fn a_large_view_of_constants_is_read_in_slices() {
     assert_eq!(s.rows("k").await, rows.join(" "));
     s.command("verify", 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_rejected_constant_is_replayed() {
+    let s = Scenario::start().await;
+    s.sql(CREATE).await;
+    s.configure(&[VIEW]);
+    s.in_target("CREATE TABLE k (id int PRIMARY KEY, v text CONSTRAINT no_a CHECK (v <> 'a'))")
+        .await;
+    s.command("run", 0).await;
+    assert_eq!(s.rows("k").await, "(2,b)");
+    s.in_target("ALTER TABLE k DROP CONSTRAINT no_a").await;
+    s.command("dlq replay --all --yes", 0).await;
+    assert_eq!(s.rows("k").await, ROWS);
+}

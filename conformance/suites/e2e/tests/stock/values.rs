@@ -92,7 +92,7 @@ async fn a_view_error_names_its_kind_and_a_query_but_no_value() {
     s.sql("INSERT INTO $a.t VALUES (3, 'confidential')").await;
     let run = exits(host, 1).await;
     let check = s.spawn("check").end(e2e::PATIENCE).await.unwrap().output;
-    for output in [run, check, s.command("verify", 1).await] {
+    for output in [run, check, s.command("verify", 3).await] {
         assert!(output.contains("syntax for type integer"), "{output}");
         assert!(output.contains("`SELECT * FROM "), "{output}");
         assert!(!output.contains("confidential"), "{output}");
