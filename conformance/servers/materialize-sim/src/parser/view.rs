@@ -220,6 +220,11 @@ impl Parser<'_> {
     }
 
     fn operand(&mut self) -> Parsed<Expression> {
+        if self.symbol("(") {
+            let inner = self.sum()?;
+            self.need_symbol(")")?;
+            return Ok(inner);
+        }
         let number = self
             .peek()
             .filter(|token| token.kind == TokenKind::Number)

@@ -59,7 +59,7 @@ async fn a_large_view_of_constants_is_read_in_slices() {
 async fn a_rejected_constant_is_replayed() {
     let s = Scenario::start().await;
     s.sql(CREATE).await;
-    s.configure(&[VIEW]);
+    s.configure(&[VIEW, "sink.on_violation = 'reject'"]);
     s.in_target("CREATE TABLE k (id int PRIMARY KEY, v text CONSTRAINT no_a CHECK (v <> 'a'))")
         .await;
     s.command("run", 0).await;
