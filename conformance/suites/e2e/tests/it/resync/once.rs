@@ -57,6 +57,13 @@ async fn it_ends_on_constant_and_scheduled_views_and_follows_their_replacements(
             site.command(&format!("{command} {sink}"), 0).await;
         }
     }
+    site.sql(&["CREATE VIEW lookup (k, v) AS VALUES (1, 'a')"])
+        .await;
+    let sink = site.webhook().replace("orders", "lookup");
+    for _ in 0..2 {
+        site.command(&format!("{ONCE} {sink}"), 0).await;
+        assert_eq!(site.receiver.arrived(), 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
