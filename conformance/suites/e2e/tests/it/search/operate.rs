@@ -267,11 +267,9 @@ async fn documents_that_the_server_rewrites_are_compared_by_value() {
     let path = format!("/_index_template/{}", search.alias);
     search.ask("PUT", &path, &template).await.unwrap().unwrap();
     compare_rewritten(&search, "").await;
-    let checked = command(&search, "check").await;
-    checked.assert(
-        0,
-        &[&format!("index template `{}` omits `e`", search.alias)],
-    );
+    let checked = command(&search, "check").await.assert_clean();
+    let warning = format!("index template `{}` omits `e`", search.alias);
+    assert!(checked.contains(&warning), "{checked}");
     search.ask("DELETE", &path, &json!({})).await.unwrap();
 }
 
