@@ -184,3 +184,20 @@ async fn a_resync_does_not_retract_the_second_row_that_version_1_has_sent() {
         terminate(host).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn redis_has_the_new_row_after_an_insert_and_a_delete() {
+    let site = Site::new().await;
+    let redis = redis_server::Server::start(&[]).await.unwrap();
+    let sink = format!("redis --from data.blue --key k --to {}", redis.url());
+    site.init(&sink, "").await;
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    site.insert_rows("(1, 'new')").await;
+    assert_eq!(site.outcome(&mut host).await.1, 1);
+    site.delete_rows("v = 'a'").await;
+    assert_eq!(site.outcome(&mut host).await.1, 0);
+    let output = site.command("verify", 0).await;
+    assert!(output.contains("5 rows are equal"), "{output}");
+}

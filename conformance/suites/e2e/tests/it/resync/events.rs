@@ -70,6 +70,8 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
     site.init(&site.webhook(), settings).await;
     site.stop(site.start("run")).await;
     let mut host = site.start("run");
+    // Otherwise the rows could become part of a resync.
+    site.committed(&mut host).await;
     site.receiver
         .refuse(|request| request.events().unwrap()[0].row["k"].eq(&9).then_some(503));
     let before = site.receiver.arrived();

@@ -41,6 +41,7 @@ impl Site {
 
     /// Leaves a stopped sink whose target lacks the key 1, with a dead letter that restores it.
     async fn with_fixed_duplicate(&self) {
+        self.edit("[source]", "[source]\nkey_check = 'trust'");
         self.control.set_retention(ORDERS, 3_600_000).unwrap();
         self.duplicate_key().await;
         self.run_once().await;
