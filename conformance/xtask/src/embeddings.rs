@@ -6,7 +6,12 @@ use anyhow::Result;
 
 use crate::{cargo_test, conda, process, setup};
 
-const PACKAGES: [&str; 4] = ["llama.cpp=*=cpu*", "gguf", "huggingface_hub", "safetensors"];
+const PACKAGES: [&str; 4] = [
+    "llama.cpp=9222=cpu*",
+    "gguf=0.17.1",
+    "huggingface_hub",
+    "safetensors",
+];
 
 /// Runs the test. If the server cannot be installed, returns the reason.
 pub fn test() -> Result<Option<&'static str>> {
