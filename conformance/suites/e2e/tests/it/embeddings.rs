@@ -209,7 +209,7 @@ async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter()
 
     // The vectors have length 1, so the dot product is the cosine.
     let nearest = format!(
-        "{all} ORDER BY (SELECT sum(a * b) FROM unnest(meaning, $1::real[]) AS u (a, b)) DESC LIMIT 1"
+        "{all} ORDER BY (SELECT sum(a::float8 * b) FROM unnest(meaning, $1::real[]) AS u (a, b)) DESC LIMIT 1"
     );
     for (question, key) in [
         ("mountain footwear", 1),

@@ -59,7 +59,8 @@ async fn the_opensearch_sink_catches_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_turbopuffer_sink_catches_up() {
-    let (world, table, config) = small_world().await.unwrap();
+    let (world, table, _) = small_world().await.unwrap();
+    let config = world.config(&table).unwrap();
     let config = behind_gateway(&config, &world.turbopuffer.url()).await;
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
