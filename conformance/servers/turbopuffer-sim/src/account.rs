@@ -18,7 +18,7 @@ pub enum Permission {
 pub struct Account {
     /// Other requests get 403.
     pub permissions: Vec<Permission>,
-    /// The maximum number of rows in a write to a namespace with embedded attributes.
+    /// The maximum number of rows that one write embeds. Rows that have their vectors do not count.
     pub embedded_rows: usize,
     /// The token rate, in bytes of text. A write that embeds more can never succeed, and gets 429.
     pub embedded_bytes: usize,

@@ -1,8 +1,8 @@
 //! An emulator of the turbopuffer HTTP API. The official clients work with it without changes.
 //!
 //! Its purpose is to test a sink. So conditions, schemas, limits and errors are strict, and tests
-//! can inject faults. It is not a search engine: there is no full-text search, and a vector search
-//! compares all vectors. The state is in memory. This crate must not depend on the sink.
+//! can inject faults. It is not a search engine: a text or vector search reads every
+//! document. The state is in memory. This crate must not depend on the sink.
 //!
 //! ```text
 //! emulator ─────► api ─┬► write: parse ► plan ► apply ─┐
@@ -37,12 +37,14 @@
 //! | cosine distance of a zero vector | 1 |
 //! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
+//! | BM25 | words are runs of letters and digits; no stemming, stop words or ASCII folding |
 //! | counts in metadata | exact, at once |
 
 mod account;
 mod aggregate;
 mod api;
 mod backlog;
+mod bm25;
 mod coerce;
 mod error;
 mod filter;

@@ -23,8 +23,8 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Gives each row that has a text and no vector a stand-in for its embedding. Returns the number of
-    /// bytes that were embedded.
-    fn embed(&mut self, source: usize, target: usize, dims: usize) -> Result<usize> {
+    /// rows and bytes that were embedded.
+    fn embed(&mut self, source: usize, target: usize, dims: usize) -> Result<(usize, usize)> {
         let position = self.columns.iter().position(|(index, _)| *index == target);
         let mut vectors = position.map_or_else(
             || vec![Value::Null; self.ids.len()],
@@ -35,20 +35,24 @@ impl Batch {
                 "a vector cannot be null: omit it to embed the text",
             ));
         }
-        let mut bytes = 0;
+        let (mut rows, mut bytes) = (0, 0);
         let texts = self
             .columns
             .iter()
             .filter(|(index, _)| *index == source)
             .flat_map(|(_, texts)| texts);
         for (vector, text) in vectors.iter_mut().zip(texts) {
+            if matches!(text, Value::Text(text) if text.len() == 0) {
+                return Err(Refusal::bad("cannot embed an empty string"));
+            }
             if vector.is_null() && !text.is_null() {
                 *vector = Value::Vector(vec![text.logical_bytes() as f32; dims].into());
+                rows += 1;
                 bytes += text.logical_bytes();
             }
         }
         self.columns.push((target, vectors));
-        Ok(bytes)
+        Ok((rows, bytes))
     }
 }
 
@@ -302,12 +306,13 @@ impl Checker<'_> {
         let mut batch = self.batch(table)?;
         for (source, target, dims) in self.schema.embeddings()? {
             let max_rows = self.account.embedded_rows;
-            if batch.ids.len() > max_rows {
+            let (rows, bytes) = batch.embed(source, target, dims)?;
+            if rows > max_rows {
                 return Err(Refusal::bad(format_args!(
-                    "a write with embedded attributes can have at most {max_rows} rows"
+                    "a write can embed at most {max_rows} rows"
                 )));
             }
-            if batch.embed(source, target, dims)? > self.account.embedded_bytes {
+            if bytes > self.account.embedded_bytes {
                 return Err(Refusal::new(429, "embedding token rate exceeded"));
             }
         }

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use crate::bm25::TextQuery;
 use crate::coerce::coerce;
 use crate::error::{Refusal, Result};
 use crate::filter::{Filter, compare_by};
@@ -28,6 +29,8 @@ pub(crate) struct Key {
 pub(crate) enum Rank {
     /// Orders by these keys. Without a key, the order is that of the ids.
     Attributes(Vec<Key>),
+    /// By descending score, without the documents that score zero.
+    Text(TextQuery),
     /// An exact search, for both `ANN` and `kNN`.
     Nearest {
         attribute: usize,
@@ -57,12 +60,7 @@ impl Rank {
             {
                 nearest(name, target, schema)
             }
-            Some([Json::String(_), Json::String(word), ..]) => {
-                Err(Refusal::unsupported(format_args!("rank_by {word}")))
-            }
-            Some([Json::String(word), ..]) => {
-                Err(Refusal::unsupported(format_args!("rank_by {word}")))
-            }
+            Some([Json::String(_), ..]) => TextQuery::compile(json, schema).map(Rank::Text),
             _ => Err(Refusal::bad(
                 "rank_by must be an array such as [\"id\",\"asc\"]",
             )),
@@ -85,6 +83,21 @@ impl Rank {
         let matching = namespace.matching(filter);
         let keys = match self {
             Rank::Attributes(keys) => keys,
+            Rank::Text(query) => {
+                let scores = query.scores(namespace);
+                let scored = matching.filter_map(|row| Some((*scores.get(row.0)?, row)));
+                let mut rows: Vec<_> = scored.filter(|(score, _)| *score > 0.0).collect();
+                rows.sort_unstable_by(|(a, (a_id, _)), (b, (b_id, _))| {
+                    b.total_cmp(a).then(a_id.cmp(b_id))
+                });
+                let page = rows.into_iter().skip(offset).take(limit);
+                return page
+                    .map(|(score, row)| Ranked {
+                        distance: Some(score),
+                        ..ranked(row)
+                    })
+                    .collect();
+            }
             Rank::Nearest {
                 attribute,
                 metric,

@@ -143,8 +143,8 @@ pub(crate) struct Attribute {
     pub(crate) name: String,
     pub(crate) ty: Type,
     pub(crate) filterable: bool,
-    /// `null`, `true` or the configuration as it was sent. It is stored, but has no effect.
-    full_text_search: Json,
+    /// `null`, `true` or the configuration as it was sent.
+    pub(crate) full_text_search: Json,
     /// The configuration of native embeddings, as it was sent.
     pub(crate) embed: Option<Json>,
     regex: bool,
@@ -165,6 +165,7 @@ const MAX_ATTRIBUTES: usize = 1024;
 const MAX_NAME_BYTES: usize = 128;
 const MAX_DIMENSIONS: usize = 10_752;
 const MAX_VECTOR_ATTRIBUTES: usize = 8;
+const MAX_EMBEDDED_ATTRIBUTES: usize = 4;
 
 impl Schema {
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
@@ -195,7 +196,12 @@ impl Schema {
             };
             self.declare_one(name, &entry, metric, existing)?;
         }
-        self.embeddings().map(drop)
+        if self.embeddings()?.len() > MAX_EMBEDDED_ATTRIBUTES {
+            return Err(Refusal::bad(format_args!(
+                "too many embedded attributes: a namespace can have {MAX_EMBEDDED_ATTRIBUTES}"
+            )));
+        }
+        Ok(())
     }
 
     /// The source attribute, vector attribute and dimensions of each native embedding.

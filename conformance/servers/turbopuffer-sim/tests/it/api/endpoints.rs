@@ -100,7 +100,7 @@ async fn what_the_emulator_cannot_do_is_refused() {
     let sim = Sim::start().await;
     sim.write(200, json!({ "upsert_rows": [{ "id": 1, "s": "a" }] }));
     for body in [
-        json!({ "rank_by": ["s", "BM25", "a"], "limit": 1 }),
+        json!({ "rank_by": ["s", "BM25", "a", { "last_as_prefix": true }], "limit": 1 }),
         json!({ "filters": ["s", "Glob", "a*"], "limit": 1 }),
         json!({ "limit": { "total": 1, "per": { "attributes": ["s"], "limit": 1 } } }),
         json!({ "compute_attributes": {}, "limit": 1 }),

@@ -1,5 +1,6 @@
 //! Tests the emulator with plain HTTP requests.
 
+mod bm25;
 mod conditions;
 mod endpoints;
 mod faults;

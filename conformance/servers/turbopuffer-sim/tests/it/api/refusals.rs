@@ -358,3 +358,29 @@ async fn an_embedded_vector_must_be_omitted_and_sharding_is_only_for_the_first_w
     write["upsert_columns"]["v"] = json!([null]);
     sim.write(400, write);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn native_embeddings_limit_attributes_and_embedded_rows_and_refuse_empty_text() {
+    let sim = Sim::start().await;
+    for (attributes, rows, text, has_vectors, status) in [
+        (5, 1, "a", false, 400),
+        (4, 256, "a", false, 200),
+        (4, 257, "a", false, 400),
+        (4, 257, "a", true, 200),
+        (4, 1, "", false, 400),
+        (4, 1, "", true, 400),
+    ] {
+        let (mut schema, mut columns) = (json!({}), json!({ "id": Vec::from_iter(0..rows) }));
+        for number in 0..attributes {
+            let (source, vector) = (format!("t{number}"), format!("v{number}"));
+            schema[&source] =
+                json!({ "type": "string", "embed": { "model": "m", "attribute": vector } });
+            schema[&vector] = json!({ "type": "[1]f32", "ann": true });
+            columns[&source] = json!(vec![text; rows]);
+            if has_vectors {
+                columns[&vector] = json!(vec![[1.0]; rows]);
+            }
+        }
+        sim.write(status, json!({ "upsert_columns": columns, "schema": schema, "distance_metric": "cosine_distance" }));
+    }
+}
