@@ -14,7 +14,7 @@ use crate::{conda, debian, process};
 const SDK: &str = "guest-sdk/javascript";
 
 /// Folders with a `package-lock.json`.
-const NPM: [&str; 12] = [
+const NPM: [&str; 13] = [
     SDK,
     "conformance/xtask/linters",
     "conformance/suites/clients/typescript",
@@ -27,6 +27,7 @@ const NPM: [&str; 12] = [
     "sinks/examples/postgres-typescript",
     "sinks/examples/events-typescript",
     "sinks/examples/minimal-typescript",
+    "sinks/turbopuffer/readers/typescript",
 ];
 
 /// The folder of the Python SDK, with the compiler of components in `.venv`.

@@ -1,0 +1,179 @@
+"""Searches what the turbopuffer sink of mz-wasm-sink writes, through the official client."""
+
+import base64
+import hashlib
+import re
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, TypeVar, Unpack
+from uuid import UUID
+
+from turbopuffer import NotFoundError, Turbopuffer
+from turbopuffer.lib.namespace import Namespace
+from turbopuffer.types import NamespaceMultiQueryParams, NamespaceQueryParams, Row
+from turbopuffer.types.namespace_multi_query_response import Result
+
+__all__ = ["Reader", "ReaderError", "Tenant", "tenant_digest"]
+
+Tenant = str | int | UUID
+_T = TypeVar("_T")
+
+_MAX_ID_BYTES = 64
+_MAX_ATTEMPTS = 5
+_CHANGING = "the sink keeps switching to new snapshots; try again"
+
+
+class ReaderError(Exception):
+    """`code` is `not-ready`, `wrong-layout`, `no-namespace` or `changing`."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class _Snapshot(NamedTuple):
+    name: str
+    has_tenants: bool
+    expires_at: float
+
+
+def tenant_digest(tenant: Tenant) -> str:
+    """Returns the suffix of a tenant's namespace. A uuid given as a string must be lower case."""
+    if isinstance(tenant, bool) or not isinstance(tenant, Tenant):
+        raise TypeError("a tenant must be a str, an int or a UUID")
+    return _sha256(tenant if isinstance(tenant, str) else str(tenant))[:32]
+
+
+class Reader:
+    """Queries the live documents of one view. Threads can share it.
+
+    Set `view` only if the sink has several. Keep `cache_seconds` below its `retired_grace`.
+    """
+
+    def __init__(
+        self,
+        client: Turbopuffer,
+        *,
+        control_namespace: str,
+        sink_id: str,
+        view: str | None = None,
+        cache_seconds: float = 60,
+    ) -> None:
+        self._client = client
+        self._control = client.namespace(control_namespace)
+        self._sink_id = sink_id
+        suffix = "" if view is None else "-" + re.sub(r"[^A-Za-z0-9_.-]", "-", view)
+        self._pointer = f"active{suffix}"
+        self._cache_seconds = cache_seconds
+        self._snapshot: _Snapshot | None = None
+
+    def query(self, tenant: Tenant | None = None, **params: Unpack[NamespaceQueryParams]) -> Result:
+        """Takes the arguments of `Namespace.query`, and returns its rows or aggregations."""
+        found = self._run(tenant, lambda namespace: namespace.query(**_live(params)))
+        if found is None:
+            return _empty(params)
+        result = Result()
+        result.rows, result.aggregations = found.rows, found.aggregations
+        result.aggregation_groups = found.aggregation_groups
+        return result
+
+    def multi_query(
+        self, tenant: Tenant | None = None, **params: Unpack[NamespaceMultiQueryParams]
+    ) -> list[Result]:
+        """Takes the arguments of `Namespace.multi_query`, and returns its results."""
+        queries = [_live(query) for query in params["queries"]]
+        request: dict[str, Any] = {**params, "queries": queries, "namespace": None}
+        found = self._run(tenant, lambda namespace: namespace.multi_query(**request))
+        if found is None:
+            return [_empty({})] if params.get("rerank_by") else [_empty(it) for it in queries]
+        return found.results
+
+    def _run(self, tenant: Tenant | None, request: Callable[[Namespace], _T]) -> _T | None:
+        """Returns None for a tenant that has no namespace."""
+        digest = "" if tenant is None else tenant_digest(tenant)
+        must_exist = None
+        for _ in range(_MAX_ATTEMPTS):
+            active = self._active(has_tenants=bool(digest))
+            name = f"{active}-{digest}" if digest else active
+            try:
+                return request(self._client.namespace(name))
+            except NotFoundError:
+                pass
+            # One query reads them all, because a replaced snapshot loses its registrations.
+            control, header, registration = self._documents(active, digest)
+            if getattr(control, self._pointer, None) != active:
+                self._snapshot = None
+            elif getattr(header, "template", None) and not getattr(registration, "created", False):
+                return None
+            elif must_exist == name:
+                raise ReaderError("no-namespace", f"namespace `{name}` was deleted")
+            else:
+                # The sink may have created it since the request.
+                must_exist = name
+        raise ReaderError("changing", _CHANGING)
+
+    def _active(self, has_tenants: bool) -> str:
+        cached, now = self._snapshot, time.monotonic()
+        if cached and now < cached.expires_at and cached.has_tenants == has_tenants:
+            return cached.name
+        name = ""
+        for _ in range(_MAX_ATTEMPTS):
+            control, header = self._documents(name, "")[:2]
+            active = getattr(control, self._pointer, None)
+            if not isinstance(active, str):
+                raise ReaderError(
+                    "not-ready",
+                    f"sink `{self._sink_id}` has no `{self._pointer}` namespace: wait for its "
+                    "first snapshot, or check `control_namespace`, `sink_id` and `view`",
+                )
+            if active != name and getattr(control, "has_tenants", False):
+                name = active
+                continue
+            if has_tenants != (header is not None):
+                advice = "one namespace: omit" if has_tenants else "a namespace per tenant: pass"
+                raise ReaderError("wrong-layout", f"sink `{self._sink_id}` has {advice} `tenant`")
+            self._snapshot = _Snapshot(active, has_tenants, now + self._cache_seconds)
+            return active
+        raise ReaderError("changing", _CHANGING)
+
+    def _documents(self, snapshot: str, digest: str) -> list[Row | None]:
+        """The control documents of the sink, of a snapshot, and of a tenant in that snapshot."""
+        sink, prefix = _sha256(self._sink_id)[:20], _sha256(snapshot)[:20]
+        ids = [_control_id(self._sink_id), f"snapshot/{sink}/{prefix}", f"tenant/{prefix}/{digest}"]
+        try:
+            rows = self._control.query(
+                rank_by=("id", "asc"),
+                filters=("id", "In", ids),
+                limit=len(ids),
+                include_attributes=True,
+            ).rows
+        except NotFoundError:
+            rows = None
+        by_id = {row.id: row for row in rows or []}
+        return [by_id.get(it) for it in ids]
+
+
+def _sha256(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _control_id(sink_id: str) -> str:
+    if len(sink_id.encode()) <= _MAX_ID_BYTES and not sink_id.startswith("sha256:"):
+        return sink_id
+    digest = base64.urlsafe_b64encode(bytes.fromhex(_sha256(sink_id)))
+    return "sha256:" + digest.decode().rstrip("=")
+
+
+def _live(query: Mapping[str, Any]) -> dict[str, Any]:
+    """Hides tombstones, and drops a `namespace`, which would override that of the tenant."""
+    live, filters = ("deleted", "Eq", False), query.get("filters")
+    kept = {name: value for name, value in query.items() if name != "namespace"}
+    return {**kept, "filters": ("And", [live, filters]) if filters else live}
+
+
+def _empty(query: Mapping[str, Any]) -> Result:
+    if query.get("group_by"):
+        return Result(aggregation_groups=[])
+    if query.get("aggregate_by"):
+        return Result(aggregations=dict.fromkeys(query["aggregate_by"], 0))
+    return Result(rows=[])

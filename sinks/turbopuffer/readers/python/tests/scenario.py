@@ -1,0 +1,69 @@
+"""Run by the sink's `tests/it/tenants/readers.rs`, which describes the stored documents."""
+
+import json
+import os
+import unittest
+import uuid
+
+import turbopuffer
+from mz_turbopuffer import Reader, ReaderError, tenant_digest
+
+check = unittest.TestCase()
+service = turbopuffer.Turbopuffer()
+single, old, new = os.environ["SNAPSHOTS"].split()
+sink = {"control_namespace": "docs-control", "sink_id": "sink-1"}
+
+
+def titles(reader, tenant=None, **params):
+    found = reader.query(tenant, rank_by=("id", "asc"), limit=9, include_attributes=True, **params)
+    return [row["title"] for row in found.rows]
+
+
+def fails(code, reader, tenant=None):
+    with check.assertRaises(ReaderError) as caught:
+        titles(reader, tenant)
+    assert caught.exception.code == code, caught.exception
+
+
+def switch(name):
+    service.namespace("docs-control").write(patch_rows=[{"id": "sink-1", "active": name}])
+
+
+names = json.loads(os.environ["NAMES"])
+for vector in names["tenants"]:
+    native = {"text": str, "uuid": uuid.UUID}.get(vector["type"], int)
+    assert tenant_digest(native(vector["value"])) == vector["digest"], vector
+for inexact in [True, 1.0, b"a"]:
+    check.assertRaises(TypeError, tenant_digest, inexact)
+for vector in names["sinks"]:
+    document = {"id": vector["document"], vector["attribute"]: single}
+    service.namespace("other").write(upsert_rows=[document])
+    named = {"sink_id": vector["sink_id"], "view": vector["view"]}
+    assert titles(Reader(service, control_namespace="other", **named)) == ["single"]
+
+cached, uncached = Reader(service, **sink), Reader(service, **sink, cache_seconds=0)
+assert titles(cached, "acme") == ["green tea", "coffee"]
+assert titles(cached, "acme", filters=("source_id", "Gt", 1), namespace=single) == ["coffee"]
+assert titles(cached, "nobody") == []
+count = {"aggregate_by": {"n": ("Count",)}}
+for tenant, expected in [("acme", 2), ("nobody", 0)]:
+    assert cached.query(tenant, **count).aggregations == {"n": expected}
+    assert cached.multi_query(tenant, queries=[count])[0].aggregations == {"n": expected}
+fails("wrong-layout", cached)
+fails("not-ready", Reader(service, **sink, view="other"), "acme")
+fails("not-ready", Reader(service, control_namespace="missing", sink_id="sink-1"))
+
+service.namespace(f"{new}-{tenant_digest('globex')}").delete_all()
+fails("no-namespace", cached, "globex")
+
+assert titles(uncached, "acme") == ["green tea", "coffee"]
+switch(old)
+assert titles(cached, "acme") == ["green tea", "coffee"]
+assert titles(uncached, "acme") == ["old"]
+assert titles(cached, "initech") == ["only old"]
+
+switch(single)
+assert titles(cached) == ["single"]
+fails("wrong-layout", cached, "acme")
+service.namespace(single).delete_all()
+fails("no-namespace", cached)

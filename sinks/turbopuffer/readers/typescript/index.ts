@@ -1,0 +1,181 @@
+/** Searches what the turbopuffer sink of mz-wasm-sink writes, through the official client. */
+
+import type {
+  Filter,
+  NamespaceMultiQueryParams,
+  NamespaceMultiQueryResponse,
+  NamespaceQueryParams,
+  Row,
+  Turbopuffer as Client,
+} from "@turbopuffer/turbopuffer";
+
+/** A uuid must be lower case, and a number a safe integer. */
+export type Tenant = string | number | bigint;
+
+/** The rows or aggregations of one query. */
+export type Result = NamespaceMultiQueryResponse.Result;
+
+/** The official client's parameters, with a tenant instead of a namespace. */
+export type Params<T> = Omit<T, "namespace"> & { tenant?: Tenant };
+
+export interface ReaderOptions {
+  controlNamespace: string;
+  sinkId: string;
+  /** Set it only if the sink has several views. */
+  view?: string;
+  /** 60 by default. Keep it below the sink's `retired_grace`. */
+  cacheSeconds?: number;
+}
+
+export class ReaderError extends Error {
+  override readonly name = "ReaderError";
+  readonly code: "not-ready" | "wrong-layout" | "no-namespace" | "changing";
+
+  constructor(code: ReaderError["code"], message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
+const MAX_ID_BYTES = 64;
+const MAX_ATTEMPTS = 5;
+const CHANGING = "the sink keeps switching to new snapshots; try again";
+
+/** Returns the suffix of a tenant's namespace. */
+export async function tenantDigest(tenant: Tenant): Promise<string> {
+  // A rounded number or a replaced surrogate would name another tenant.
+  const isExact =
+    typeof tenant === "string"
+      ? !/\p{Surrogate}/u.test(tenant)
+      : typeof tenant === "bigint" || Number.isSafeInteger(tenant);
+  if (!isExact) throw new TypeError("a tenant must be a well-formed string, a safe integer or a bigint");
+  return hexDigest(String(tenant), 32);
+}
+
+/** Queries the live documents of one view. */
+export class Reader {
+  readonly #client: Client;
+  readonly #options: ReaderOptions;
+  readonly #pointer: string;
+  #snapshot?: { name: string; hasTenants: boolean; expiresAt: number };
+
+  constructor(client: Client, options: ReaderOptions) {
+    this.#client = client;
+    this.#options = options;
+    this.#pointer = options.view ? `active-${options.view.replace(/[^\w.-]/gu, "-")}` : "active";
+  }
+
+  /** Like `Namespace.query`. */
+  async query({ tenant, ...params }: Params<NamespaceQueryParams>): Promise<Result> {
+    const found = await this.#run(tenant, (namespace) =>
+      this.#client.namespace(namespace).query({ ...live(params), namespace }),
+    );
+    return found ?? empty(params);
+  }
+
+  /** Like `Namespace.multiQuery`, but returns only its results. */
+  async multiQuery({ tenant, ...params }: Params<NamespaceMultiQueryParams>): Promise<Result[]> {
+    const queries = params.queries.map(live);
+    const found = await this.#run(tenant, (namespace) =>
+      this.#client.namespace(namespace).multiQuery({ ...params, queries, namespace }),
+    );
+    return found?.results ?? (params.rerank_by ? [empty({})] : queries.map(empty));
+  }
+
+  /** Returns undefined for a tenant that has no namespace. */
+  async #run<T>(tenant: Tenant | undefined, request: (name: string) => Promise<T>): Promise<T | undefined> {
+    const digest = tenant === undefined ? "" : await tenantDigest(tenant);
+    let mustExist: string | undefined;
+    for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+      const active = await this.#active(digest !== "");
+      const name = digest ? `${active}-${digest}` : active;
+      const found = await request(name).catch(ignoreNotFound);
+      if (found) return found;
+      // One query reads them all, because a replaced snapshot loses its registrations.
+      const [control, header, registration] = await this.#documents(active, digest);
+      if (control?.[this.#pointer] !== active) {
+        this.#snapshot = undefined;
+      } else if (header?.template && !registration?.created) {
+        return undefined;
+      } else if (mustExist === name) {
+        throw new ReaderError("no-namespace", `namespace \`${name}\` was deleted`);
+      } else {
+        // The sink may have created it since the request.
+        mustExist = name;
+      }
+    }
+    throw new ReaderError("changing", CHANGING);
+  }
+
+  async #active(hasTenants: boolean): Promise<string> {
+    const [cached, now] = [this.#snapshot, performance.now()];
+    if (cached && now < cached.expiresAt && cached.hasTenants === hasTenants) return cached.name;
+    const { sinkId, cacheSeconds = 60 } = this.#options;
+    let name = "";
+    for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+      const [control, header] = await this.#documents(name, "");
+      const active = control?.[this.#pointer];
+      if (typeof active !== "string") {
+        throw new ReaderError(
+          "not-ready",
+          `sink \`${sinkId}\` has no \`${this.#pointer}\` namespace: wait for its first snapshot, ` +
+            "or check `controlNamespace`, `sinkId` and `view`",
+        );
+      }
+      if (active !== name && control?.has_tenants) {
+        name = active;
+        continue;
+      }
+      if (hasTenants !== (header !== undefined)) {
+        const advice = hasTenants ? "one namespace: omit" : "a namespace per tenant: pass";
+        throw new ReaderError("wrong-layout", `sink \`${sinkId}\` has ${advice} \`tenant\``);
+      }
+      this.#snapshot = { name: active, hasTenants, expiresAt: now + cacheSeconds * 1000 };
+      return active;
+    }
+    throw new ReaderError("changing", CHANGING);
+  }
+
+  /** The control documents of the sink, of a snapshot, and of a tenant in that snapshot. */
+  async #documents(snapshot: string, digest: string): Promise<(Row | undefined)[]> {
+    const { controlNamespace, sinkId } = this.#options;
+    const [sink, prefix] = [await hexDigest(sinkId, 20), await hexDigest(snapshot, 20)];
+    const ids = [await controlId(sinkId), `snapshot/${sink}/${prefix}`, `tenant/${prefix}/${digest}`];
+    const found = await this.#client
+      .namespace(controlNamespace)
+      .query({ rank_by: ["id", "asc"], filters: ["id", "In", ids], limit: ids.length, include_attributes: true })
+      .catch(ignoreNotFound);
+    return ids.map((id) => found?.rows?.find((row) => row.id === id));
+  }
+}
+
+async function sha256(text: string): Promise<Uint8Array> {
+  return new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(text)));
+}
+
+async function hexDigest(text: string, digits: number): Promise<string> {
+  const pairs = Array.from(await sha256(text), (byte) => byte.toString(16).padStart(2, "0"));
+  return pairs.join("").slice(0, digits);
+}
+
+async function controlId(sinkId: string): Promise<string> {
+  if (new TextEncoder().encode(sinkId).length <= MAX_ID_BYTES && !sinkId.startsWith("sha256:")) return sinkId;
+  const base64 = btoa(String.fromCharCode(...(await sha256(sinkId))));
+  return `sha256:${base64.replaceAll("+", "-").replaceAll("/", "_").replace("=", "")}`;
+}
+
+/** Checks the status and not the class, because an application can load two copies of the client. */
+function ignoreNotFound(error: unknown): undefined {
+  if (!(error instanceof Error && "status" in error && error.status === 404)) throw error;
+}
+
+function live<T extends { filters?: Filter }>(query: T): T {
+  const filter: Filter = ["deleted", "Eq", false];
+  return { ...query, filters: query.filters ? ["And", [filter, query.filters]] : filter };
+}
+
+function empty(query: { aggregate_by?: object; group_by?: unknown[] }): Result {
+  if (query.group_by?.length) return { aggregation_groups: [] };
+  if (!query.aggregate_by) return { rows: [] };
+  return { aggregations: Object.fromEntries(Object.keys(query.aggregate_by).map((label) => [label, 0])) };
+}
