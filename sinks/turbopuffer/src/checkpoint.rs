@@ -9,12 +9,13 @@
 //! | `retired` | namespaces that were active once, oldest first |
 //! | `retired_at` | when each of them was retired, in milliseconds since 1970 |
 //! | `loading` | namespaces of snapshots that were started; only if the API key cannot list namespaces |
+//! | `has_tenants` | true once `namespace` has been a template, so that there may be a registry |
 //! | `written_at` | milliseconds since 1970 |
 //!
 //! Every change is a patch that is conditional on the digest, and a patch never creates a document.
 //! So nobody can bring a deleted document back, and no change can be based on an old state.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey, digest};
 use mz_sink_guest::{Error, Failure, Http};
@@ -31,8 +32,10 @@ const MAX_FRONTIER: u64 = (1 << 53) - 1;
 
 /// Where the control document of one sink id is.
 pub(crate) struct ControlDocument {
-    namespace: String,
+    pub(crate) namespace: String,
     id: String,
+    /// Whether `namespace` is a template, or has been one.
+    pub(crate) has_tenants: Cell<bool>,
     pub(crate) pointers: Pointers,
     /// The attribute `loading`, as last read or written.
     loading: RefCell<Vec<String>>,
@@ -54,16 +57,23 @@ struct Document {
     retired_at: Vec<u64>,
     #[serde(default)]
     loading: Vec<String>,
+    has_tenants: Option<bool>,
     /// These include the active namespaces.
     #[serde(flatten)]
     others: Map<String, Value>,
 }
 
 impl ControlDocument {
-    pub(crate) fn new(namespace: String, sink_id: &str, pointers: Pointers) -> Self {
+    pub(crate) fn new(
+        namespace: String,
+        sink_id: &str,
+        pointers: Pointers,
+        has_tenants: bool,
+    ) -> Self {
         ControlDocument {
             namespace,
             id: TextKey::bounded(sink_id, ids::MAX_LEN),
+            has_tenants: Cell::new(has_tenants),
             pointers,
             loading: RefCell::default(),
         }
@@ -162,6 +172,8 @@ impl ControlDocument {
                 self.damaged(&format!("has an invalid namespace name in `{attribute}`"))
             })?;
         self.loading.replace(document.loading);
+        self.has_tenants
+            .update(|known| known || document.has_tenants == Some(true));
         let times = document.retired_at.into_iter().chain(std::iter::repeat(0));
         let retired = document.retired.into_iter().zip(times);
         Ok(Stored {
@@ -203,6 +215,9 @@ impl ControlDocument {
             }
         };
         request["schema"] = Self::schema(&pointers);
+        if self.has_tenants.get() {
+            request["schema"]["has_tenants"] = json!("bool");
+        }
         let written = client.write(&self.namespace, request.to_string().into_bytes());
         match written {
             Ok(written) if written.rows_upserted() + written.rows_patched() == 1 => {
@@ -279,6 +294,9 @@ impl ControlDocument {
             "frontier": commit.frontier.map(|frontier| frontier.min(MAX_FRONTIER)),
             "written_at": commit.at_ms,
         });
+        if self.has_tenants.get() {
+            row["has_tenants"] = json!(true);
+        }
         if let Some(pointers) = pointers {
             for (attribute, namespace) in pointers {
                 row[attribute] = json!(namespace);

@@ -2,7 +2,7 @@
 
 mod response;
 
-use mz_sink_guest::convergent::retry;
+use mz_sink_guest::convergent::{Window, retry};
 use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, Log, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -67,6 +67,7 @@ pub(crate) struct Client<H> {
     base_url: String,
     authorization: String,
     pub(crate) timeout_ms: u32,
+    in_flight: usize,
 }
 
 /// A write in flight.
@@ -83,11 +84,29 @@ impl<H: Http> Client<H> {
             base_url: config.base_url()?,
             authorization: format!("Bearer {{{{secret:{}}}}}", config.api_key_secret),
             timeout_ms: config.timeout_ms,
+            in_flight: config.requests_in_flight as usize,
         })
     }
 
     pub(crate) fn host(&self) -> &H {
         &self.host
+    }
+
+    /// Makes a request for each item, with several in flight. Stops at the first error of `finish`.
+    pub(crate) fn pipeline<T, P>(
+        &self,
+        items: &[T],
+        start: impl Fn(&T) -> P,
+        mut finish: impl FnMut(&T, P) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let mut window = Window::new(self.in_flight);
+        for item in items {
+            if let Some((item, started)) = window.excess() {
+                finish(item, started)?;
+            }
+            window.push((item, start(item)));
+        }
+        std::iter::from_fn(|| window.pop()).try_for_each(|(item, started)| finish(item, started))
     }
 
     /// Starts a write of rows to a namespace.
@@ -134,13 +153,13 @@ impl<H: Http> Client<H> {
         self.write(namespace, body)
     }
 
-    /// Creates a namespace, with the settings that only its first write can have.
-    pub(crate) fn create(
+    /// Starts to create a namespace, with the settings that only its first write can have.
+    pub(crate) fn start_create(
         &self,
         namespace: &str,
         table: &Table,
         config: &Config,
-    ) -> Result<Written, Trouble> {
+    ) -> Result<Writing<H::Exchange>, Trouble> {
         let mut body = String::from(r#"{"create_namespace":true,"#);
         if let Some(encryption) = &config.encryption {
             body += &format!(r#""encryption":{},"#, json!(encryption));
@@ -151,18 +170,7 @@ impl<H: Http> Client<H> {
         let mut body = body.into_bytes();
         table.push_schema(&mut body);
         body.push(b'}');
-        self.write(namespace, body)
-            .map_err(|trouble| match trouble {
-                Trouble::NoNamespace(failure) => {
-                    Trouble::Refused(with_advice(failure, CHECK_BASE_URL))
-                }
-                Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)
-                    if config.encryption.is_some() =>
-                {
-                    Trouble::BadRequest(with_advice(failure, CHECK_ENCRYPTION))
-                }
-                other => other,
-            })
+        self.start_write(namespace, body, Operation::Write)
     }
 
     /// Pins or unpins a namespace.
@@ -223,18 +231,28 @@ impl<H: Http> Client<H> {
         answered(namespace, self.host.send(request), Operation::Read)
     }
 
-    /// Deletes a namespace. Returns false when there is none.
-    pub(crate) fn delete(&self, namespace: &str) -> Result<bool, Trouble> {
-        let request = Request {
-            method: "DELETE".into(),
-            ..self.post(&format!("/v2/namespaces/{namespace}"), Vec::new())
+    /// Deletes namespaces. Returns false if none of them existed.
+    pub(crate) fn delete(&self, namespaces: &[String]) -> Result<bool, Trouble> {
+        let start = |namespace: &String| {
+            self.host.start(Request {
+                method: "DELETE".into(),
+                ..self.post(&format!("/v2/namespaces/{namespace}"), Vec::new())
+            })
         };
-        let response = self.host.start(request).and_then(Exchange::wait);
-        match answered::<IgnoredAny>(namespace, response, Operation::Write) {
-            Ok(_) => Ok(true),
-            Err(Trouble::NoNamespace(_)) => Ok(false),
-            Err(trouble) => Err(trouble),
-        }
+        let mut existed = false;
+        self.pipeline(namespaces, start, |namespace, exchange| {
+            match answered::<IgnoredAny>(
+                namespace,
+                exchange.and_then(Exchange::wait),
+                Operation::Write,
+            ) {
+                Ok(_) => existed = true,
+                Err(Trouble::NoNamespace(_)) => {}
+                Err(trouble) => return Err(trouble),
+            }
+            Ok(())
+        })?;
+        Ok(existed)
     }
 
     /// Returns a page of the namespaces whose names begin with `prefix`, and the cursor of the next
@@ -284,6 +302,19 @@ impl<H: Clock + Log> Client<H> {
 }
 
 impl<E: Exchange> Writing<E> {
+    /// Waits for the response to [`Client::start_create`].
+    pub(crate) fn wait_created(self, config: &Config) -> Result<(), Trouble> {
+        self.wait().map(drop).map_err(|trouble| match trouble {
+            Trouble::NoNamespace(failure) => Trouble::Refused(with_advice(failure, CHECK_BASE_URL)),
+            Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)
+                if config.encryption.is_some() =>
+            {
+                Trouble::BadRequest(with_advice(failure, CHECK_ENCRYPTION))
+            }
+            other => other,
+        })
+    }
+
     /// Waits for the response.
     pub(crate) fn wait(self) -> Result<Written, Trouble> {
         let written: Written = answered(&self.namespace, self.exchange.wait(), self.operation)?;

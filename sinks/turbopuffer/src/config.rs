@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::namespace_settings::{Encryption, Pinning, Sharding};
+use crate::tenants::template;
 use crate::types::AttributeType;
 
 /// The `endpoint` of a transform that turbopuffer computes itself.
@@ -44,9 +45,10 @@ pub struct Config {
     pub region: Option<String>,
     /// The URL of the API, such as `https://aws-us-east-1.turbopuffer.com`.
     pub base_url: Option<String>,
-    /// The name that namespaces are derived from: letters, digits, `-`, `_`, `.`.
+    /// The name that namespaces are derived from: letters, digits, `-`, `_`, `.`. With a key column in
+    /// braces, as in `docs-{tenant_id}`, each of its values gets a namespace.
     pub namespace: String,
-    /// The namespace with the checkpoint; `<namespace>-control` when absent.
+    /// The namespace with the checkpoint; `<namespace>-control` when absent, without the column in braces.
     pub control_namespace: Option<String>,
     /// Name of the secret that holds the API key.
     #[serde(default = "default_api_key_secret")]
@@ -101,6 +103,10 @@ pub struct Config {
     /// Vectors that an embeddings service computes from columns.
     #[serde(default)]
     pub transforms: Vec<Transform>,
+    /// The maximum rate of all transforms together, estimated at four bytes of text per token; unlimited
+    /// when absent.
+    #[schemars(range(min = 1000))]
+    pub embedding_tokens_per_minute: Option<u32>,
     /// A customer-managed key for the namespaces of views. Changing it requires a new snapshot.
     pub encryption: Option<Encryption>,
     /// The number of shards of each view's namespace. Changing it requires a new snapshot.
@@ -221,6 +227,12 @@ impl Config {
             ("max_request_rows", self.max_request_rows, 1, u32::MAX),
             ("requests_in_flight", self.requests_in_flight, 1, 64),
             ("timeout_ms", self.timeout_ms, 1, u32::MAX),
+            (
+                "embedding_tokens_per_minute",
+                self.embedding_tokens_per_minute.unwrap_or(u32::MAX),
+                1000,
+                u32::MAX,
+            ),
         ] {
             if !(least..=most).contains(&value) {
                 return Err(invalid(format!(
@@ -231,6 +243,11 @@ impl Config {
         if self.control_namespace() == self.namespace {
             return Err(invalid(
                 "`control_namespace` is the same as `namespace`: give it another name",
+            ));
+        }
+        if self.pinning.is_some() && template::parse(&self.namespace).is_some() {
+            return Err(invalid(
+                "`pinning` would reserve compute for every tenant: remove it, or the column in `namespace`",
             ));
         }
         if let Some(encryption) = &self.encryption {
@@ -274,10 +291,15 @@ impl Config {
         Ok(url)
     }
 
+    /// `namespace` without its placeholder.
+    pub(crate) fn base(&self) -> String {
+        template::parse(&self.namespace).map_or_else(|| self.namespace.clone(), |it| it.base)
+    }
+
     pub(crate) fn control_namespace(&self) -> String {
         self.control_namespace
             .clone()
-            .unwrap_or_else(|| format!("{}-control", self.namespace))
+            .unwrap_or_else(|| format!("{}-control", self.base()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks the permissions of the API key, and the settings of active namespaces. `open` has already needed
 //! the read permission.
 
-use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log};
+use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log, StoredView};
 
 use crate::client::Trouble;
 use crate::namespace_settings::not_applied;
@@ -9,6 +9,10 @@ use crate::sink::Turbopuffer;
 
 impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
     fn diagnose(&mut self) -> Result<Vec<String>, Error> {
+        self.check_template(|view| {
+            let stored = StoredView::find(self.control.text(), &self.tables[view].view);
+            stored.is_some_and(|it| it.needs_snapshot)
+        })?;
         let prefix = self.names[0].prefix();
         // No namespace has this name, and the write does not create one.
         match self

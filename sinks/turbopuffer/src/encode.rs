@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::ids;
 use crate::schema::{Attribute, EXACT_KEY, Table};
-use crate::transform::SOURCE_HASH;
+use crate::transform::{EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::Encoding;
 use crate::vector::ColumnVectors;
 
@@ -66,9 +66,23 @@ pub(crate) fn body(
                 let vector = vectors.get(&(attribute.column, row));
                 push_quoted(vector.map_or(placeholder, String::as_str), out);
             });
+        } else if table.embedded_columns.contains(&attribute.column) {
+            push_embedded(table, attribute, chunk, rows, &mut out)?;
         } else {
             push_attribute(table, attribute, chunk, rows, &mut out)?;
         }
+    }
+    if !table.embedded_columns.is_empty() {
+        open_column(EMPTY_TEXTS, &mut out);
+        separated(rows, &mut out, |row, out| {
+            let columns = table.embedded_columns.iter().enumerate();
+            let bits = columns
+                .map(|(bit, &column)| u8::from(is_empty(&chunk.columns()[column], row)) << bit);
+            match bits.sum::<u8>() {
+                0 => out.extend_from_slice(b"null"),
+                bits => out.extend_from_slice(itoa::Buffer::new().format(bits).as_bytes()),
+            }
+        });
     }
     let native = rows.first().map_or(0, |&row| native_columns(made, row));
     for (index, transform) in table.transforms.iter().enumerate() {
@@ -150,6 +164,38 @@ fn push_attribute(
     } else {
         Err(mismatch(table))
     }
+}
+
+/// Like [`push_attribute`], but omits empty strings, which turbopuffer refuses to embed.
+fn push_embedded(
+    table: &Table,
+    attribute: &Attribute,
+    chunk: &Chunk,
+    rows: &[u32],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let column = &chunk.columns()[attribute.column];
+    let is_omitted = |row| column.is_null(row) || is_empty(column, row);
+    if rows.iter().all(|&row| is_omitted(row as usize)) {
+        return Ok(());
+    }
+    open_column(&attribute.name, out);
+    let mut sound = true;
+    separated(rows, out, |row, out| {
+        if is_omitted(row) {
+            out.extend_from_slice(b"null");
+        } else {
+            sound &= push_column(attribute, column, &[row as u32], out);
+        }
+    });
+    sound.then_some(()).ok_or_else(|| mismatch(table))
+}
+
+fn is_empty(column: &ColumnData, row: usize) -> bool {
+    matches!(
+        column.get(row),
+        Some(ValueRef::Text("") | ValueRef::Bytes([]))
+    )
 }
 
 fn push_source_hash(table: &Table, chunk: &Chunk, rows: &[u32], out: &mut Vec<u8>) {
@@ -287,7 +333,7 @@ pub(crate) fn close_schema(table: &Table, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-fn mismatch(table: &Table) -> Error {
+pub(crate) fn mismatch(table: &Table) -> Error {
     Error::permanent(
         "malformed-chunk",
         format!(

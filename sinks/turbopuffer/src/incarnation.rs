@@ -5,12 +5,16 @@ use mz_sink_guest::convergent::Names;
 use mz_sink_guest::{Error, View};
 
 use crate::config::{Config, invalid};
+use crate::tenants::template;
 
 /// The longest name of a namespace, in bytes.
 const MAX_NAME_LEN: usize = 128;
 
 /// The longest base of a name, in bytes.
 const MAX_BASE_LEN: usize = MAX_NAME_LEN - Names::MAX_SUFFIX_LEN;
+
+/// The same with a tenant's digest. This leaves ten digits each for generation and epoch.
+const MAX_ROUTED_BASE_LEN: usize = 47;
 
 /// Whether turbopuffer accepts a namespace with this name.
 pub(crate) fn is_name(name: &str) -> bool {
@@ -28,17 +32,26 @@ pub(crate) fn sanitize(view: &str) -> String {
 
 /// The prefix of each view's namespaces. With several views, the view's name is part of it.
 pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Error> {
-    check_base("namespace", &config.namespace)?;
-    check_base("control_namespace", &config.control_namespace())?;
+    let (max_len, exception) = match template::parse(&config.namespace) {
+        Some(_) => (MAX_ROUTED_BASE_LEN, ", besides one column in braces"),
+        None => (MAX_BASE_LEN, ""),
+    };
+    check_base("namespace", &config.base(), max_len, exception)?;
+    check_base(
+        "control_namespace",
+        &config.control_namespace(),
+        MAX_BASE_LEN,
+        "",
+    )?;
     if views.len() == 1 {
-        return Ok(vec![config.namespace.clone()]);
+        return Ok(vec![config.base()]);
     }
     let mut bases = Vec::with_capacity(views.len());
     for view in views {
-        let base = format!("{}-{}", config.namespace, sanitize(&view.name));
-        if base.len() > MAX_BASE_LEN {
+        let base = format!("{}-{}", config.base(), sanitize(&view.name));
+        if base.len() > max_len {
             return Err(invalid(format!(
-                "`namespace` with the name of view `{}` has more than {MAX_BASE_LEN} bytes: \
+                "`namespace` with the name of view `{}` has more than {max_len} bytes: \
                  shorten one of them",
                 view.name
             )));
@@ -55,10 +68,10 @@ pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Erro
 }
 
 /// Checks the part of a name that the configuration gives.
-fn check_base(field: &str, name: &str) -> Result<(), Error> {
-    if name.is_empty() || name.len() > MAX_BASE_LEN || !name.bytes().all(allowed) {
+fn check_base(field: &str, name: &str, max_len: usize, exception: &str) -> Result<(), Error> {
+    if name.is_empty() || name.len() > max_len || !name.bytes().all(allowed) {
         return Err(invalid(format!(
-            "`{field}` must have 1 to {MAX_BASE_LEN} letters, digits, `-`, `_` or `.`"
+            "`{field}` must have 1 to {max_len} letters, digits, `-`, `_` or `.`{exception}"
         )));
     }
     Ok(())

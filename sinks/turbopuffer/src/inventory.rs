@@ -1,19 +1,22 @@
 //! Finds the namespaces that the sink owns: by listing them, or in the control document if the API key
-//! lacks the list permission.
+//! lacks the list permission. The namespaces of tenants count as one, under the name of their incarnation.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::{self, Cleanup, Names};
 use mz_sink_guest::{Clock, Error, Http, Log};
 
 use crate::client::Trouble;
 use crate::sink::Turbopuffer;
+use crate::tenants::template;
 
 #[derive(Default)]
 pub(crate) struct Inventory {
     /// Whether the last listing was forbidden.
     pub(crate) cannot_list: Cell<bool>,
+    /// The tenants that the last listing found, by incarnation. Some may have no registration.
+    pub(crate) listed_tenants: RefCell<BTreeMap<String, BTreeSet<String>>>,
     /// Names in the control document whose namespaces are gone, so that each is looked up only once.
     deleted: RefCell<BTreeSet<String>>,
 }
@@ -21,6 +24,7 @@ pub(crate) struct Inventory {
 impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// The namespaces of all current and former views.
     pub(crate) fn all_namespaces(&self) -> Result<Vec<String>, Error> {
+        self.registry().refresh()?;
         let mut all = Vec::new();
         for names in &self.all_names() {
             all.extend(self.own_namespaces(names)?);
@@ -28,7 +32,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         Ok(all)
     }
 
-    /// The namespaces of a view, of every epoch, with the retired ones.
+    /// The namespaces of a view, of every epoch, with the retired ones. Refresh the registry first.
     pub(crate) fn own_namespaces(&self, names: &Names) -> Result<Vec<String>, Error> {
         let listed = self.listed(names);
         let cannot_list = listed.as_ref().is_err_and(Trouble::is_forbidden);
@@ -38,10 +42,16 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         } else {
             listed
         };
-        own.map_err(Trouble::of_idempotent)
+        let mut own = own.map_err(Trouble::of_idempotent)?;
+        for name in self.registry().incarnations() {
+            if names.epoch_of(&name).is_some() && !own.contains(&name) {
+                own.push(name);
+            }
+        }
+        Ok(own)
     }
 
-    /// Every name in the control document, including those of removed views.
+    /// Every name in the control document and the registry, including those of removed views.
     pub(crate) fn recorded(&self) -> BTreeSet<String> {
         let known = self.control.incarnations();
         let retired = known.retired.into_iter().map(|retired| retired.name);
@@ -51,6 +61,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             .chain(retired)
             .chain(pointers)
             .chain(self.document.loading())
+            .chain(self.registry().incarnations())
             .collect()
     }
 
@@ -78,16 +89,26 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
 
     fn listed(&self, names: &Names) -> Result<Vec<String>, Trouble> {
         let mut own = Vec::new();
+        let mut routed = BTreeMap::<String, BTreeSet<String>>::new();
         let mut cursor = None;
         loop {
             let (found, next) = self.client.list(names.prefix(), cursor.as_deref())?;
             let is_last = found.is_empty() || next.is_none();
-            own.extend(
-                found
-                    .into_iter()
-                    .filter(|name| names.epoch_of(name).is_some()),
-            );
+            for name in found {
+                if names.epoch_of(&name).is_some() {
+                    own.push(name);
+                } else if let Some((incarnation, tenant)) = template::split(&name)
+                    && names.epoch_of(incarnation).is_some()
+                {
+                    routed
+                        .entry(incarnation.into())
+                        .or_default()
+                        .insert(tenant.into());
+                }
+            }
             if is_last {
+                own.extend(routed.keys().cloned());
+                self.inventory.listed_tenants.borrow_mut().extend(routed);
                 return Ok(own);
             }
             cursor = next;

@@ -18,7 +18,8 @@
 //! ```
 //!
 //! A snapshot is never written into a namespace that already has rows. It is written into a new
-//! incarnation, and the patch that replaces the checkpoint also switches readers to it.
+//! incarnation, and the patch that replaces the checkpoint also switches readers to it. An incarnation is
+//! one namespace, or one for each tenant.
 //!
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
 //! code is a component and a native library.
@@ -43,6 +44,8 @@ mod screen;
 mod setting;
 mod sink;
 mod snapshot;
+mod tenants;
+mod token_rate;
 mod transform;
 mod types;
 mod vector;

@@ -10,6 +10,9 @@ use crate::sink::Turbopuffer;
 /// The maximum number of requests to delete tombstones in one call.
 const MAX_SWEEPS: usize = 20;
 
+/// The maximum number of tenants of a view whose tombstones are deleted in one call.
+const MAX_SWEPT_TENANTS: usize = 100;
+
 impl<H: Http + Clock + Log> Maintain for Turbopuffer<H> {
     fn maintain(&mut self, committed: u64) -> Result<(), Error> {
         if !convergent::is_current(self)? {
@@ -63,7 +66,7 @@ impl<H: Http + Clock + Log> Cleanup for Turbopuffer<H> {
     }
 
     fn delete(&self, name: &str, why: Unread) -> Result<(), Error> {
-        if self.client.delete(name).map_err(Trouble::of_idempotent)? {
+        if self.delete_incarnation(name, false)? {
             let fields = [("namespace", name), ("why", why.why())];
             self.client
                 .host()
@@ -72,7 +75,25 @@ impl<H: Http + Clock + Log> Cleanup for Turbopuffer<H> {
         Ok(())
     }
 
-    fn sweep(&self, namespace: &str, committed: u64, before_ms: u64) -> Result<(), Error> {
+    fn sweep(&self, name: &str, committed: u64, before_ms: u64) -> Result<(), Error> {
+        let mut result = Ok(());
+        for namespace in self.sample_namespaces(name, committed, MAX_SWEPT_TENANTS)? {
+            match self.sweep_namespace(&namespace, committed, before_ms) {
+                Err(error @ Error::Retryable(_)) => return Err(error),
+                swept => result = result.and(swept),
+            }
+        }
+        result
+    }
+}
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    fn sweep_namespace(
+        &self,
+        namespace: &str,
+        committed: u64,
+        before_ms: u64,
+    ) -> Result<(), Error> {
         // A comparison with null is true, so the second condition on `written_at` is necessary.
         let request = json!({
             "create_namespace": false,

@@ -15,20 +15,30 @@ use crate::client::Trouble;
 use crate::ids::IdRule;
 use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::sink::Turbopuffer;
+use crate::tenants::{self, template};
+use crate::transform::EMPTY_TEXTS;
 use crate::types::Encoding;
 
 /// The maximum number of documents that turbopuffer returns at once.
 const MAX_PAGE: u32 = 10_000;
 
+/// The maximum number of further tenants in one page, because each costs a query.
+const MAX_TENANTS: usize = 100;
+
 /// The largest integer that every JSON reader keeps exact: 2^53.
 const EXACT: u64 = 1 << 53;
 
+type Document = Map<String, Value>;
+
+/// Documents, and the cursor of the next page.
+type Documents = (Vec<Document>, Option<Value>);
+
 #[derive(Deserialize)]
 struct Found {
-    rows: Vec<Map<String, Value>>,
+    rows: Vec<Document>,
 }
 
-/// Returns the rows in the order of the documents' ids.
+/// Returns the rows in the order of their tenants' digests, and then of the documents' ids.
 impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
         let no_view = || Error::permanent("no-view", format!("there is no view {view}"));
@@ -41,28 +51,104 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 next: None,
             });
         };
-        let limit = max.clamp(1, MAX_PAGE);
-        let mut filters = vec![json!(["deleted", "Eq", false])];
-        if let Some(after) = after {
-            let id: Value = serde_json::from_slice(after)
-                .map_err(|_| Error::permanent("no-page", "the page cursor is invalid"))?;
-            filters.push(json!(["id", "Gt", id]));
+        let limit = max.clamp(1, MAX_PAGE) as usize;
+        let after = after
+            .map(serde_json::from_slice)
+            .transpose()
+            .map_err(invalid_cursor)?;
+        let (documents, next) = if self.is_routed(namespace)? {
+            self.documents_of_tenants(table, namespace, after, limit)?
+        } else {
+            match self.documents(table, namespace, after, limit)? {
+                Some(found) => found,
+                None => return Err(missing(self, view, namespace)),
+            }
+        };
+        let rows: Value = documents.iter().map(|d| row(table, d)).collect();
+        Ok(Page {
+            rows: rows.to_string(),
+            next: next.map(|cursor| cursor.to_string().into_bytes()),
+        })
+    }
+}
+
+fn invalid_cursor(_: serde_json::Error) -> Error {
+    Error::permanent("no-page", "the page cursor is invalid")
+}
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// The cursor is the last tenant, with its last id unless it has no more documents.
+    fn documents_of_tenants(
+        &self,
+        table: &Table,
+        incarnation: &str,
+        after: Option<Value>,
+        limit: usize,
+    ) -> Result<Documents, Error> {
+        let cursor = after
+            .map(serde_json::from_value)
+            .transpose()
+            .map_err(invalid_cursor)?;
+        let (last, mut id): (String, Option<Value>) = cursor.unwrap_or_default();
+        let page = self.registry().page(incarnation, &last, MAX_TENANTS)?;
+        let unfinished = id.is_some().then_some(last.as_str());
+        let created = page.iter().filter(|it| it.created).map(|it| it.tenant());
+        let mut documents = Vec::new();
+        for tenant in unfinished.into_iter().chain(created) {
+            let namespace = template::namespace(incarnation, tenant);
+            let Some((found, next)) =
+                self.documents(table, &namespace, id.take(), limit - documents.len())?
+            else {
+                self.confirm_active(incarnation)?;
+                return Err(tenants::deleted(&namespace));
+            };
+            documents.extend(found);
+            if documents.len() >= limit {
+                return Ok((documents, Some(json!([tenant, next]))));
+            }
         }
-        let names: Value = if table.exact_key.is_some() {
+        let next = page
+            .get(MAX_TENANTS - 1)
+            .map(|last| json!([last.tenant(), null]));
+        if next.is_none() {
+            // The registrations of a deleted incarnation end early.
+            self.confirm_active(incarnation)?;
+        }
+        Ok((documents, next))
+    }
+
+    /// The live documents after an id; `None` if the namespace does not exist.
+    fn documents(
+        &self,
+        table: &Table,
+        namespace: &str,
+        after: Option<Value>,
+        limit: usize,
+    ) -> Result<Option<Documents>, Error> {
+        let mut filters = vec![json!(["deleted", "Eq", false])];
+        filters.extend(after.iter().map(|id| json!(["id", "Gt", id])));
+        let (projection, names): (_, Value) = if !table.embedded_columns.is_empty() {
+            // Naming `mz_empty_texts` would fail in a namespace that predates it.
+            let vectors = table.placeholders.iter().map(|(name, _)| name.as_str());
+            ("exclude_attributes", vectors.collect())
+        } else if table.exact_key.is_some() {
             // Naming `mz_key` would fail in a namespace that predates it.
-            json!(true)
+            ("include_attributes", json!(true))
         } else {
             let compared = table
                 .attributes
                 .iter()
                 .filter(|a| !matches!(a.encoding, Encoding::Vector { .. }));
-            compared.map(|a| a.name.as_str()).collect()
+            (
+                "include_attributes",
+                compared.map(|a| a.name.as_str()).collect(),
+            )
         };
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", filters],
             "limit": limit,
-            "include_attributes": names,
+            projection: names,
             "consistency": { "level": "strong" },
         });
         let body = query.to_string().into_bytes();
@@ -73,10 +159,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         };
         let found: Found = match found {
             Ok(found) => found,
-            Err(Trouble::NoNamespace(_)) => {
-                let namespace = namespace.clone();
-                return Err(missing(self, view, &namespace));
-            }
+            Err(Trouble::NoNamespace(_)) => return Ok(None),
             // The host asks for fewer rows. If even one fails, the size was not the cause.
             Err(trouble) if limit > 1 && trouble.may_be_too_large() => {
                 let message = trouble.of_idempotent().to_string();
@@ -85,13 +168,8 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
         let last = found.rows.last().and_then(|document| document.get("id"));
-        let next = last.filter(|_| found.rows.len() >= limit as usize);
-        let next = next.map(|id| id.to_string().into_bytes());
-        let rows: Vec<Value> = found.rows.iter().map(|d| row(table, d)).collect();
-        Ok(Page {
-            rows: Value::Array(rows).to_string(),
-            next,
-        })
+        let next = last.filter(|_| found.rows.len() >= limit).cloned();
+        Ok(Some((found.rows, next)))
     }
 }
 
@@ -104,9 +182,20 @@ fn row(table: &Table, document: &Map<String, Value>) -> Value {
         // The document's id may be the only place where the key is stored.
         row.insert(name.clone(), exact(id.clone()));
     }
+    let empty_texts = document
+        .get(EMPTY_TEXTS)
+        .and_then(Value::as_u64)
+        .unwrap_or(0);
     for attribute in table.attributes.iter().filter(|a| !a.is_lossy) {
         if let Some(name) = table.columns.get(attribute.column) {
-            let stored = document.get(&attribute.name).cloned();
+            let bit = table
+                .embedded_columns
+                .iter()
+                .position(|it| *it == attribute.column);
+            let empty = bit
+                .filter(|bit| empty_texts >> bit & 1 == 1)
+                .map(|_| json!(""));
+            let stored = document.get(&attribute.name).cloned().or(empty);
             let value = stored.map_or(Value::Null, |stored| of_column(attribute, stored));
             row.insert(name.clone(), value);
         }

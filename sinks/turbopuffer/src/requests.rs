@@ -7,65 +7,154 @@
 mod probe;
 mod recovery;
 mod reuse;
+mod routing;
 mod suspects;
 mod transformed;
 mod writes;
 
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::Unsent;
-use mz_sink_guest::{Batch, Clock, Error, Http, Log};
+use mz_sink_guest::convergent::{Place, Unsent};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
-use crate::screen;
+use crate::encode::mismatch;
+use crate::schema::Table;
+use crate::screen::{self, Selection};
+use crate::sink::Turbopuffer;
+use crate::tenants::template;
 
-use writes::Input;
-pub(crate) use writes::Writes;
+pub(crate) use writes::Loads;
+use writes::{Input, Writes};
+
+/// The number of chunks that are grouped by tenant at once: 40 MiB by default.
+const JOINED_CHUNKS: usize = 10;
 
 /// The maximum number of rows whose vectors are computed at once, because all of these vectors are
 /// in memory.
 const MAX_TRANSFORMED_ROWS: usize = 1024;
 
-/// Sends all rows and returns when every request has succeeded. `vector_sources` has the namespaces whose
-/// embeddings a snapshot of each view can reuse. Returns whether this was a snapshot of several requests.
+/// What a batch has written.
+pub(crate) struct Sent {
+    /// Whether it was a snapshot of several requests.
+    pub(crate) is_long_snapshot: bool,
+    /// One for each view.
+    pub(crate) loads: Vec<Loads>,
+}
+
+/// Sends all rows and returns when every request has succeeded. `places` has the incarnation of each view.
 pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
-    mut writes: Writes<'_, H>,
+    sink: &Turbopuffer<H>,
     batch: &mut B,
-    vector_sources: &[Vec<String>],
-) -> Result<bool, Unsent> {
-    let tables = writes.tables;
+    places: &[Option<Place>],
+) -> Result<Sent, Unsent> {
+    let mut writes = Writes::new(sink, places, batch.info().generation);
+    let mut chunks = Vec::new();
     while let Some(chunk) = batch.next(writes.limits.pull_bytes)? {
-        let table = tables.get(chunk.view()).ok_or_else(|| {
+        let table = sink.tables.get(chunk.view()).ok_or_else(|| {
             Error::permanent("malformed-chunk", "a chunk belongs to an unknown view")
         })?;
-        let screened = screen::screened(table, &chunk, batch)?;
-        let input = Rc::new(Input {
-            chunk,
-            vectors: screened.vectors,
-        });
-        // Deletes are small in a chunk but not in a request, where each document must have a
-        // vector.
-        let fitting = writes.limits.bytes / table.least_bytes();
-        let most = writes.limits.rows.min(fitting.max(1));
-        let most_accepted = if table.transforms.is_empty() {
-            most
-        } else {
-            most.min(MAX_TRANSFORMED_ROWS)
-        };
-        for part in screened.accepted.chunks(most_accepted) {
-            if table.transforms.is_empty() {
-                writes.send(table, &input, part, Rc::default(), batch)?;
-            } else {
-                let sources = &vector_sources[input.chunk.view()];
-                transformed::send(&mut writes, table, &input, part, sources, batch)?;
-                // An interrupted batch should leave few embeddings unsaved.
-                writes.finish(batch)?;
-            }
+        if chunks
+            .last()
+            .is_some_and(|last| !routing::continues(last, &chunk))
+        {
+            send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
         }
-        for part in screened.keyed.chunks(most) {
-            writes.hide(table, &input, part, batch)?;
+        chunks.push(chunk);
+        // Embedding several chunks without reading a row could exceed the host's idle timeout.
+        let joins = table.tenant_column.is_some() && table.transforms.is_empty();
+        if !joins || chunks.len() == JOINED_CHUNKS {
+            send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
         }
     }
+    send_chunks(sink, &mut writes, chunks, batch)?;
     writes.finish(batch)?;
     writes.blame_remaining(batch)?;
-    Ok(writes.is_long_snapshot())
+    Ok(Sent {
+        is_long_snapshot: writes.is_long_snapshot(),
+        loads: writes.loads,
+    })
+}
+
+/// Sends consecutive chunks of one view to their namespaces.
+fn send_chunks<'a, H: Http + Clock + Log, B: Batch>(
+    sink: &'a Turbopuffer<H>,
+    writes: &mut Writes<'a, H>,
+    chunks: Vec<Chunk>,
+    batch: &mut B,
+) -> Result<(), Unsent> {
+    let Some(view) = chunks.first().map(Chunk::view) else {
+        return Ok(());
+    };
+    let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
+    let chunk = Rc::new(routing::join(chunks).ok_or_else(|| mismatch(table))?);
+    let (mut rows, vectors) = screen::screened(table, &chunk, batch)?;
+    let incarnation = writes.places[view].as_ref().ok_or(Unsent::Missing(view))?;
+    let (vectors, is_new) = (Rc::new(vectors), incarnation.is_new);
+    let input = |name| {
+        Rc::new(Input {
+            chunk: chunk.clone(),
+            vectors: vectors.clone(),
+            place: Place { name, is_new },
+        })
+    };
+    let Some(column) = table.tenant_column else {
+        return send_rows(
+            writes,
+            table,
+            &input(incarnation.name.clone()),
+            &rows,
+            sources,
+            batch,
+        );
+    };
+    if is_new {
+        // There is nothing to hide, so these rows need no namespace.
+        rows.keyed.clear();
+    }
+    let groups = routing::by_tenant(table, &chunk.columns()[column], &rows)?;
+    writes.has_several_tenants |= groups.len() > 1;
+    let tenants = groups.iter().map(|(tenant, _)| tenant.as_str());
+    sink.provision(table, &incarnation.name, tenants.collect())?;
+    for (tenant, rows) in &groups {
+        let mut namespaces = Vec::new();
+        for source in sources.iter().filter(|_| is_new) {
+            namespaces.push(if sink.is_routed(source)? {
+                template::namespace(source, tenant)
+            } else {
+                source.clone()
+            });
+        }
+        let input = input(template::namespace(&incarnation.name, tenant));
+        send_rows(writes, table, &input, rows, &namespaces, batch)?;
+    }
+    // This frees the joined chunk before the next one is built.
+    writes.finish(batch)
+}
+
+/// Sends rows to one namespace. `sources` has the namespaces whose embeddings a snapshot can reuse.
+fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
+    writes: &mut Writes<'a, H>,
+    table: &'a Table,
+    input: &Rc<Input>,
+    rows: &Selection,
+    sources: &[String],
+    batch: &mut B,
+) -> Result<(), Unsent> {
+    // Deletes are small in a chunk but not in a request, where each document must have a vector.
+    let fitting = writes.limits.bytes / table.least_bytes();
+    let most = writes.limits.rows.min(fitting.max(1));
+    if table.transforms.is_empty() {
+        for part in rows.accepted.chunks(most) {
+            writes.send(table, input, part, Rc::default(), batch)?;
+        }
+    } else {
+        for part in rows.accepted.chunks(most.min(MAX_TRANSFORMED_ROWS)) {
+            transformed::send(writes, table, input, part, sources, batch)?;
+            // An interrupted batch should leave few embeddings unsaved.
+            writes.finish(batch)?;
+        }
+    }
+    rows.keyed
+        .chunks(most)
+        .try_for_each(|part| writes.hide(table, input, part, batch))
 }

@@ -2,7 +2,6 @@
 
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Retire};
 
-use crate::client::Trouble;
 use crate::sink::Turbopuffer;
 
 impl<H: Http + Clock + Log> Retire for Turbopuffer<H> {
@@ -16,15 +15,29 @@ impl<H: Http + Clock + Log> Retire for Turbopuffer<H> {
                 &[("prefix", self.names[0].prefix())],
             );
         }
-        Ok(own.map(|name| format!("namespace {name}")).collect())
+        let describe = |name: String| {
+            Ok(if self.is_routed(&name)? {
+                format!("namespaces {name}-*")
+            } else {
+                format!("namespace {name}")
+            })
+        };
+        own.map(describe).collect()
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error> {
+        let mut routed = Vec::new();
         if !keep_data {
             for name in self.all_namespaces()? {
-                self.client.delete(&name).map_err(Trouble::of_idempotent)?;
+                if self.is_routed(&name)? {
+                    routed.push(name.clone());
+                }
+                self.delete_incarnation(&name, true)?;
             }
         }
-        self.document.remove(&self.client, expected)
+        self.document.remove(&self.client, expected)?;
+        routed
+            .iter()
+            .try_for_each(|name| self.registry().remove_incarnation(name))
     }
 }

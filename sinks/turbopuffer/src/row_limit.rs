@@ -6,7 +6,7 @@ use mz_sink_guest::embeddings::Embedder;
 
 use crate::transform::is_native;
 
-/// turbopuffer's documented limit for a write to a namespace with embedded attributes.
+/// turbopuffer's limit for the rows that it embeds in one write. Rows that have their vectors do not count.
 const MAX_EMBEDDED_ROWS: usize = 256;
 
 /// Successful full writes before a lowered limit doubles.

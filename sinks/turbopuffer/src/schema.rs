@@ -10,7 +10,8 @@ use crate::config::{Config, DistanceMetric, FullText, invalid};
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
 use crate::setting::Setting;
-use crate::transform::{self, SOURCE_HASH};
+use crate::tenants::template;
+use crate::transform::{self, EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::{AttributeType, Encoding, encoding, is_lossy, is_number, type_name, usual};
 use crate::vector::MAX_VECTORS;
 
@@ -34,6 +35,9 @@ const MAX_VALUE_LEN: usize = 8 << 20;
 /// turbopuffer's limit of attributes in a namespace.
 const MAX_ATTRIBUTES: usize = 1024;
 
+/// turbopuffer's limit of attributes that it embeds in a namespace.
+const MAX_EMBEDDED: usize = 4;
+
 /// One attribute of a view's documents.
 #[derive(Debug)]
 pub(crate) struct Attribute {
@@ -55,6 +59,8 @@ pub(crate) struct Table {
     /// The names of its columns.
     pub(crate) columns: Vec<String>,
     pub(crate) key: Vec<usize>,
+    /// The key column that selects the namespace, if `namespace` is a template.
+    pub(crate) tenant_column: Option<usize>,
     pub(crate) id: IdRule,
     /// Set if `types` rounds a key column, because a hashed id cannot restore it for `verify`.
     pub(crate) exact_key: Option<TextKey>,
@@ -66,7 +72,11 @@ pub(crate) struct Table {
     /// Vector attributes, each with the value for documents that have no vector.
     pub(crate) placeholders: Vec<(String, String)>,
     pub(crate) transforms: Vec<Embedder>,
+    /// The columns that turbopuffer embeds.
+    pub(crate) embedded_columns: Vec<usize>,
     pub(crate) row_limit: RowLimit,
+    /// Replaces `row_limit` for rows that turbopuffer embeds.
+    pub(crate) embedded_row_limit: RowLimit,
 }
 
 impl Table {
@@ -264,10 +274,12 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             }
         }
     }
+    let mut embedded_columns = Vec::new();
     for transform in transforms.iter().filter(|t| transform::is_native(t)) {
         let source = attributes
             .iter()
             .find(|a| transform.has_only_source(a.column));
+        embedded_columns.extend(source.map(|source| source.column));
         let entry = source.and_then(|source| schema.get_mut(&source.name));
         let entry = entry.filter(|entry| entry["type"] == "string" && entry.get("embed").is_none());
         let entry = entry.ok_or_else(|| {
@@ -282,6 +294,20 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             "attribute": transform.settings.attribute,
             "dims": transform.settings.dimensions,
         });
+    }
+    if embedded_columns.len() > MAX_EMBEDDED {
+        return Err(invalid(format!(
+            "view `{}` has {} native embeddings, but turbopuffer allows at most {MAX_EMBEDDED}: remove a \
+             transform, or give it another `endpoint`",
+            view.name,
+            embedded_columns.len()
+        )));
+    }
+    if !embedded_columns.is_empty() && schema.insert(EMPTY_TEXTS.into(), json!("uint")).is_some() {
+        return Err(invalid(format!(
+            "native embeddings need the attribute `{EMPTY_TEXTS}` of `{}`: rename the column",
+            view.name
+        )));
     }
     let rounds_key = attributes
         .iter()
@@ -306,7 +332,10 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     Ok(Table {
         distance_metric: (!placeholders.is_empty()).then_some(config.distance_metric),
         placeholders,
-        row_limit: RowLimit::new(&transforms),
+        embedded_columns,
+        row_limit: RowLimit::new(&[]),
+        embedded_row_limit: RowLimit::new(&transforms),
+        tenant_column: template::parse(&config.namespace).and_then(|it| it.column_of(view).ok()),
         transforms,
         view: view.name.clone(),
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),

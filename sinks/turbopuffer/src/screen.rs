@@ -1,6 +1,8 @@
 //! Rejects rows that turbopuffer would not accept. This is done for each row, because one such row
 //! would make turbopuffer reject the whole request.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::json::PlainText;
 use mz_sink_guest::{Batch, Chunk, Error, Op, Values};
 
@@ -20,21 +22,21 @@ struct Refusal {
 }
 
 /// The rows of a chunk, by what happens to them.
-pub(crate) struct Screened {
+#[derive(Default)]
+pub(crate) struct Selection {
     /// To be written.
     pub(crate) accepted: Vec<u32>,
     /// Rejected, but with a valid key: an older document of that key must be hidden.
     pub(crate) keyed: Vec<u32>,
-    /// Kept so that each vector is parsed only once.
-    pub(crate) vectors: ColumnVectors,
 }
 
-/// Rejects the rows that cannot be written, and returns the others.
+/// Rejects the rows that cannot be written, and returns the others. Their vectors are kept, so that each is
+/// parsed only once.
 pub(crate) fn screened<B: Batch>(
     table: &Table,
     chunk: &Chunk,
     batch: &mut B,
-) -> Result<Screened, Error> {
+) -> Result<(Selection, ColumnVectors), Error> {
     if chunk.columns().len() != table.columns.len() {
         return Err(Error::permanent(
             "malformed-chunk",
@@ -48,17 +50,14 @@ pub(crate) fn screened<B: Batch>(
     }
     let mut refusals = Vec::new();
     screen_key(table, chunk, &mut refusals);
-    let without_id: Vec<usize> = refusals.iter().map(|refusal| refusal.row).collect();
+    let without_id: BTreeSet<usize> = refusals.iter().map(|refusal| refusal.row).collect();
     let mut vectors = ColumnVectors::new();
     for attribute in &table.attributes {
         screen_attribute(attribute, chunk, &mut refusals, &mut vectors);
     }
     if refusals.is_empty() {
-        return Ok(Screened {
-            accepted: (0..chunk.len() as u32).collect(),
-            keyed: Vec::new(),
-            vectors,
-        });
+        let (accepted, keyed) = ((0..chunk.len() as u32).collect(), Vec::new());
+        return Ok((Selection { accepted, keyed }, vectors));
     }
     refusals.sort_by_key(|refusal| refusal.row);
     refusals.dedup_by_key(|refusal| refusal.row);
@@ -76,11 +75,8 @@ pub(crate) fn screened<B: Batch>(
         }
     }
     let kept = |&row: &u32| accepted[row as usize];
-    Ok(Screened {
-        accepted: (0..chunk.len() as u32).filter(kept).collect(),
-        keyed,
-        vectors,
-    })
+    let accepted = (0..chunk.len() as u32).filter(kept).collect();
+    Ok((Selection { accepted, keyed }, vectors))
 }
 
 fn screen_key(table: &Table, chunk: &Chunk, refusals: &mut Vec<Refusal>) {

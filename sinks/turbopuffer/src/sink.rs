@@ -13,12 +13,14 @@ use mz_sink_guest::{
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble};
 use crate::config::Config;
-use crate::encode::Stamp;
 use crate::incarnation;
 use crate::inventory::Inventory;
 use crate::pointers::Pointers;
-use crate::requests::{self, Writes};
+use crate::requests;
 use crate::schema::{self, Table};
+use crate::tenants::registry::RegistryState;
+use crate::tenants::template;
+use crate::token_rate::TokenRate;
 
 /// The turbopuffer sink. `H` provides HTTP, a clock and a log.
 pub struct Turbopuffer<H> {
@@ -30,6 +32,8 @@ pub struct Turbopuffer<H> {
     pub(crate) control: Control,
     pub(crate) document: ControlDocument,
     pub(crate) inventory: Inventory,
+    pub(crate) registry_state: RegistryState,
+    pub(crate) token_rate: TokenRate,
     pub(crate) cleanup: CleanupState,
     /// The namespaces to which this instance has applied `pinning`.
     pub(crate) pinned: BTreeSet<String>,
@@ -37,10 +41,12 @@ pub struct Turbopuffer<H> {
     pub(crate) epoch: u64,
     /// Whether the current batch is a snapshot that a failed commit should not restart.
     pub(crate) is_long_snapshot: bool,
-    /// For each view, the namespaces whose embeddings its snapshot can reuse.
-    vector_sources: Vec<Vec<String>>,
+    /// For each view, the incarnations whose embeddings its snapshot can reuse.
+    pub(crate) vector_sources: Vec<Vec<String>>,
     /// A view has lost the sources of a transform. Only writes of data fail, so that `retire` works.
     lost_source: Option<Error>,
+    /// The same for a view that has lost its tenant column.
+    pub(crate) unroutable: Option<Error>,
 }
 
 impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
@@ -64,18 +70,30 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let names = bases
             .iter()
             .map(|base| Names::new(base, &control, &sink_id));
+        let template = template::parse(&config.namespace);
+        let unroutable = views
+            .iter()
+            .find_map(|view| template.as_ref()?.column_of(view).err());
         let mut sink = Turbopuffer {
             client: Client::new(host, &config)?,
             tables: schema::tables(&config, &views)?,
             names: names.collect(),
             control: Control::new(views.len()),
-            document: ControlDocument::new(control, &sink_id, Pointers::new(&views)),
+            document: ControlDocument::new(
+                control,
+                &sink_id,
+                Pointers::new(&views),
+                template.is_some(),
+            ),
             inventory: Inventory::default(),
+            registry_state: RegistryState::new(&sink_id),
+            token_rate: TokenRate::new(config.embedding_tokens_per_minute),
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             pinned: BTreeSet::new(),
             epoch: 0,
             is_long_snapshot: false,
             lost_source: None,
+            unroutable,
             vector_sources: vec![Vec::new(); views.len()],
             config,
         };
@@ -92,7 +110,8 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let stored = convergent::open(&mut sink)?;
         sink.warn_of_unapplied_settings();
         sink.lost_source = lost_source(&sink.config.transforms, &views, sink.control.text());
-        if let Err(error) = schema::check_column_settings(&sink.config, &views) {
+        let unknown = schema::check_column_settings(&sink.config, &views).err();
+        if let Some(error) = sink.unroutable.clone().or(unknown) {
             if StoredView::all(stored.as_deref()).is_empty() {
                 return Err(error);
             }
@@ -118,6 +137,9 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             .filter(|_| info.upper > info.lower)
         {
             return Err(error.clone());
+        }
+        if info.upper > info.lower {
+            self.check_template(|view| info.snapshot_of.contains(&(view as u32)))?;
         }
         self.epoch = info.epoch;
         let (host, known) = (self.client.host(), self.control.incarnations());
@@ -172,6 +194,9 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
     }
 
     fn exists(&mut self, _: usize, namespace: &str) -> Result<bool, Error> {
+        if self.registry().template_of(namespace)?.is_some() {
+            return Ok(true);
+        }
         let exists = self.client.exists(namespace);
         exists.map_err(Trouble::of_idempotent)
     }
@@ -179,29 +204,38 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
         self.vector_sources[view] = self.prepare_snapshot(view)?;
         let name = self.names[view].name(info, next);
-        self.record_loading(&name)?;
-        let table = &self.tables[view];
-        let written = self.client.create(&name, table, &self.config);
-        written.map_err(Trouble::of_idempotent)?;
-        self.client.host().log(
-            Level::Info,
-            "loading a snapshot into a new namespace",
-            &[("view", &table.view), ("namespace", &name)],
-        );
+        let message = if self.template().is_some() {
+            self.register_incarnation(&name)?;
+            "loading a snapshot into a new namespace for each tenant"
+        } else {
+            self.record_loading(&name)?;
+            let writing = self
+                .client
+                .start_create(&name, &self.tables[view], &self.config);
+            let created = writing.and_then(|writing| writing.wait_created(&self.config));
+            created.map_err(Trouble::of_idempotent)?;
+            "loading a snapshot into a new namespace"
+        };
+        let fields = [("view", &*self.tables[view].view), ("namespace", &name)];
+        self.client.host().log(Level::Info, message, &fields);
         Ok(name)
     }
 
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent> {
-        let stamp = Stamp {
-            generation: batch.info().generation,
-            written_at_ms: self.client.host().now_ms(),
-        };
-        let (client, tables) = (&self.client, &self.tables);
-        let writes = Writes::new(client, &self.document, tables, places, stamp, &self.config);
-        self.is_long_snapshot = requests::send_all(writes, batch, &self.vector_sources)?;
-        for (view, place) in places.iter().enumerate() {
-            if let Some(Place { name, is_new: true }) = place {
-                self.await_index(name).map_err(|_| Unsent::Missing(view))?;
+        // `write` does not check a replay or repair, and may have read a newer control document since.
+        self.check_template(|view| places[view].as_ref().is_some_and(|place| place.is_new))?;
+        let sent = requests::send_all(self, batch, places);
+        if matches!(&sent, Err(Unsent::Error(Error::Permanent(failure))) if failure.code == "no-namespace")
+        {
+            // A newer worker may have retired the tenant's namespace.
+            self.confirm_epoch()?;
+        }
+        let sent = sent?;
+        self.is_long_snapshot = sent.is_long_snapshot;
+        for (view, loads) in sent.loads.into_iter().enumerate() {
+            if let Some(Place { name, is_new: true }) = &places[view] {
+                self.await_index(name, loads)
+                    .map_err(|_| Unsent::Missing(view))?;
             }
         }
         Ok(())

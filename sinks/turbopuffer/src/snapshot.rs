@@ -8,10 +8,20 @@ use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::Value;
 
 use crate::client::Trouble;
+use crate::requests::Loads;
 use crate::sink::Turbopuffer;
 
 /// How many inactive namespaces of a view are kept and searched for embeddings.
 const MAX_VECTOR_SOURCES: usize = 3;
+
+/// The number of tenants whose documents are counted, to compare failed snapshots.
+const MAX_COUNTED_TENANTS: usize = 1000;
+
+/// The number of a view's largest namespaces whose index is awaited. Smaller ones are indexed sooner.
+const MAX_AWAITED: usize = 32;
+
+/// How long a namespace must report no backlog if its row count shows that its metadata is behind.
+const METADATA_LAG_MS: u64 = 10_000;
 
 /// A full backlog takes about 100 s to index. Both limits are below the host's default idle timeout.
 const MAX_INDEX_WAIT_MS: u64 = 5 * 60 * 1000;
@@ -26,6 +36,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// can be reused. Maintenance runs only after a commit, which a worker in a crash loop never reaches.
     pub(crate) fn prepare_snapshot(&self, view: usize) -> Result<Vec<String>, Error> {
         let (names, known) = (&self.names[view], self.control.incarnations());
+        self.registry().refresh()?;
         let mut others = match self.own_namespaces(names) {
             // Cleaning up must not prevent a snapshot.
             Err(Error::Permanent(_)) => Vec::new(),
@@ -58,7 +69,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 
     fn delete_abandoned(&self, namespace: &str) {
-        let message = match self.client.delete(namespace) {
+        let message = match self.delete_incarnation(namespace, false) {
             Ok(false) => return,
             Ok(true) => "deleted the namespace of a failed snapshot",
             Err(_) => "failed to delete the namespace of a failed snapshot; maintenance will retry",
@@ -68,48 +79,80 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             .log(Level::Info, message, &[("namespace", namespace)]);
     }
 
-    fn count(&self, namespace: &str) -> Option<u64> {
+    fn count(&self, incarnation: &str) -> Option<u64> {
         let query = br#"{"aggregate_by":{"count":["Count"]}}"#;
-        let response: Value = self.client.query(namespace, query.to_vec()).ok()?;
-        response["aggregations"]["count"].as_u64()
+        let count = |namespace: &String| {
+            let response: Value = self.client.query(namespace, query.to_vec()).ok()?;
+            response["aggregations"]["count"].as_u64()
+        };
+        let namespaces = self
+            .sample_namespaces(incarnation, 0, MAX_COUNTED_TENANTS)
+            .ok()?;
+        namespaces.iter().map(count).sum()
     }
 
-    /// Waits until a loaded namespace is indexed. An index that stays behind makes searches slower, which
+    /// Waits until a loaded incarnation is indexed. An index that stays behind makes searches slower, which
     /// is no reason to load the snapshot again.
-    pub(crate) fn await_index(&self, namespace: &str) -> Result<(), Trouble> {
-        let (host, fields) = (self.client.host(), [("namespace", namespace)]);
-        let (mut backlog, mut changed_ms) = (u64::MAX, 0);
-        for waited_ms in (0..MAX_INDEX_WAIT_MS).step_by(POLL_MS as usize) {
-            let read = || self.client.metadata(namespace);
-            let response = if self.is_long_snapshot {
-                self.client.retrying(read)
-            } else {
-                read()
-            };
-            let metadata = match response {
-                Ok(metadata) => metadata,
-                Err(error @ Trouble::NoNamespace(_)) => return Err(error),
-                Err(_) => break,
-            };
-            if metadata["index"]["status"] != "updating" {
+    ///
+    /// turbopuffer reports a backlog late, so one reading without it suffices only after a single request.
+    pub(crate) fn await_index(&self, incarnation: &str, loads: Loads) -> Result<(), Trouble> {
+        let (host, fields) = (self.client.host(), [("namespace", incarnation)]);
+        let mut loads = Vec::from_iter(loads);
+        loads.sort_by_key(|(_, load)| Reverse(load.rows));
+        loads.truncate(MAX_AWAITED);
+        let (mut backlog, mut changed_ms, mut quiet_since_ms) = (u64::MAX, 0, None);
+        let (started_ns, mut waited_ms) = (host.monotonic_ns(), 0);
+        'polls: while waited_ms < MAX_INDEX_WAIT_MS {
+            let (mut unindexed, mut required_ms) = (None, 0);
+            for (namespace, load) in &loads {
+                let read = || self.client.metadata(namespace);
+                let response = if self.is_long_snapshot {
+                    self.client.retrying(read)
+                } else {
+                    read()
+                };
+                let metadata = match response {
+                    Ok(metadata) => metadata,
+                    Err(error @ Trouble::NoNamespace(_)) => return Err(error),
+                    Err(_) => break 'polls,
+                };
+                if metadata["index"]["status"] == "updating" {
+                    unindexed = Some(metadata["index"]["unindexed_bytes"].as_u64().unwrap_or(0));
+                    break;
+                }
+                if load.requests > 1 {
+                    let is_behind = metadata["approx_row_count"]
+                        .as_u64()
+                        .is_some_and(|rows| rows < load.rows);
+                    required_ms = required_ms.max(if is_behind {
+                        METADATA_LAG_MS
+                    } else {
+                        POLL_MS.into()
+                    });
+                }
+            }
+            if let Some(bytes) = unindexed {
+                if backlog == u64::MAX {
+                    host.log(
+                        Level::Info,
+                        "waiting for turbopuffer to index the snapshot",
+                        &fields,
+                    );
+                }
+                quiet_since_ms = None;
+                if bytes != backlog {
+                    (backlog, changed_ms) = (bytes, waited_ms);
+                } else if bytes <= SEARCHABLE_BACKLOG_BYTES
+                    && waited_ms - changed_ms >= MAX_INDEX_STALL_MS
+                {
+                    break;
+                }
+            } else if waited_ms - *quiet_since_ms.get_or_insert(waited_ms) >= required_ms {
                 return Ok(());
             }
-            if waited_ms == 0 {
-                host.log(
-                    Level::Info,
-                    "waiting for turbopuffer to index the snapshot",
-                    &fields,
-                );
-            }
-            let bytes = metadata["index"]["unindexed_bytes"].as_u64().unwrap_or(0);
-            if bytes != backlog {
-                (backlog, changed_ms) = (bytes, waited_ms);
-            } else if bytes <= SEARCHABLE_BACKLOG_BYTES
-                && waited_ms - changed_ms >= MAX_INDEX_STALL_MS
-            {
-                break;
-            }
             host.sleep_ms(POLL_MS);
+            let elapsed_ms = host.monotonic_ns().saturating_sub(started_ns) / 1_000_000;
+            waited_ms = elapsed_ms.max(waited_ms + u64::from(POLL_MS));
         }
         host.log(
             Level::Warn,

@@ -62,7 +62,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             if live.as_ref().is_ok_and(|live| live.rows_upserted() > 0) {
                 // Another worker's probe deleted the tombstone, so readers can see the document.
                 let removed = self.client.retrying(remove);
-                removed.map_err(|trouble| unsent(trouble, view))?;
+                removed.map_err(|trouble| unsent(trouble, view, place))?;
             } else {
                 // If this fails, a harmless tombstone remains.
                 let _ = remove();
@@ -85,13 +85,13 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         {
             return error;
         }
-        unsent(trouble, view)
+        unsent(trouble, view, place)
     }
 }
 
 fn failed(trouble: Trouble, view: usize, place: &Place) -> Unsent {
     let Trouble::RowsRejected(failure, rejection) = trouble else {
-        return unsent(trouble, view);
+        return unsent(trouble, view, place);
     };
     let message = format!(
         "turbopuffer returned {} for namespace `{}`, even for a test document without row values: {}. \

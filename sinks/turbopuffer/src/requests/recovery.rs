@@ -16,8 +16,8 @@ use mz_sink_guest::{Batch, Clock, Error, Http, Log, Op};
 
 use super::writes::{Content, Write, Writes};
 use crate::client::Trouble;
-use crate::encode;
 use crate::schema::Table;
+use crate::tenants::{self, template};
 
 /// Rows that fail alone between two probes. This bounds the requests if all writes start to fail.
 const ROWS_PER_PROBE: usize = 32;
@@ -25,8 +25,15 @@ const ROWS_PER_PROBE: usize = 32;
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Records a successful request.
     pub(super) fn accepted(&mut self, write: &Write<'_>, rows: &[u32]) {
-        write.table.row_limit.succeeded(rows.len());
-        let chunk = &write.input.chunk;
+        write.row_limit(rows).succeeded(rows.len());
+        let (chunk, place) = (&write.input.chunk, &write.input.place);
+        if place.is_new {
+            let load = self.loads[chunk.view()]
+                .entry(place.name.clone())
+                .or_default();
+            load.rows += rows.len() as u64;
+            load.requests += 1;
+        }
         // A server that rejects every document may still accept tombstones.
         if matches!(write.content, Content::Rows(_))
             && rows.iter().any(|&row| chunk.op(row as usize) == Op::Put)
@@ -45,17 +52,17 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let (table, view) = (write.table, write.input.chunk.view());
+        let (place, row_limit) = (&write.input.place, write.row_limit(rows));
         let (mut parts, mut first) = (Parts::new(rows, usize::MAX), Some(trouble));
         let (mut is_probed, mut has_bad_row, mut largest_accepted) = (false, false, 0);
         let (mut unprobed, mut repeated) = (0, None);
         while let Some(part) = repeated.take().or_else(|| parts.next()) {
-            if first.is_none() && part.len() > table.row_limit.get() && parts.halve(part).is_ok() {
+            if first.is_none() && part.len() > row_limit.get() && parts.halve(part).is_ok() {
                 continue;
             }
-            let can_shrink = part.len() > 1
-                && matches!(&write.content, Content::Rows(made) if encode::native_columns(made, part[0]) != 0);
+            let can_shrink = part.len() > 1 && write.is_embedded(part);
             let body = self.body(write, part)?;
-            match self.attempt(table, write.place, &body, first.take(), can_shrink) {
+            match self.attempt(table, place, &body, first.take(), can_shrink) {
                 Ok(()) => {
                     self.accepted(write, part);
                     largest_accepted = largest_accepted.max(part.len());
@@ -63,7 +70,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 Err(Trouble::NotProcessed(failure))
                     if can_shrink && failure.code == "rate-limited" =>
                 {
-                    table.row_limit.lower(part.len().div_ceil(2));
+                    row_limit.lower(part.len().div_ceil(2));
                     if !Backoff::default().wait(self.client.host(), &failure) {
                         return Err(Error::Retryable(failure).into());
                     }
@@ -77,14 +84,14 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                     }
                 }
                 Err(Trouble::RowsRejected(..)) => {
-                    self.probe(table, view, write.place)?;
+                    self.probe(table, view, place)?;
                     is_probed = true;
                     // A single row is sent again, in case the error has passed.
                     if parts.halve(part).is_err() {
                         repeated = Some(part);
                     }
                 }
-                Err(trouble) => return Err(self.explain(trouble, table, view, write.place)),
+                Err(trouble) => return Err(self.explain(trouble, table, view, place)),
             }
             if unprobed == ROWS_PER_PROBE {
                 unprobed = 0;
@@ -93,7 +100,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         }
         if is_probed && !has_bad_row && largest_accepted < rows.len() {
             // Only the size of the request was at fault.
-            table.row_limit.lower(largest_accepted);
+            row_limit.lower(largest_accepted);
         }
         if unprobed > 0 {
             self.review_suspects(write, batch)?;
@@ -128,7 +135,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         can_shrink: bool,
         mut send: impl FnMut() -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        if !self.is_long_snapshot() && table.transforms.is_empty() {
+        if !self.is_long_snapshot() && !self.has_several_tenants && table.transforms.is_empty() {
             // The host retries the batch, by the operator's policy.
             return send();
         }
@@ -147,8 +154,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
 }
 
 /// The error for a write of rows that cannot be recovered.
-pub(super) fn unsent(trouble: Trouble, view: usize) -> Unsent {
+pub(super) fn unsent(trouble: Trouble, view: usize, place: &Place) -> Unsent {
     match trouble {
+        Trouble::NoNamespace(_) if !place.is_new && template::split(&place.name).is_some() => {
+            tenants::deleted(&place.name).into()
+        }
         Trouble::NoNamespace(_) => Unsent::Missing(view),
         other => other.of_idempotent().into(),
     }

@@ -40,6 +40,7 @@ pub(super) struct Suspects {
 /// It does not refer to its chunk, because a run can span many chunks.
 struct Suspect {
     position: u64,
+    place: Place,
     id: Value,
     timestamp: u64,
     rejection: Rejection,
@@ -95,7 +96,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let (table, chunk, index) = (write.table, &write.input.chunk, row as usize);
         let sent = match write.content {
             Content::Rows(_) => Sent::Row {
-                tombstone: (!write.place.is_new)
+                tombstone: (!write.input.place.is_new)
                     .then(|| encode::tombstones(table, chunk, &[row], self.stamp))
                     .transpose()?,
             },
@@ -104,6 +105,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let is_live = matches!(sent, Sent::Row { .. }) && chunk.op(index) == Op::Put;
         let suspect = Suspect {
             position: chunk.position(index),
+            place: write.input.place.clone(),
             id: encode::id(table, chunk, index)?,
             timestamp: chunk.timestamps()[index],
             rejection,
@@ -126,18 +128,17 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let view = write.input.chunk.view();
-        self.probe(write.table, view, write.place)?;
+        self.probe(write.table, view, &write.input.place)?;
         self.limit_run(view, MAX_RUN, batch)?;
-        self.blame_confirmed(view, write.place, batch)
+        self.blame_confirmed(view, batch)
     }
 
     /// Blames all suspects, or stops the sink. Call it when all requests of the batch have finished.
     pub(super) fn blame_remaining<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         (0..self.tables.len()).try_for_each(|view| self.limit_run(view, MAX_FINAL_RUN, batch))?;
-        for (view, place) in self.places.iter().enumerate() {
-            let Some(place) = place else { continue };
+        for view in 0..self.tables.len() {
             self.suspects[view].confirm();
-            self.blame_confirmed(view, place, batch)?;
+            self.blame_confirmed(view, batch)?;
             self.rejections[view].flush(batch)?;
         }
         Ok(())
@@ -163,15 +164,11 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
     }
 
     /// Makes dead letters of the confirmed suspects, and hides the older documents of their keys.
-    fn blame_confirmed<B: Batch>(
-        &mut self,
-        view: usize,
-        place: &Place,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
+    fn blame_confirmed<B: Batch>(&mut self, view: usize, batch: &mut B) -> Result<(), Unsent> {
         let table = &self.tables[view];
         let mut without_tombstone = 0_usize;
         for suspect in std::mem::take(&mut self.suspects[view].confirmed) {
+            let place = &suspect.place;
             if let Sent::Row { tombstone } = &suspect.sent {
                 self.rejections[view].add(suspect.dead_letter(), place, batch)?;
                 let Some(body) = tombstone else { continue };
@@ -224,7 +221,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             {
                 "and a lookup of its key too, so readers may still see its old document"
             }
-            Err(trouble) => return Err(unsent(trouble, view)),
+            Err(trouble) => return Err(unsent(trouble, view, place)),
         };
         let message = format!(
             "turbopuffer rejected the tombstone of a deleted or rejected row of view `{}` in namespace \

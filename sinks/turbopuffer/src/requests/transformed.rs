@@ -31,7 +31,7 @@ pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
     let deletes: Vec<u32> = rows.iter().filter(is_delete).copied().collect();
     writes.send(table, input, &deletes, Rc::default(), batch)?;
     let mut puts: Vec<u32> = rows.iter().filter(|row| !is_delete(row)).copied().collect();
-    let place = writes.place(chunk)?;
+    let place = &input.place;
     let sources = if place.is_new {
         sources
     } else if table.transforms.iter().any(is_native) {
@@ -42,9 +42,29 @@ pub(super) fn send<'a, H: Http + Clock + Log, B: Batch>(
         &[]
     };
     let stored = reuse::stored_vectors(writes.client, table, chunk, &puts, sources)?;
-    let (reused, mut puts): (Vec<u32>, Vec<u32>) =
+    let (reused, puts): (Vec<u32>, Vec<u32>) =
         puts.into_iter().partition(|row| stored.contains_key(row));
     writes.send(table, input, &reused, Rc::new(stored), batch)?;
+    let mut rest = &puts[..];
+    while !rest.is_empty() {
+        let admitted = writes
+            .token_rate
+            .admit(writes.client.host(), table, chunk, rest);
+        embed(writes, table, input, rest[..admitted].to_vec(), batch)?;
+        rest = &rest[admitted..];
+    }
+    Ok(())
+}
+
+/// Sends rows that need new vectors.
+fn embed<'a, H: Http + Clock + Log, B: Batch>(
+    writes: &mut Writes<'a, H>,
+    table: &'a Table,
+    input: &Rc<Input>,
+    mut puts: Vec<u32>,
+    batch: &mut B,
+) -> Result<(), Unsent> {
+    let chunk = &input.chunk;
     let mut made = Made::new();
     for transform in &table.transforms {
         let text = |&row: &u32| (row, transform.text(chunk, row as usize));
@@ -108,7 +128,7 @@ fn keep_vectors<'a, H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
 ) -> Result<Vec<u32>, Unsent> {
     let chunk = &input.chunk;
-    let place = writes.place(chunk)?;
+    let place = &input.place;
     let (mut parts, mut left) = (Parts::new(rows, usize::MAX), Vec::new());
     let mut is_probed = false;
     while let Some(part) = parts.next() {

@@ -1,5 +1,6 @@
 //! Writes of rows. They are split by size, and several are in flight.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent, Window};
@@ -8,17 +9,28 @@ use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble, Writing};
-use crate::config::Config;
 use crate::encode::{self, Made, Stamp};
+use crate::row_limit::RowLimit;
 use crate::schema::Table;
+use crate::sink::Turbopuffer;
+use crate::token_rate::{BYTES_PER_TOKEN, TokenRate};
 use crate::vector::ColumnVectors;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
 const MAX_PULL_BYTES: u32 = 4 << 20;
 
+/// What a snapshot has written, by namespace.
+pub(crate) type Loads = BTreeMap<String, Load>;
+
+#[derive(Default)]
+pub(crate) struct Load {
+    pub(crate) rows: u64,
+    pub(crate) requests: u64,
+}
+
 /// The writes of one batch.
-pub(crate) struct Writes<'a, H: Http> {
+pub(super) struct Writes<'a, H: Http> {
     pub(super) client: &'a Client<H>,
     /// For what an error says.
     pub(super) document: &'a ControlDocument,
@@ -31,6 +43,10 @@ pub(crate) struct Writes<'a, H: Http> {
     pub(super) rejections: Vec<Rejections>,
     /// One for each view.
     pub(super) suspects: Vec<Suspects>,
+    /// One for each view.
+    pub(super) loads: Vec<Loads>,
+    pub(super) has_several_tenants: bool,
+    pub(super) token_rate: &'a TokenRate,
     in_flight: Window<InFlight<'a, H::Exchange>>,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
@@ -45,19 +61,34 @@ pub(super) struct Limits {
     pub(super) pull_bytes: u32,
 }
 
-/// A chunk with its parsed vector columns.
+/// A chunk with its parsed vector columns, and the namespace for some of its rows.
 pub(super) struct Input {
-    pub(super) chunk: Chunk,
-    pub(super) vectors: ColumnVectors,
+    pub(super) chunk: Rc<Chunk>,
+    pub(super) vectors: Rc<ColumnVectors>,
+    pub(super) place: Place,
 }
 
 /// Everything that is needed to encode a request for any of a chunk's rows.
 #[derive(Clone)]
 pub(super) struct Write<'a> {
     pub(super) table: &'a Table,
-    pub(super) place: &'a Place,
     pub(super) input: Rc<Input>,
     pub(super) content: Content,
+}
+
+impl Write<'_> {
+    /// Whether turbopuffer embeds these rows. It does so for all rows of a request, or for none.
+    pub(super) fn is_embedded(&self, rows: &[u32]) -> bool {
+        matches!((&self.content, rows), (Content::Rows(made), [row, ..]) if encode::native_columns(made, *row) != 0)
+    }
+
+    pub(super) fn row_limit(&self, rows: &[u32]) -> &RowLimit {
+        if self.is_embedded(rows) {
+            &self.table.embedded_row_limit
+        } else {
+            &self.table.row_limit
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -75,26 +106,33 @@ struct InFlight<'a, E> {
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
-    pub(crate) fn new(
-        client: &'a Client<H>,
-        document: &'a ControlDocument,
-        tables: &'a [Table],
+    pub(super) fn new(
+        sink: &'a Turbopuffer<H>,
         places: &'a [Option<Place>],
-        stamp: Stamp,
-        config: &Config,
+        generation: u64,
     ) -> Self {
+        let (config, tables) = (&sink.config, &sink.tables);
+        // At most a minute of text, so that pacing stays below the host's idle timeout.
+        let tokens = config.embedding_tokens_per_minute.unwrap_or(u32::MAX);
+        let max_pull_bytes = tokens.saturating_mul(BYTES_PER_TOKEN).min(MAX_PULL_BYTES);
         Writes {
-            client,
-            document,
+            client: &sink.client,
+            document: &sink.document,
             tables,
             places,
-            stamp,
+            stamp: Stamp {
+                generation,
+                written_at_ms: sink.client.host().now_ms(),
+            },
+            loads: tables.iter().map(|_| Loads::new()).collect(),
+            has_several_tenants: false,
+            token_rate: &sink.token_rate,
             limits: Limits {
                 rows: config.max_request_rows as usize,
                 bytes: config.max_request_bytes as usize,
                 in_flight: config.requests_in_flight as usize,
                 // JSON is at most about twice as large as columns.
-                pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
+                pull_bytes: (config.max_request_bytes / 2).min(max_pull_bytes),
             },
             in_flight: Window::new(config.requests_in_flight as usize),
             bytes_per_row: 0,
@@ -119,7 +157,6 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     ) -> Result<(), Unsent> {
         let write = Write {
             table,
-            place: self.place(&input.chunk)?,
             input: input.clone(),
             content: Content::Rows(made),
         };
@@ -135,7 +172,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let mut rest = rows;
         while !rest.is_empty() {
             // Each response can change the limit.
-            let limit = self.limits.rows.min(write.table.row_limit.get());
+            let limit = self.limits.rows.min(write.row_limit(rest).get());
             let (first, others) = rest.split_at(limit.min(rest.len()));
             self.start_fitting(write, first, batch)?;
             rest = others;
@@ -165,7 +202,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     }
 
     pub(super) fn body(&self, write: &Write<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
-        let (table, Input { chunk, vectors }) = (write.table, &*write.input);
+        let (table, Input { chunk, vectors, .. }) = (write.table, &*write.input);
         match &write.content {
             Content::Rows(made) => {
                 let capacity = self.bytes_per_row * rows.len() * 9 / 8 + 1024;
@@ -173,12 +210,6 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             }
             Content::Tombstones => encode::tombstones(table, chunk, rows, self.stamp),
         }
-    }
-
-    /// Returns where the rows of a chunk are written.
-    pub(super) fn place(&self, chunk: &Chunk) -> Result<&'a Place, Unsent> {
-        let place = self.places.get(chunk.view()).and_then(Option::as_ref);
-        place.ok_or(Unsent::Missing(chunk.view()))
     }
 
     /// Rejects a row that alone makes a request of so many bytes, and hides the older document of its key.
@@ -209,18 +240,15 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         rows: &[u32],
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        match self.place(&input.chunk) {
-            Ok(place) if !place.is_new => {
-                let write = Write {
-                    table,
-                    place,
-                    input: input.clone(),
-                    content: Content::Tombstones,
-                };
-                self.start_all(&write, rows, batch)
-            }
-            _ => Ok(()),
+        if input.place.is_new {
+            return Ok(());
         }
+        let write = Write {
+            table,
+            input: input.clone(),
+            content: Content::Tombstones,
+        };
+        self.start_all(&write, rows, batch)
     }
 
     fn start<B: Batch>(
@@ -235,7 +263,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             self.settle(oldest, batch)?;
         }
         self.in_flight.push(InFlight {
-            writing: self.client.start_write_of_rows(&write.place.name, body),
+            writing: self
+                .client
+                .start_write_of_rows(&write.input.place.name, body),
             write: write.clone(),
             rows: rows.to_vec(),
         });
@@ -280,7 +310,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         self.in_flight.succeeded();
         self.accepted(&write, &rows);
         // In a new namespace, only a repeated request finds documents that its condition skips.
-        if write.place.is_new && written.rows_upserted() != rows.len() as u64 {
+        if write.input.place.is_new && written.rows_upserted() != rows.len() as u64 {
             return Err(Unsent::Error(Error::retryable(
                 "incomplete-load",
                 format!(

@@ -35,6 +35,28 @@ fn a_snapshot_larger_than_the_backlog_is_loaded_once_and_indexed_before_the_swit
 }
 
 #[test]
+fn a_backlog_that_is_reported_late_is_awaited() {
+    for (late_ms, row_count) in [(1, 50), (5000, 0)] {
+        let world = World::new(json!({}));
+        world.intercept(move |world, request| {
+            let metadata = match world.elapsed_ms.get() {
+                ms if ms < late_ms => {
+                    json!({"index": {"status": "up-to-date"}, "approx_row_count": row_count})
+                }
+                ..20_000 => json!({"index": {"status": "updating", "unindexed_bytes": 1}}),
+                _ => return None,
+            };
+            request
+                .url
+                .ends_with("/metadata")
+                .then(|| answer(200, metadata))
+        });
+        world.write(snapshot(50)).unwrap();
+        assert_eq!(world.elapsed_ms.get(), 20_500);
+    }
+}
+
+#[test]
 fn any_request_of_a_load_can_fail_without_repeating_other_work() {
     let world = World::embedding(SERVICE);
     let mut requests = 0;

@@ -13,5 +13,6 @@ mod rejections;
 mod requests;
 mod service;
 mod support;
+mod tenants;
 mod values;
 mod vectors;

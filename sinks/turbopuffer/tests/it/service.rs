@@ -74,11 +74,12 @@ impl Service {
         }
     }
 
-    /// Starts a worker, which fences earlier ones.
+    /// Starts a worker, which fences earlier ones. A `namespace` in `settings` is appended to the unique one.
     fn worker(&self, sink_id: &str, mut settings: Value, view: View) -> Worker<'_> {
         settings["region"] = Value::Null;
         settings["base_url"] = json!(self.url);
-        settings["namespace"] = json!(self.namespace);
+        let suffix = settings["namespace"].as_str().unwrap_or_default();
+        settings["namespace"] = json!(format!("{}{suffix}", self.namespace));
         let context = Context {
             sink_id: sink_id.into(),
             config: config(settings),
@@ -298,4 +299,15 @@ fn native_embeddings_are_computed_reused_and_deleted() {
     worker.write(rows_at(70, &["a cat", "a bird"])).unwrap();
     worker.write(delete_of_first_row()).unwrap();
     assert_eq!(worker.titles(), json!(["a bird", ""]));
+}
+
+#[test]
+fn tenants_are_registered_read_back_and_retired() {
+    let service = Service::new();
+    let mut worker = service.worker("a", json!({"namespace": "-{id}"}), titled());
+    worker.write(as_snapshot(rows_at(60, &["a", "a"]))).unwrap();
+    worker.write(rows_at(70, &["b", "b", "b"])).unwrap();
+    assert_eq!(worker.titles(), json!(["b", "b", "b"]));
+    worker.sink.retire(&worker.stored.unwrap(), false).unwrap();
+    assert_eq!(worker.sink.belongings().unwrap(), [""; 0]);
 }

@@ -27,6 +27,8 @@ pub struct World {
     client: reqwest::Client,
     runtime: Runtime,
     pub settings: Value,
+    pub view: View,
+    pub elapsed_ms: Cell<u64>,
     interceptor: RefCell<Interceptor>,
     /// Texts that the service or turbopuffer has embedded.
     pub embedded: Cell<usize>,
@@ -42,12 +44,18 @@ impl World {
         settings["region"] = Value::Null;
         settings["base_url"] = json!(server.url());
         settings["max_request_rows"] = json!(10);
-        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let client = reqwest::Client::builder()
+            .tls_certs_only([])
+            .no_proxy()
+            .build()
+            .unwrap();
         Self {
             server,
             client,
             runtime,
             settings,
+            view: titled(),
+            elapsed_ms: Cell::new(0),
             interceptor: RefCell::new(Box::new(|_, _| None)),
             embedded: Cell::new(0),
             throttled: Cell::new(0),
@@ -176,7 +184,7 @@ impl World {
 
     /// Like [`Self::write`], but returns the worker's sink.
     pub fn run(&self, batch: &mut ChunkBatch) -> Result<Turbopuffer<&Self>, Error> {
-        let (mut sink, stored) = self.open(titled());
+        let (mut sink, stored) = self.open(self.view.clone());
         self.writes.update(|n| n + 1);
         batch.info.epoch = self.writes.get();
         let claim = format!("claim {}", batch.info.epoch);
@@ -202,21 +210,24 @@ impl Http for &World {
     type Exchange = Answer;
 
     fn start(&self, request: Request) -> Result<Answer, HttpError> {
-        let intercepted = self.interceptor.borrow_mut()(self, &request);
+        // An interceptor can run another worker, whose requests are not intercepted.
+        let interceptor = self.interceptor.try_borrow_mut().ok();
+        let intercepted = interceptor.and_then(|mut intercept| intercept(self, &request));
         Ok(intercepted.unwrap_or_else(|| self.deliver(&request)))
     }
 }
 
 impl Clock for &World {
     fn now_ms(&self) -> u64 {
-        NOW
+        NOW + self.elapsed_ms.get()
     }
 
     fn monotonic_ns(&self) -> u64 {
-        0
+        self.elapsed_ms.get() * 1_000_000
     }
 
     fn sleep_ms(&self, milliseconds: u32) {
+        self.elapsed_ms.update(|ms| ms + u64::from(milliseconds));
         self.server
             .advance_indexing(Duration::from_millis(milliseconds.into()));
     }

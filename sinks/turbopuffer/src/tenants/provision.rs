@@ -1,0 +1,134 @@
+//! Creates the namespaces of new tenants, in batches:
+//!
+//! 1. Register them, so that cleanup finds them after a crash, even without the list permission.
+//! 2. Confirm the epoch. A worker that takes over later sees the registrations, and one that has already
+//!    taken over may have finished its cleanup.
+//! 3. Create them.
+//! 4. Mark them as created. From now on, a missing namespace means lost documents.
+
+use std::collections::BTreeSet;
+
+use mz_sink_guest::convergent::retry;
+use mz_sink_guest::{Clock, Error, Http, Log};
+
+use super::registry::PAGE;
+use super::template;
+use crate::client::Trouble;
+use crate::schema::Table;
+use crate::sink::Turbopuffer;
+
+/// The limit for one incarnation. It bounds the memory of an instance, and the cost of a wrong column.
+const MAX_NAMESPACES: u64 = 100_000;
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// Records a new incarnation, which has no namespaces yet.
+    pub(crate) fn register_incarnation(&self, incarnation: &str) -> Result<(), Error> {
+        self.registry_state.created.take();
+        self.registry()
+            .register(incarnation, &self.config.namespace, &[], 0)
+    }
+
+    /// Ensures that each of these distinct tenants has a namespace. Known tenants cost no request.
+    pub(crate) fn provision(
+        &self,
+        table: &Table,
+        incarnation: &str,
+        mut tenants: Vec<&str>,
+    ) -> Result<(), Error> {
+        let (registry, name) = (self.registry(), |tenant: &str| {
+            template::namespace(incarnation, tenant)
+        });
+        let mut created = self.registry_state.created.borrow_mut();
+        tenants.retain(|tenant| !created.contains(&name(tenant)));
+        // The tenants for which another request to create the namespace may still arrive.
+        let mut pending = BTreeSet::new();
+        for part in tenants.chunks(PAGE) {
+            for found in self.retried(|| registry.find(incarnation, part))? {
+                if found.created {
+                    created.insert(name(found.tenant()));
+                } else {
+                    pending.insert(found.tenant().to_owned());
+                }
+            }
+        }
+        tenants.retain(|tenant| !created.contains(&name(tenant)));
+        if tenants.is_empty() {
+            return Ok(());
+        }
+        // Without this, a worker that outlives `retire` would leave registrations that nobody removes.
+        self.retried(|| self.confirm_epoch())?;
+        let added = tenants.len().saturating_sub(pending.len()) as u64;
+        if self.retried(|| registry.count(incarnation))? + added > MAX_NAMESPACES {
+            return Err(too_many(table));
+        }
+        for part in tenants.chunks(PAGE) {
+            self.create_namespaces(table, incarnation, part, &mut pending)?;
+            created.extend(part.iter().map(|tenant| name(tenant)));
+        }
+        Ok(())
+    }
+
+    fn create_namespaces(
+        &self,
+        table: &Table,
+        incarnation: &str,
+        tenants: &[&str],
+        pending: &mut BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let (registry, client, now_ms) =
+            (self.registry(), &self.client, self.client.host().now_ms());
+        self.retried(|| registry.register(incarnation, &self.config.namespace, tenants, now_ms))?;
+        self.retried(|| self.confirm_epoch())?;
+        let name = |tenant: &str| template::namespace(incarnation, tenant);
+        let start = |tenant: &&str| client.start_create(&name(tenant), table, &self.config);
+        let created = client.pipeline(tenants, start, |tenant, writing| {
+            let mut first = Some(writing);
+            client.retrying(|| {
+                let writing = first.take().unwrap_or_else(|| {
+                    pending.insert((*tenant).to_owned());
+                    start(tenant)
+                });
+                writing?.wait_created(&self.config)
+            })
+        });
+        created.map_err(Trouble::of_idempotent)?;
+        if self.retried(|| {
+            registry.mark_created(incarnation, tenants, |it| pending.contains(it), now_ms)
+        })? {
+            return Ok(());
+        }
+        // The incarnation was deleted while this worker was paused.
+        let mut orphans = BTreeSet::from_iter(tenants.iter().copied());
+        for kept in self.retried(|| registry.find(incarnation, tenants))? {
+            orphans.remove(kept.tenant());
+        }
+        self.retried(|| self.delete_tenants(incarnation, orphans.iter().copied()))?;
+        self.confirm_epoch()?;
+        let message = format!("registrations of `{incarnation}` were deleted while it was written");
+        Err(Error::retryable("no-incarnation", message))
+    }
+
+    /// Retries a step, because the host would repeat the requests of all tenants in the batch.
+    fn retried<T>(&self, step: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+        retry(
+            self.client.host(),
+            |error| match error {
+                Error::Retryable(failure) => Some(failure),
+                _ => None,
+            },
+            step,
+        )
+    }
+}
+
+fn too_many(table: &Table) -> Error {
+    Error::permanent(
+        "too-many-namespaces",
+        format!(
+            "view `{}` needs more than {MAX_NAMESPACES} namespaces, counting tenants whose rows were \
+             deleted since its snapshot. Check the column in `namespace` or divide the tenants among \
+             several sinks, and run `mz-wasm-sink resnapshot`",
+            table.view
+        ),
+    )
+}

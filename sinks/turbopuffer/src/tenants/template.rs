@@ -1,0 +1,86 @@
+//! Templates such as `docs-{tenant_id}`, and the names of tenants' namespaces.
+//!
+//! A name contains a digest of the tenant and never the value, so that any value gives a valid name of the
+//! sink's own. Readers compute the same names: see `readers/names.json`.
+
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::{ColumnType, Error, View};
+
+use crate::config::invalid;
+
+/// 128 bits in hexadecimal.
+const DIGEST_LEN: usize = 32;
+
+const SEPARATORS: [char; 3] = ['-', '_', '.'];
+
+pub(crate) struct Template<'a> {
+    /// The template without its placeholder.
+    pub(crate) base: String,
+    column: &'a str,
+}
+
+/// Returns `None` for a `namespace` without a placeholder.
+pub(crate) fn parse(namespace: &str) -> Option<Template<'_>> {
+    let (before, rest) = namespace.split_once('{')?;
+    let (column, after) = rest.split_once('}')?;
+    let base = format!("{}{after}", before.trim_end_matches(SEPARATORS));
+    Some(Template {
+        base: base.trim_start_matches(SEPARATORS).to_owned(),
+        column,
+    })
+}
+
+impl Template<'_> {
+    /// The index of the tenant column. The placeholder is its name, or its position in the key.
+    pub(crate) fn column_of(&self, view: &View) -> Result<usize, Error> {
+        let named = view.columns.iter().position(|it| it.name == self.column);
+        let numbered = || {
+            let position = self.column.parse::<usize>().ok()?.checked_sub(1)?;
+            view.key.get(position).copied()
+        };
+        let problem = match named.or_else(numbered) {
+            None => "does not exist: name a column of the key, or use `{1}` for its first one",
+            Some(column) if !view.key.contains(&column) => {
+                "is not in the key, so a delete could not find its namespace: add it to `key`"
+            }
+            Some(column) if is_supported(&view.columns[column].ty) => return Ok(column),
+            Some(_) => "is not a text, an integer or a uuid: cast it in the view",
+        };
+        Err(invalid(format!(
+            "`namespace` names column `{}` of `{}`, which {problem}",
+            self.column, view.name
+        )))
+    }
+}
+
+/// Whether each value has one text form, which any reader can produce.
+fn is_supported(ty: &ColumnType) -> bool {
+    use ColumnType::{Int16, Int32, Int64, Text, Uint16, Uint32, Uint64, Uuid};
+    matches!(
+        ty,
+        Text | Uuid | Int16 | Int32 | Int64 | Uint16 | Uint32 | Uint64
+    )
+}
+
+/// The digest of a tenant's value in text form. The rest of the sink knows a tenant only by it.
+pub(crate) fn tenant(value: &str) -> String {
+    digest(value)[..DIGEST_LEN].to_owned()
+}
+
+pub(crate) fn is_tenant(digest: &str) -> bool {
+    digest.len() == DIGEST_LEN
+        && digest
+            .bytes()
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+pub(crate) fn namespace(incarnation: &str, tenant: &str) -> String {
+    format!("{incarnation}-{tenant}")
+}
+
+/// The incarnation and the tenant of a tenant's namespace; `None` for any other name.
+pub(crate) fn split(namespace: &str) -> Option<(&str, &str)> {
+    namespace
+        .rsplit_once('-')
+        .filter(|(_, tenant)| is_tenant(tenant))
+}
