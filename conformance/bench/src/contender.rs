@@ -19,6 +19,8 @@ pub enum Table {
     Plain,
     /// An id, two texts, and a vector of [`DIMENSIONS`].
     Vectors,
+    /// Eight columns, of which the second is one of `count` interleaved tenants.
+    Tenants { count: u64, is_routed: bool },
 }
 
 /// The dimensions of a vector.
@@ -116,6 +118,9 @@ impl Contender {
         if table == Table::Vectors {
             server.args(["--bench-dimensions", &DIMENSIONS.to_string()]);
         }
+        if let Table::Tenants { count, .. } = table {
+            server.args(["--bench-tenants", &count.to_string()]);
+        }
         let (materialize, materialize_url) = Process::server(&mut server)?;
         let (turbopuffer, turbopuffer_url) =
             Process::server(&mut Command::new(binaries.join("turbopuffer-sim")))?;
@@ -124,6 +129,14 @@ impl Contender {
         let mut text = configuration(&materialize_url, &turbopuffer_url);
         if table == Table::Vectors {
             text += &format!("vectors = {{ embedding = {{ dimensions = {DIMENSIONS} }} }}\n");
+        }
+        let mut namespaces = 1;
+        if let Table::Tenants { count, is_routed } = table {
+            text = e2e::edited(&text, "key = [\"id\"]", "key = ['id', 'a']");
+            if is_routed {
+                text = e2e::edited(&text, "namespace = \"bench\"", "namespace = 'bench-{a}'");
+                namespaces = count.min(rows);
+            }
         }
         std::fs::write(&config, text)?;
         let client = reqwest::Client::new();
@@ -176,7 +189,7 @@ impl Contender {
             turbopuffer.usage()?.cpu_seconds,
         );
         let written = target::written(&client, &turbopuffer_url).await?;
-        target::check_count(&client, &turbopuffer_url, rows).await?;
+        target::check_count(&client, &turbopuffer_url, rows, namespaces).await?;
         Ok(Run {
             rows,
             seconds,

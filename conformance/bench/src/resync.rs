@@ -120,7 +120,7 @@ async fn resync(built: &Built, rows: u64, changed: u64) -> Result<Resync> {
         *written == changed,
         "{written} rows were written instead of {changed}"
     );
-    target::check_count(&site.client, &site.url, rows).await?;
+    target::check_count(&site.client, &site.url, rows, 1).await?;
     Ok(Resync {
         snapshot,
         resync,

@@ -1,6 +1,6 @@
 //! The parts of the emulator that measurements use.
 
-use anyhow::bail;
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 /// Whether a snapshot has been committed under sink id `bench`.
@@ -26,37 +26,36 @@ pub async fn is_committed(client: &reqwest::Client, url: &str) -> anyhow::Result
         .is_empty())
 }
 
-/// Fails unless the only data namespace holds `rows` documents.
-pub async fn check_count(client: &reqwest::Client, url: &str, rows: u64) -> anyhow::Result<()> {
-    let list: Value = client
-        .get(format!("{url}/v1/namespaces"))
-        .send()
-        .await?
-        .json()
-        .await?;
-    let names: Vec<_> = list["namespaces"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|n| n["id"].as_str())
-        .filter(|n| *n != "bench-control")
-        .collect();
-    let [name] = names.as_slice() else {
-        bail!("expected one data namespace, found {names:?}");
-    };
-    let count: Value = client
-        .post(format!("{url}/v2/namespaces/{name}/query"))
-        .json(&json!({ "aggregate_by": { "n": ["Count"] } }))
-        .send()
-        .await?
-        .json()
-        .await?;
-    if count["aggregations"]["n"].as_u64() != Some(rows) {
-        bail!(
-            "{name} holds {} documents instead of {rows}",
-            count["aggregations"]["n"]
-        );
+/// Fails unless there are so many data namespaces, with `rows` documents in total.
+pub async fn check_count(
+    client: &reqwest::Client,
+    url: &str,
+    rows: u64,
+    namespaces: u64,
+) -> anyhow::Result<()> {
+    let (mut counts, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(query) = cursor {
+        let request = client.get(format!("{url}/v1/namespaces{query}"));
+        let list: Value = request.send().await?.json().await?;
+        let listed = list["namespaces"].as_array().into_iter().flatten();
+        for name in listed
+            .filter_map(|n| n["id"].as_str())
+            .filter(|n| *n != "bench-control")
+        {
+            let request = client.post(format!("{url}/v2/namespaces/{name}/query"));
+            let request = request.json(&json!({ "aggregate_by": { "n": ["Count"] } }));
+            let count: Value = request.send().await?.json().await?;
+            counts.push(count["aggregations"]["n"].as_u64().unwrap_or_default());
+        }
+        cursor = list["next_cursor"]
+            .as_str()
+            .map(|next| format!("?cursor={next}"));
     }
+    let (found, documents) = (counts.len() as u64, counts.iter().sum::<u64>());
+    ensure!(
+        (found, documents) == (namespaces, rows),
+        "found {documents} documents in {found} namespaces instead of {rows} in {namespaces}"
+    );
     Ok(())
 }
 

@@ -7,6 +7,7 @@
 //! | the same with 2 texts and a vector of 768 numbers | the same | 6 times it |
 //! | reading a snapshot through the host | the bytes of a bare COPY | 0.7 of it |
 //! | from a commit in Materialize to the commit in the target | | below 20 ms |
+//! | with `--namespaces`, only this: interleaved rows of so many tenants | one namespace | 0.5 of it |
 
 use std::path::PathBuf;
 
@@ -22,6 +23,9 @@ pub struct Arguments {
     /// Rows with a vector.
     #[arg(long, default_value_t = 50_000)]
     vector_rows: u64,
+    /// Only compare a namespace for each of so many tenants with one for all.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    namespaces: Option<u64>,
     /// Rounds, in which all take turns; the median counts.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -38,6 +42,9 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let python = Contender::loader(&arguments.python);
     // Compiles the component, if it is not in the cache yet.
     wasm.run(&arguments.built.binaries, 1).await?;
+    if let Some(count) = arguments.namespaces {
+        return measure_tenants(arguments, &wasm, count).await;
+    }
     for (table, rows, aim) in [
         (Table::Plain, arguments.rows, 3.0),
         (Table::Vectors, arguments.vector_rows, 6.0),
@@ -69,6 +76,33 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
         "\nfrom commit to commit: p50 {:.1} ms, p99 {:.1} ms (aim 20 ms)",
         ms(latency.p50),
         ms(latency.p99),
+    );
+    Ok(())
+}
+
+async fn measure_tenants(
+    arguments: &Arguments,
+    wasm: &Contender,
+    count: u64,
+) -> anyhow::Result<()> {
+    let mut runs = [Vec::new(), Vec::new()];
+    for _ in 0..arguments.rounds {
+        for (is_routed, runs) in [false, true].into_iter().zip(&mut runs) {
+            let table = Table::Tenants { count, is_routed };
+            runs.push(
+                wasm.run_table(&arguments.built.binaries, arguments.rows, table)
+                    .await?,
+            );
+        }
+    }
+    let [single, routed] = runs.map(|runs| median_of(runs, |run| run.seconds));
+    println!(
+        "{count} namespaces: {:.0} rows/s, {:.2} of one namespace (aim 0.5)\n\
+         {:.1} writes for each namespace (aim: below 10), peak {:.0} MiB (aim 400)",
+        routed.rows_per_second(),
+        routed.rows_per_second() / single.rows_per_second(),
+        routed.written.requests as f64 / count as f64,
+        mib(routed.peak_bytes),
     );
     Ok(())
 }

@@ -55,7 +55,7 @@ pub fn test(share: &share::Share) -> Result<()> {
     soak(&["redis", "--cycles", "20"])?;
     soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
     if share.is_full {
-        for sink in ["sqs", "pubsub"] {
+        for sink in ["sqs", "pubsub", "turbopuffer-tenants"] {
             soak(&["lifecycle", "--sink", sink, "--seed", LIFECYCLE_SEEDS])?;
         }
     }

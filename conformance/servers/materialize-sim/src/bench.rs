@@ -48,6 +48,8 @@ pub(crate) struct Bench {
     rate: u64,
     /// The updates that the snapshot already contains.
     pub(crate) earlier_updates: u64,
+    /// If not 0, column `a` is the id modulo this.
+    pub(crate) tenants: u64,
     /// The vectors in the format in which they are sent.
     vectors: Vec<Vec<u8>>,
 }
@@ -86,6 +88,7 @@ impl Bench {
             rows: options.rows,
             rate,
             earlier_updates: 0,
+            tenants: 0,
             vectors,
         }
     }
@@ -129,7 +132,7 @@ impl Bench {
         let mixed = (id ^ (version << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         match self.vectors.get((mixed >> 58) as usize) {
             Some(vector) => write_document(out, id, version, vector),
-            None => write_plain(out, id, version, mixed),
+            None => write_plain(out, id, version, mixed, self.tenants),
         }
     }
 
@@ -169,9 +172,9 @@ fn write_document(out: &mut Vec<u8>, id: u64, version: u64, vector: &[u8]) {
 }
 
 /// Writes a row with eight columns.
-fn write_plain(out: &mut Vec<u8>, id: u64, version: u64, mixed: u64) {
+fn write_plain(out: &mut Vec<u8>, id: u64, version: u64, mixed: u64, tenants: u64) {
     datarow::integer(out, id);
-    datarow::integer(out, (mixed >> 33) as i32);
+    datarow::integer(out, id.checked_rem(tenants).unwrap_or(mixed >> 33) as i32);
     datarow::integer(out, (mixed >> 1) as i64);
     // A price always has two decimals that are not zero.
     let cents = mixed >> 48;
@@ -254,9 +257,15 @@ pub(crate) struct BenchFeed {
 
 impl BenchFeed {
     /// # Errors
-    /// 0A000 for a key other than `id`.
+    /// 0A000 for a key other than `id`, or `id, a` with tenants.
     pub(crate) fn new(bench: Arc<Bench>, request: Request) -> Result<Self, SqlError> {
-        if request.shape.key.as_ref().is_some_and(|key| *key != [0]) {
+        let expected: &[usize] = if bench.tenants > 0 { &[0, 1] } else { &[0] };
+        if request
+            .shape
+            .key
+            .as_ref()
+            .is_some_and(|key| key != expected)
+        {
             return Err(SqlError::unsupported(
                 "another key than (id) for a generated table",
             ));

@@ -130,6 +130,23 @@ impl Control {
         self.add_bench(name, Bench::new(options))
     }
 
+    /// Like [`Self::create_bench`]. Unless `tenants` is 0, column `a` is the id modulo `tenants`, and the
+    /// key is `(id, a)`.
+    ///
+    /// # Errors
+    /// [`SimError::Exists`] if the name is taken.
+    #[doc(hidden)]
+    pub fn create_tenant_bench(
+        &self,
+        name: &str,
+        options: BenchOptions,
+        tenants: u64,
+    ) -> Result<(), SimError> {
+        let mut bench = Bench::new(options);
+        bench.tenants = tenants;
+        self.add_bench(name, bench)
+    }
+
     /// Adds a generated table that never changes, and whose first `changed` rows differ from those of
     /// [`Self::create_bench`].
     ///

@@ -27,6 +27,9 @@ struct Arguments {
     /// Give each row of this table two texts and a vector with this many numbers.
     #[arg(long, default_value_t = 0)]
     bench_dimensions: usize,
+    /// Give column `a` of this table so many values, and make it part of the key.
+    #[arg(long, default_value_t = 0, conflicts_with = "bench_dimensions")]
+    bench_tenants: u64,
     /// Behave like a server with default feature flags, which refuses RETAIN HISTORY.
     #[arg(long)]
     stock: bool,
@@ -55,13 +58,14 @@ async fn main() -> anyhow::Result<()> {
         println!("replaying {name}");
     }
     if let Some(rows) = arguments.bench {
-        control.create_bench(
+        control.create_tenant_bench(
             "bench",
             BenchOptions {
                 rows,
                 dimensions: arguments.bench_dimensions,
                 ..BenchOptions::default()
             },
+            arguments.bench_tenants,
         )?;
         println!("generating materialize.public.bench");
     }

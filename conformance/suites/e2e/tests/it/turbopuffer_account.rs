@@ -212,3 +212,40 @@ async fn verify_shrinks_pages_that_exceed_a_limit() {
         assert!(ended.output.contains(says), "{limit}: {}", ended.output);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_cannot_list_moves_to_a_namespace_for_each_tenant_with_resnapshot() {
+    let world = World::start().await.unwrap();
+    let table = table(&world, "(1, 'a'), (2, 'b')").await;
+    world.turbopuffer.set_account(Account {
+        permissions: vec![Permission::Read, Permission::Write],
+        ..Account::default()
+    });
+    let config = world.config(&table).unwrap();
+    let mut host = world.host_with(&config).unwrap();
+    let single = world.caught_up(&table, &mut host).await.unwrap().namespace;
+    stop(host).await;
+
+    let config = edited(&config, "namespace = \"e2e\"", "namespace = 'e2e-{k}'");
+    let ran = world
+        .host_with(&config)
+        .unwrap()
+        .end(PATIENCE)
+        .await
+        .unwrap();
+    for refused in [ran, command(&world, "check").await] {
+        refused.assert(1, &["`namespace` has changed", "resnapshot"]);
+    }
+    command(&world, "resnapshot -- --yes").await.assert_clean();
+    command(&world, "check").await.assert_clean();
+    let mut host = world.host_with(&config).unwrap();
+    let now = world.now(&table).await.unwrap();
+    let active = world.committed(now, &mut host).await.unwrap().namespace;
+    stop(host).await;
+    command(&world, "verify").await.assert_clean();
+
+    let first = format!("{active}-6b86b273ff34fce19d6b804eff5a3f57");
+    assert!(exists(&world, &first).await);
+    command(&world, "retire -- --yes").await.assert_clean();
+    assert!(!exists(&world, &first).await && !exists(&world, &single).await);
+}

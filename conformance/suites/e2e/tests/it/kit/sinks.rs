@@ -68,6 +68,18 @@ async fn the_sinks_in_rust_are_right() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_namespace_for_each_tenant_is_right() {
+    let config = format!("{TURBOPUFFER}[test.sink]\nnamespace = 'kit-{{1}}'\n");
+    if e2e::is_full() {
+        is_right("turbopuffer", &config, &SOME).await;
+    } else {
+        let arguments = ["--calls", "3", "--only", "changes", "--only", "null-key"];
+        is_right("turbopuffer", &config, &arguments).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn the_sinks_in_other_languages_are_right() {
     for component in e2e::share(["kv-javascript", "kv-python", "kv-typescript"]) {
         is_right(component, KV, &["--calls", "6", "--random", "5"]).await;

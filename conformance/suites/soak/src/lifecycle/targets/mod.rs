@@ -24,6 +24,7 @@ use super::row::Row;
 use super::scenario::{Failure, RunOptions, play};
 use super::sink::Sink;
 use postgres::{Postgres, Table};
+use turbopuffer::{Layout, Turbopuffer};
 use webhook::{Format, Webhook};
 
 /// A sink in one configuration.
@@ -54,7 +55,10 @@ pub static SINKS: [&[SinkKind]; 11] = [
         kind!("sqs", queue::Queue::start(Service::Sqs)),
         kind!("pubsub", queue::Queue::start(Service::PubSub)),
     ],
-    &[kind!("turbopuffer", turbopuffer::Turbopuffer::start())],
+    &[
+        kind!("turbopuffer-tenants", Turbopuffer::start(Layout::Tenants)),
+        kind!("turbopuffer", Turbopuffer::start(Layout::Single)),
+    ],
     &[kind!("opensearch", opensearch::OpenSearch::start())],
     &[kind!(
         "webhook-previous-rows",

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use mz_sink_guest::convergent::digest;
 use serde_json::{Value, json};
 use turbopuffer_sim::{Options, Server};
 
@@ -12,16 +13,24 @@ use super::{Gate, Row, Sink, Target, Traits};
 /// The sink derives its names from the first, and must write to neither.
 const USER_NAMESPACES: [&str; 2] = ["items", "items-archive"];
 
-pub struct Turbopuffer(Emulated<Server>);
+#[derive(Clone, Copy)]
+pub enum Layout {
+    Single,
+    /// Each key is a tenant.
+    Tenants,
+}
+
+pub struct Turbopuffer(Emulated<Server>, Layout);
 
 impl Turbopuffer {
-    pub async fn start() -> Result<Self> {
+    pub async fn start(layout: Layout) -> Result<Self> {
         let server = Server::start(Options::default()).await?;
-        Emulated::new(server).await.map(Self)
+        Ok(Self(Emulated::new(server).await?, layout))
     }
 
     async fn documents(&self, namespace: &str) -> Result<Vec<Value>> {
-        let query = json!({ "rank_by": ["id", "asc"], "limit": 1000, "include_attributes": true });
+        let query =
+            json!({ "rank_by": ["id", "asc"], "limit": 10_000, "include_attributes": true });
         let path = format!("/v2/namespaces/{namespace}/query");
         let response = self.0.request("POST", &path, &query).await?;
         Ok(response["rows"].as_array().cloned().unwrap_or_default())
@@ -32,6 +41,24 @@ impl Turbopuffer {
         let documents = self.documents("items-control").await?;
         let document = documents.iter().find(|it| it["id"] == sink.id.as_str());
         Ok(document.and_then(|it| Some(it[attribute].as_str()?.to_owned())))
+    }
+
+    fn namespace_of(&self, active: &str, key: i64) -> String {
+        match self.1 {
+            Layout::Single => active.to_owned(),
+            Layout::Tenants => format!("{active}-{}", &digest(&key.to_string())[..32]),
+        }
+    }
+
+    async fn namespaces(&self, active: &str) -> Result<Vec<String>> {
+        if matches!(self.1, Layout::Single) {
+            return Ok(vec![active.to_owned()]);
+        }
+        let prefix = format!("tenant/{}/", &digest(active)[..20]);
+        let documents = self.documents("items-control").await?;
+        let created = documents.iter().filter(|it| it["created"] == true);
+        let tenants = created.filter_map(|it| it["id"].as_str()?.strip_prefix(&prefix));
+        Ok(tenants.map(|tenant| format!("{active}-{tenant}")).collect())
     }
 
     async fn write(&self, namespace: &str, body: &Value) -> Result<()> {
@@ -50,10 +77,14 @@ impl Target for Turbopuffer {
 
     fn config(&self, sink: &Sink) -> String {
         let url = format!("http://{}", self.0.gate.address(sink));
+        let namespace = match self.1 {
+            Layout::Single => "items",
+            Layout::Tenants => "items-{column1}",
+        };
         self.0.config("turbopuffer", sink)
             + &format!(
                 "secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{url}'] }}\n\
-                 sink.base_url = '{url}'\nsink.namespace = 'items'"
+                 sink.base_url = '{url}'\nsink.namespace = '{namespace}'"
             )
     }
 
@@ -69,10 +100,19 @@ impl Target for Turbopuffer {
         let Some(active) = self.control(sink, &qualified("active", sink)).await? else {
             return Ok(Vec::new());
         };
-        let documents = self.documents(&active).await?;
-        let live = documents.iter().filter(|it| it["deleted"] == false);
-        live.map(|it| Row::from_json(it, value_field(sink)))
-            .collect()
+        let mut rows = Vec::new();
+        for namespace in self.namespaces(&active).await? {
+            let documents = self.documents(&namespace).await?;
+            for document in documents.iter().filter(|it| it["deleted"] == false) {
+                let row = Row::from_json(document, value_field(sink))?;
+                ensure!(
+                    self.namespace_of(&active, row.key) == namespace,
+                    "{row:?} is in another tenant's namespace"
+                );
+                rows.push(row);
+            }
+        }
+        Ok(rows)
     }
 
     async fn add_user_data(&self, number: usize) -> Result<()> {
@@ -98,7 +138,11 @@ impl Target for Turbopuffer {
             .await?
             .context("no rows")?;
         let patch = json!({ "id": key.to_string(), value_field(sink): "tampered" });
-        self.write(&active, &json!({ "patch_rows": [patch] })).await
+        self.write(
+            &self.namespace_of(&active, key),
+            &json!({ "patch_rows": [patch] }),
+        )
+        .await
     }
 
     async fn back_up(&mut self) -> Result<()> {
