@@ -2,11 +2,11 @@
 
 use mz_sink_connect::SessionInfo;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::statements::{identifier, literal};
+use mz_sink_core::statements::{literal, session_settings};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
-use crate::connection::Session;
+use crate::session::Session;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink (sink_id text PRIMARY KEY, \
     checkpoint text NOT NULL, frontier numeric(20), committed_at timestamptz NOT NULL DEFAULT now())";
@@ -65,13 +65,8 @@ impl Table {
             return SessionInfo::read(client).await;
         };
         // A role's default may allow stale reads, which would defeat fencing.
-        client
-            .batch_execute("SET transaction_isolation = 'strict serializable'")
-            .await?;
-        if let Some(cluster) = cluster {
-            client
-                .batch_execute(&format!("SET cluster = {}", identifier(cluster)))
-                .await?;
+        for statement in session_settings(cluster.as_deref()) {
+            client.batch_execute(&statement).await?;
         }
         Ok(SessionInfo::default())
     }

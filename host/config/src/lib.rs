@@ -14,6 +14,7 @@ mod component;
 mod credentials;
 mod dead_letter;
 mod deprecated;
+mod document;
 mod error;
 mod expand;
 mod file;
@@ -23,7 +24,7 @@ mod identity;
 mod json_schema;
 mod ledger;
 mod limits;
-mod memory_budget;
+mod materialize;
 mod parse;
 mod postgres;
 mod rate;
@@ -47,15 +48,20 @@ use serde_json::Value;
 pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
-pub use dead_letter::DeadLetterStore;
+pub use dead_letter::{DeadLetter, DeadLetterStore};
+#[doc(hidden)]
+pub use document::Document;
 pub use error::ConfigError;
-pub use file::{Buffer, Commit, DeadLetter, Materialize, Retry, WriteFailure};
+#[doc(hidden)]
+pub use error::closest;
+pub use file::{Buffer, Commit, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
 #[doc(hidden)]
 pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
 #[doc(hidden)]
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
+pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
 pub use registry::{ComponentPlace, Image, Registry};
@@ -138,6 +144,8 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    /// Selects the defaults of `source`.
+    version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
@@ -157,6 +165,8 @@ pub struct Config {
     variables: Variables,
     deprecations: Vec<String>,
     notes: expand::Notes,
+    /// The settings, if flags have derived them or changed those of the file.
+    edited_settings: Option<Vec<tenants::Setting>>,
 }
 
 /// The environment variables that the file names.
@@ -176,17 +186,7 @@ impl Config {
     /// # Errors
     /// What is wrong with it, where, and what to do.
     pub fn load(path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| {
-            let file = path.to_owned();
-            match source.kind() {
-                std::io::ErrorKind::InvalidData => ConfigError::Refused {
-                    file,
-                    message: "is not UTF-8; save it as UTF-8".into(),
-                },
-                _ => ConfigError::Read { file, source },
-            }
-        })?;
-        Self::parse(&text, path, env)
+        Self::parse(&parse::read_file(path)?, path, env)
     }
 
     /// Reads the text of the file `path`.
@@ -255,6 +255,7 @@ impl Config {
             .collect();
         Ok(Self {
             sink_id: file.sink_id,
+            version: file.version.unwrap_or(1),
             memory_budget: file.materialize.memory_budget,
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
@@ -292,6 +293,7 @@ impl Config {
             variables: Variables(variables),
             deprecations: Vec::new(),
             notes: expand::Notes::default(),
+            edited_settings: None,
         })
     }
 
@@ -348,8 +350,11 @@ impl Config {
 
     /// All settings by name, and where each comes from. This reads the file again.
     pub fn settings(&self) -> Vec<tenants::Setting> {
+        if let Some(settings) = &self.edited_settings {
+            return settings.clone();
+        }
         let text = std::fs::read_to_string(&self.file).unwrap_or_default();
-        tenants::collect("", &[(&self.file, &text)])
+        tenants::collect(self.version, "", &[(&self.file, &text)])
     }
 
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
@@ -455,3 +460,7 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
         *path = directory.join(&*path);
     }
 }
+
+/// The default `User-Agent` of the host's HTTP clients. Firewalls refuse requests without one.
+#[doc(hidden)]
+pub const USER_AGENT: &str = concat!("mz-wasm-sink/", env!("CARGO_PKG_VERSION"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{self, CatalogError, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::{Start, resume_as_of};
 use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
@@ -68,6 +68,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         if entries.is_empty() {
             continue;
         }
+        let config = &for_current_rows(config, options, &entries);
         // The checkpoint may already record settings that only the snapshot makes true of the target.
         let mut pending = opened.found.views.iter().filter(|it| it.needs_snapshot);
         if !sends_events && pending.any(|it| it.name == view.name) {
@@ -144,6 +145,19 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
     Ok(replayed)
 }
 
+/// A key violation stands for its key's current row, which only the upsert envelope finds.
+pub(super) fn for_current_rows<'a>(
+    config: &SessionConfig,
+    options: ReplayOptions,
+    entries: impl IntoIterator<Item = &'a Entry>,
+) -> SessionConfig {
+    let mut config = config.clone();
+    if options.pairs_rows && entries.into_iter().any(|it| it.category == KEY_VIOLATION) {
+        config.envelope = Envelope::Upsert;
+    }
+    config
+}
+
 fn unread(error: SinkError) -> SessionError {
     SessionError::of_sink("read-back", error)
 }
@@ -191,7 +205,8 @@ async fn present(
     found: &ResolvedObject,
 ) -> Result<Timestamp, SessionError> {
     for statement in statements::snapshot_hold(&found.hold_targets(), Isolation::default()) {
-        run(source, &statement).await?;
+        let held = run(source, &statement).await;
+        held.map_err(|error| error.in_relation(&found.object.sql_name()))?;
     }
     let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
     run(source, "COMMIT").await?;
@@ -248,9 +263,11 @@ struct CurrentRows<'a, R> {
 impl<R: AcceptsRows> Consumer for CurrentRows<'_, R> {
     type Error = ReplayFailure;
 
-    fn columns(&mut self, names: &[String]) -> Result<(), ReplayFailure> {
-        let decoder = Decoder::new(self.view, self.envelope, names);
-        self.decoder = Some(decoder.map_err(ReplayError::from)?);
+    fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), ReplayFailure> {
+        let decoder = Decoder::new(self.view, self.envelope, names).map_err(ReplayError::from)?;
+        self.decoder
+            .insert(decoder)
+            .set_constant_time(constant_time);
         Ok(())
     }
 

@@ -1,9 +1,10 @@
 //! Ties the ledger to the checkpoint: which writes it records, and which tag each one carries.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{InFlight, Outcome, Purpose, State, Writer};
 use crate::batch::BatchInfo;
+use crate::duplicates::DuplicateKeys;
 use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
 use crate::recovery::Keyword;
 use crate::session::command::{Command, Notice};
@@ -19,6 +20,8 @@ pub(in crate::session) struct Reload {
     pub(in crate::session) cause: Option<GapCause>,
     /// Whether the rows are only for the ledger.
     pub(in crate::session) is_rebuild: bool,
+    /// See [`Plan::duplicates`].
+    pub(in crate::session) duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
 #[derive(Debug, Default)]
@@ -72,9 +75,11 @@ impl Writer {
         self.former.remove(&(view as u32));
     }
 
-    /// Adopts the ledger of the checkpoint that is about to be claimed.
+    /// Adopts the ledger of the checkpoint that is about to be claimed. Before the first commit, none
+    /// is expected.
     pub(in crate::session) fn adopt_ledger(
         &mut self,
+        committed: Option<Frontier>,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.ledger.stored_tag = self.expected.as_deref().and_then(ledger::tag);
@@ -87,7 +92,7 @@ impl Writer {
             Some(Status::Unavailable(why)) if sends_events && self.has_foreign_tag() => {
                 return Err(SessionError::Ledger(why.clone()));
             }
-            Some(Status::Missing | Status::Mismatched) if self.expected.is_none() => None,
+            Some(Status::Missing | Status::Mismatched) if committed.is_none() => None,
             None | Some(Status::Valid { .. }) => None,
             Some(status) => Some(Notice::LedgerInvalid(status.clone())),
         };
@@ -133,6 +138,7 @@ impl Writer {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
             resync_of: reload.resync_of,
+            duplicates: reload.duplicates,
             // A receiver that stores rows would otherwise lack the column until each row changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),
         })

@@ -1,0 +1,186 @@
+//! A key that is duplicated for a while, in both versions of the configuration.
+
+use e2e::Host;
+use serde_json::Value;
+
+use super::dead_letters::terminate;
+use super::{FAST, ORDERS, Site, logged, until};
+
+const PAIRED: &str = "sink.event_format = 'before-after'";
+
+impl Site {
+    fn configure_webhook(&self, settings: &[&str]) {
+        let (url, settings) = (self.receiver.url(), settings.join("\n"));
+        let text = format!(
+            "sink_id = 's'\ncomponent.file = 'builtin:webhook'\ncheckpoint.store = 'file:s.checkpoint'\n\
+             source.object = '{ORDERS}'\nsource.key = ['k']\ngrants.http = ['{url}']\n\
+             sink.url = '{url}/hook'\n{settings}\n{FAST}"
+        );
+        std::fs::write(self.directory.join("mz-wasm-sink.toml"), text).unwrap();
+    }
+
+    async fn insert_rows(&self, rows: &str) {
+        self.sql(&[&format!("INSERT INTO data.blue VALUES {rows}")])
+            .await;
+    }
+
+    async fn delete_rows(&self, condition: &str) {
+        self.sql(&[&format!("DELETE FROM data.blue WHERE {condition}")])
+            .await;
+    }
+
+    /// Waits for a commit. Returns the new events of the keys below 100, as `KEY:BEFORE>AFTER`, and
+    /// the number of key violations.
+    async fn outcome(&self, host: &mut Host) -> (String, usize) {
+        self.committed(host).await;
+        let describe = |event: Value| {
+            let key = event["row"]["k"].as_i64().filter(|key| *key < 100)?;
+            let before = event["before"]["v"].as_str().unwrap_or_default();
+            let after = event["row"]["v"].as_str().filter(|_| event["op"] == "put");
+            Some(format!("{key}:{before}>{}", after.unwrap_or("deleted")))
+        };
+        let received = self.receiver.take_received();
+        let events = received
+            .iter()
+            .map(|it| serde_json::from_slice(&it.body).unwrap());
+        let mut events: Vec<_> = events.filter_map(describe).collect();
+        events.sort();
+        let listed = self.command("dlq list --json", 0).await;
+        (events.join(" "), listed.matches("key-violation").count())
+    }
+}
+
+/// Each step lists its plain events, those with previous rows, and the number of dead letters.
+async fn duplicates_come_and_go(site: Site, settings: &str) {
+    site.configure_webhook(&["version = 2", settings]);
+    let expect = async |host: &mut Host, plain: &str, paired: &str, letters: usize| {
+        let events = if settings.contains(PAIRED) {
+            paired
+        } else {
+            plain
+        };
+        assert_eq!(
+            site.outcome(host).await,
+            (events.into(), letters),
+            "{}",
+            host.output()
+        );
+    };
+    site.insert_rows("(5, 'e')").await;
+    let mut host = site.start("run");
+    logged(&mut host, "--set source.key_check=trust", 1).await;
+    expect(
+        &mut host,
+        "1:>a 2:>b 3:>c 4:>d",
+        "1:>a 2:>b 3:>c 4:>d 5:>e",
+        1,
+    )
+    .await;
+    site.insert_rows("(1, 'new'), (2, 'B'), (3, 'x'), (4, 'y')")
+        .await;
+    expect(&mut host, "", "2:b>B", 5).await;
+    site.delete_rows("v = 'a' OR k = 5").await;
+    expect(&mut host, "1:>new 5:>deleted", "1:a>new 5:e>deleted", 3).await;
+
+    // One duplicate ends in a gap, and two outlast it.
+    host.kill_9().unwrap();
+    site.delete_rows("v = 'c'").await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    let mut host = site.start("run");
+    expect(&mut host, "3:>x", "3:c>x", 2).await;
+
+    site.command("resnapshot --yes", 0).await;
+    until(&mut host, async |_| !site.receiver.received().is_empty()).await;
+    expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", 2).await;
+
+    // The new view has a proved key, so nothing watches it.
+    site.recreate("AS SELECT k, max(v) AS v FROM data.blue WHERE k <> 2 GROUP BY k")
+        .await;
+    logged(&mut host, "resynced", 2).await;
+    expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_sends_no_delete_across_a_crash_a_snapshot_and_a_swap() {
+    for format in ["", PAIRED] {
+        duplicates_come_and_go(Site::new().await, format).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn streamed_snapshots_and_a_dead_letter_table_handle_duplicates_too() {
+    for format in ["", PAIRED] {
+        let (site, database) = (
+            Site::new().await,
+            postgres_server::database().await.unwrap(),
+        );
+        let rows: Vec<_> = (100..120)
+            .map(|k| format!("({k}, '{}')", "x".repeat(500)))
+            .collect();
+        site.insert_rows(&rows.join(", ")).await;
+        site.control.set_max_result_size(Some(8 << 10));
+        let store = "dead_letter.store = 'postgres:state'";
+        let settings = format!(
+            "{format}\n{store}\npostgres.state.url = '{}'",
+            database.url()
+        );
+        duplicates_come_and_go(site, &settings).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_resumes_in_version_2_and_a_replay_waits_for_a_unique_key() {
+    for (settings, in_version_1, letters, update) in [
+        ("", "1:>deleted 1:>new", 0, "2:>z"),
+        ("source.key_check = 'watch'", "1:>deleted 1:>new", 1, "2:>z"),
+        (PAIRED, "1:>new 1:a>deleted", 0, "2:b>z"),
+    ] {
+        let site = Site::with_stock_flags(false).await;
+        site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+            .await;
+        site.configure_webhook(&[settings]);
+        let mut host = site.start("run");
+        site.outcome(&mut host).await;
+        site.insert_rows("(1, 'new')").await;
+        site.delete_rows("v = 'a'").await;
+        assert_eq!(
+            site.outcome(&mut host).await,
+            (in_version_1.into(), letters)
+        );
+        terminate(host).await;
+
+        site.configure_webhook(&["version = 2", settings]);
+        site.insert_rows("(2, 'z')").await;
+        let mut host = site.start("run");
+        assert_eq!(site.outcome(&mut host).await, (String::new(), letters + 1));
+        host.kill_9().unwrap();
+        let output = site.command("dlq replay --all --yes", 1).await;
+        assert!(
+            output.contains("1 dead letter kept: several rows"),
+            "{output}"
+        );
+        assert_eq!(site.receiver.take_received().len(), letters);
+
+        site.delete_rows("v = 'b'").await;
+        let mut host = site.start("run");
+        assert_eq!(site.outcome(&mut host).await, (update.into(), 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resync_does_not_retract_the_second_row_that_version_1_has_sent() {
+    let site = Site::new().await;
+    site.configure_webhook(&[PAIRED]);
+    site.insert_rows("(1, 'new'), (2, 'b'), (3, 'x')").await;
+    site.run_once().await;
+    drop(site.receiver.take_received());
+    site.configure_webhook(&["version = 2", PAIRED]);
+    site.delete_rows("v = 'c'").await;
+    for events in ["1:new>a 3:c>x", ""] {
+        site.world.lose_history(ORDERS).await.unwrap();
+        let mut host = site.start("run");
+        assert_eq!(site.outcome(&mut host).await, (events.into(), 2));
+        terminate(host).await;
+    }
+}
