@@ -67,7 +67,12 @@ class Reader:
         self._cache_seconds = cache_seconds
         self._snapshot: _Snapshot | None = None
 
-    def query(self, tenant: Tenant | None = None, **params: Unpack[NamespaceQueryParams]) -> Result:
+    # mypy can unpack the parameters only where the client is installed.
+    def query(
+        self,
+        tenant: Tenant | None = None,
+        **params: Unpack[NamespaceQueryParams],  # type: ignore[misc, unused-ignore]
+    ) -> Result:
         """Takes the arguments of `Namespace.query`, and returns its rows or aggregations."""
         found = self._run(tenant, lambda namespace: namespace.query(**_live(params)))
         if found is None:
@@ -78,7 +83,9 @@ class Reader:
         return result
 
     def multi_query(
-        self, tenant: Tenant | None = None, **params: Unpack[NamespaceMultiQueryParams]
+        self,
+        tenant: Tenant | None = None,
+        **params: Unpack[NamespaceMultiQueryParams],  # type: ignore[misc, unused-ignore]
     ) -> list[Result]:
         """Takes the arguments of `Namespace.multi_query`, and returns its results."""
         queries = [_live(query) for query in params["queries"]]

@@ -6,6 +6,7 @@ import unittest
 import uuid
 
 import turbopuffer
+
 from mz_turbopuffer import Reader, ReaderError, tenant_digest
 
 check = unittest.TestCase()
