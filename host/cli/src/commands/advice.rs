@@ -26,7 +26,10 @@ pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
             } else {
                 Vec::new()
             };
-            if (has("to") || has("set")) && SHARED_ID.contains(&error.code()) {
+            // A sink that finds a checkpoint but not its table advises a resnapshot.
+            let may_share_id = SHARED_ID.contains(&error.code())
+                || (error.is_permanent() && error.text().contains("resnapshot"));
+            if (has("to") || has("set")) && may_share_id {
                 notes
                     .push("if this is meant to be a second sink, give it its own --sink-id".into());
             }

@@ -9,7 +9,9 @@ use super::{CONFIG, Shell, until};
 impl Shell {
     fn copy_component(&self, name: &str) {
         let file = self.directory.path().join("sink.wasm");
-        fs::copy(e2e::guest(name).unwrap(), file).unwrap();
+        let component = e2e::guest(name).unwrap();
+        e2e::cache(&component).unwrap();
+        fs::copy(component, file).unwrap();
     }
 }
 
@@ -37,11 +39,10 @@ async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
     .await;
     host.terminate().unwrap();
     let grant = format!("grant    {}/stores/items\n", store.url());
-    let ended = host.end(PATIENCE).await.unwrap();
-    ended.assert(
-        0,
-        &[&grant, "items-my-sink-", "--set source.key_check=trust"],
-    );
+    let output = host.end(PATIENCE).await.unwrap().assert_clean();
+    for part in [&grant, "items-my-sink-", "--set source.key_check=trust"] {
+        assert!(output.contains(part), "{output}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,7 +104,6 @@ async fn a_killed_component_continues_after_a_rebuild_from_the_file_of_init() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the test components"]
 async fn an_event_sink_gets_a_checkpoint_and_a_bearer_token() {
     let mut shell = Shell::new().await;
     shell.copy_component("webhook");
@@ -123,7 +123,7 @@ async fn an_event_sink_gets_a_checkpoint_and_a_bearer_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL and the test components"]
+#[ignore = "needs PostgreSQL"]
 async fn a_database_url_becomes_a_connection_and_a_second_table_needs_its_own_id() {
     let shell = Shell::new().await;
     shell.copy_component("postgres");

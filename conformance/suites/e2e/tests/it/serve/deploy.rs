@@ -420,7 +420,8 @@ async fn the_project_of_new_is_deployed_without_the_settings_of_the_operator() {
         .unwrap();
     for line in ["deploy", "deploy ../home"] {
         let deployed = fixture.run(DEPLOY, line).await;
-        deployed.assert(0, &["grants, sink_id, test", "acme/s0: deployed"]);
+        assert!(deployed.output.contains("grants, sink_id, test"));
+        deployed.prints("acme/s0: deployed");
     }
 }
 
