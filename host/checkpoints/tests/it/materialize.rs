@@ -97,7 +97,7 @@ async fn an_indeterminate_or_unknown_error_is_an_unknown_outcome() {
     let (before, next) = (text(1, "before"), text(2, "next"));
     for message in ["write outcome is indeterminate", "something new"] {
         for (commits, stored) in [(false, &before), (true, &next)] {
-            let open = || store(&server.url(), "public", &format!("{message} {commits}"));
+            let open = || store(&server.url(), "public", &format!("{message:.5} {commits}"));
             let mut crashing = open();
             crashing.replace(None, &before).await.unwrap();
             server
