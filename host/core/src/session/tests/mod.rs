@@ -359,11 +359,7 @@ impl Script {
             command @ (Command::Reserve(..) | Command::Release(_)) => budget::note(&command),
             Command::WatchNames(_) => "watch names".into(),
             Command::WriteWithLedger(write, plan) => {
-                format!(
-                    "{}, ledger {:?}",
-                    self.note(Command::Write(write)),
-                    plan.mode
-                )
+                self.note(Command::Write(write)) + &format!(", ledger {:?}", plan.mode)
             }
             Command::OpenSink { .. } => "open".into(),
             Command::Write(write) => {
@@ -390,6 +386,7 @@ impl Script {
                 segments.iter().map(|(_, s)| s.rows).sum::<usize>()
             ),
             Command::Rows(Err(_)) => "rows lost".into(),
+            Command::ClearViolations(_) => "clear violations".into(),
             Command::ReadCheckpoint => "read back".into(),
             Command::Maintain { committed } => format!("maintain {committed}"),
             Command::Spill { .. } => "spill".into(),

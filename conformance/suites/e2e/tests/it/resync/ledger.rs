@@ -116,8 +116,8 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap();
 
-    fs::remove_file(&checkpoint).unwrap();
     site.init(&site.webhook(), "").await;
+    fs::remove_file(&checkpoint).unwrap();
     site.gap().await;
     site.command("run", 3).await;
     site.command("checkpoint reset --yes", 0).await;
