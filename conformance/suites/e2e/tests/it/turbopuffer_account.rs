@@ -233,8 +233,8 @@ async fn a_key_that_cannot_list_moves_to_a_namespace_for_each_tenant_with_resnap
         .end(PATIENCE)
         .await
         .unwrap();
-    for refused in [ran, command(&world, "check").await] {
-        refused.assert(1, &["`namespace` has changed", "resnapshot"]);
+    for (refused, code) in [(ran, 1), (command(&world, "check").await, 2)] {
+        refused.assert(code, &["`namespace` has changed", "resnapshot"]);
     }
     command(&world, "resnapshot -- --yes").await.assert_clean();
     command(&world, "check").await.assert_clean();
