@@ -1,7 +1,7 @@
 //! Names of namespaces. Each snapshot gets its own namespaces, called incarnations, so that neither
 //! rows of an earlier snapshot nor late writes of a paused worker are visible in them.
 
-use mz_sink_guest::convergent::Names;
+use mz_sink_guest::convergent::{Names, digest};
 use mz_sink_guest::{Error, View};
 
 use crate::config::{Config, invalid};
@@ -32,30 +32,27 @@ pub(crate) fn sanitize(view: &str) -> String {
 
 /// The prefix of each view's namespaces. With several views, the view's name is part of it.
 pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Error> {
-    let (max_len, exception) = match template::parse(&config.namespace) {
-        Some(_) => (MAX_ROUTED_BASE_LEN, ", besides one column in braces"),
-        None => (MAX_BASE_LEN, ""),
-    };
-    check_base("namespace", &config.base(), max_len, exception)?;
-    check_base(
-        "control_namespace",
-        &config.control_namespace(),
-        MAX_BASE_LEN,
-        "",
-    )?;
+    if config.base().contains(['{', '}']) {
+        return Err(invalid(
+            "`namespace` can have one column in braces, as in `docs-{tenant_id}`",
+        ));
+    }
+    check_base("namespace", &config.base())?;
+    check_base("control_namespace", &config.control_namespace())?;
     if views.len() == 1 {
-        return Ok(vec![config.base()]);
+        return Ok(vec![fitted(config, config.base())]);
     }
     let mut bases = Vec::with_capacity(views.len());
     for view in views {
         let base = format!("{}-{}", config.base(), sanitize(&view.name));
-        if base.len() > max_len {
+        if base.len() > MAX_BASE_LEN {
             return Err(invalid(format!(
-                "`namespace` with the name of view `{}` has more than {max_len} bytes: \
+                "`namespace` with the name of view `{}` has more than {MAX_BASE_LEN} bytes: \
                  shorten one of them",
                 view.name
             )));
         }
+        let base = fitted(config, base);
         if bases.contains(&base) {
             return Err(invalid(format!(
                 "two views would share the namespace `{base}`: rename view `{}`",
@@ -67,11 +64,20 @@ pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Erro
     Ok(bases)
 }
 
+/// Shortens a valid base if a tenant's digest would not fit after it.
+fn fitted(config: &Config, base: String) -> String {
+    if base.len() <= MAX_ROUTED_BASE_LEN || template::parse(&config.namespace).is_none() {
+        return base;
+    }
+    let suffix = format!(".{:.8}", digest(&base));
+    format!("{}{suffix}", &base[..MAX_ROUTED_BASE_LEN - suffix.len()])
+}
+
 /// Checks the part of a name that the configuration gives.
-fn check_base(field: &str, name: &str, max_len: usize, exception: &str) -> Result<(), Error> {
-    if name.is_empty() || name.len() > max_len || !name.bytes().all(allowed) {
+fn check_base(field: &str, name: &str) -> Result<(), Error> {
+    if name.is_empty() || name.len() > MAX_BASE_LEN || !name.bytes().all(allowed) {
         return Err(invalid(format!(
-            "`{field}` must have 1 to {max_len} letters, digits, `-`, `_` or `.`{exception}"
+            "`{field}` must have 1 to {MAX_BASE_LEN} letters, digits, `-`, `_` or `.`"
         )));
     }
     Ok(())

@@ -150,7 +150,7 @@ fn a_move_is_a_delete_in_one_namespace_and_an_insert_in_another() {
 
 #[test]
 fn a_template_needs_a_base_and_one_key_column_of_a_supported_type() {
-    let long = format!("{}-{{1}}", "x".repeat(48));
+    let long = format!("{}-{{1}}", "x".repeat(61));
     for (settings, ty, advice) in [
         (
             json!({"namespace": "docs-{title}"}),
@@ -175,9 +175,9 @@ fn a_template_needs_a_base_and_one_key_column_of_a_supported_type() {
         (
             json!({"namespace": "{tenant_id}"}),
             ColumnType::Text,
-            "1 to 47",
+            "1 to 60",
         ),
-        (json!({"namespace": long}), ColumnType::Text, "1 to 47"),
+        (json!({"namespace": long}), ColumnType::Text, "1 to 60"),
         (
             json!({"namespace": "d-{tenant_id}-{id}"}),
             ColumnType::Text,

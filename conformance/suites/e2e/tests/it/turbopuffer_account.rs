@@ -233,9 +233,14 @@ async fn a_key_that_cannot_list_moves_to_a_namespace_for_each_tenant_with_resnap
         .end(PATIENCE)
         .await
         .unwrap();
-    for (refused, code) in [(ran, 1), (command(&world, "check").await, 2)] {
-        refused.assert(code, &["`namespace` has changed", "resnapshot"]);
-    }
+    ran.assert(1, &["`namespace` has changed", "resnapshot"]);
+    let checked = command(&world, "check").await;
+    assert_eq!(checked.code, Some(1), "{}", checked.output);
+    assert!(
+        checked.output.contains("(settings-changed)"),
+        "{}",
+        checked.output
+    );
     command(&world, "resnapshot -- --yes").await.assert_clean();
     command(&world, "check").await.assert_clean();
     let mut host = world.host_with(&config).unwrap();

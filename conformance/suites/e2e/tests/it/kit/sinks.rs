@@ -73,7 +73,7 @@ async fn a_namespace_for_each_tenant_is_right() {
     if e2e::is_full() {
         is_right("turbopuffer", &config, &SOME).await;
     } else {
-        let arguments = ["--calls", "3", "--only", "changes", "--only", "null-key"];
+        let arguments = ["--calls", "3", "--only", "changes", "--only", "odd-names"];
         is_right("turbopuffer", &config, &arguments).await;
     }
 }
