@@ -34,7 +34,7 @@ async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
     until(&mut host, async || {
         store
             .contents("items")
-            .is_some_and(|it| it.values.contains_key("items/1"))
+            .is_some_and(|it| it.values.values().any(|row| row.get().contains("\"tea\"")))
     })
     .await;
     host.terminate().unwrap();
