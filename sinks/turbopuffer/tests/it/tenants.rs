@@ -257,8 +257,7 @@ fn a_rejected_row_hides_only_the_document_of_its_tenant() {
     assert_eq!(json!(found), json!([[], ["y"], [], []]));
 }
 
-/// A million rows of the benchmark arrive in about 30 chunks. These chunks are smaller, but the requests
-/// depend only on their number.
+/// The number of requests depends on the number of chunks and not on their size, so these are small.
 #[test]
 fn a_snapshot_takes_few_requests_for_each_tenant_and_a_commit_one_for_each_that_changed() {
     const TENANTS: usize = 1001;
