@@ -33,9 +33,21 @@ pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
                 notes
                     .push("if this is meant to be a second sink, give it its own --sink-id".into());
             }
+            if has("sink_id") && error.code() == "checkpoint-unusable" {
+                notes.push(
+                    "a checkpoint file belongs to one id; add --set checkpoint.store=file:PATH"
+                        .into(),
+                );
+            }
             notes
         }
     }
+}
+
+fn is_host_setting(path: &str) -> bool {
+    let start = format!("{} = ", path.rsplit('.').next().unwrap_or(path));
+    let mut lines = crate::config::EXAMPLE.lines();
+    lines.any(|line| line.trim_start_matches("# ").starts_with(&start))
 }
 
 fn notes_for(message: &str) -> Vec<String> {
@@ -79,7 +91,10 @@ fn notes_for(message: &str) -> Vec<String> {
     let is_setting = |word: &&str| {
         let (section, name) = word.split_once('.').unwrap_or_default();
         SECTIONS.split(' ').any(|it| it == section)
-            && !["checkpoint", "toml", "wasm"].contains(&name)
+// The names of files and objects can also begin with that of a section.
+&& if section == "sink" { !["checkpoint", "toml", "wasm"].contains(&name) } else {
+    (section != "materialize" || !name.contains('.')) && is_host_setting(name)
+}
             && FLAGS.iter().all(|(setting, _)| setting != word)
     };
     let mut flags = Vec::new();
@@ -97,6 +112,16 @@ fn notes_for(message: &str) -> Vec<String> {
         notes.push("to grant a URL with all methods, pass --allow URL".into());
     } else if message.contains("[secrets") {
         notes.push("to add a secret, pass --secret NAME=ENV_VAR".into());
+    } else if let Some((before, rest)) = message.split_once(" in [sink")
+        && let Some((table, _)) = rest.split_once(']')
+    {
+        let name = before
+            .strip_suffix('`')
+            .and_then(|it| it.rsplit('`').next());
+        notes.push(format!(
+            "on the command line, use --set 'sink{table}.{}=VALUE'",
+            name.unwrap_or("KEY")
+        ));
     } else if !flags.is_empty() {
         notes.push(format!("on the command line, use {}", flags.join(" ")));
     } else if message.contains(" = \"") {
@@ -136,6 +161,11 @@ mod tests {
             ("add [grants] http = [\"http://h\"]", &["--allow"]),
             ("add [secrets.key]", &["--secret"]),
             ("cannot read sink.wasm", &[]),
+            ("materialize.public.name and source.items differ", &[]),
+            (
+                "set another `name` in [sink.tables.\"t\"]",
+                &["--set 'sink.tables.\"t\".name=VALUE'"],
+            ),
             (
                 "run `mz-wasm-sink resnapshot`, or set on_x = \"y\"",
                 &["same sink", "--set"],

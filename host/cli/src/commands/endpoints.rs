@@ -91,6 +91,7 @@ impl Endpoints {
             target: to,
             overrides: &overrides.parse()?,
             path: Path::new(ORIGIN),
+            is_saved: false,
         };
         let (found, preset) = block_on_thread(async || request.derive().await)?;
         if let Some(reason) = preset.needs_file {

@@ -89,6 +89,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         target,
         overrides: &overrides,
         path,
+        is_saved: true,
     };
     let (mut derived, preset) = block_on(request.derive())?;
 

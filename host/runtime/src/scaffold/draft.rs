@@ -71,6 +71,28 @@ impl<'a> Draft<'a> {
         checked.map_err(|error| blame(document, error))
     }
 
+    /// A note for each new secret that no setting names. The sink's code may still name it.
+    fn unreferenced_secrets(&self, config: &Config) -> Vec<String> {
+        let settings = config.sink.to_string();
+        let names = self.overrides.secrets.iter().map(|it| it.name.as_str());
+        let unreferenced = names.filter(|name| {
+            config
+                .secret_sources
+                .get(*name)
+                .is_some_and(|it| it.hosts.is_some())
+                && self.base.get(&["secrets", name]).is_none()
+                && !settings.contains(&format!("secret:{name}}}"))
+                && !settings.contains(&format!(":\"{name}\""))
+        });
+        let note = |name| {
+            format!(
+                "note     no setting names the secret {name}, so it is sent only if the sink's code does; \
+             for a webhook, add --set 'sink.headers.authorization=Bearer {{{{secret:{name}}}}}'"
+            )
+        };
+        unreferenced.map(note).collect()
+    }
+
     /// Also validates `[sink]` if there is an `inspection`, and grants private ranges.
     pub(super) fn finish(
         &self,
@@ -86,8 +108,9 @@ impl<'a> Draft<'a> {
         let targets = self.targets.iter().map(|url| ("--to", url));
         let allowed = self.overrides.allowed.iter().map(|url| ("--allow", url));
         let typed: Vec<_> = targets.chain(allowed).collect();
-        let notes = grants::grant_private_ranges(&mut document, &config, &typed, resolve)?;
+        let mut notes = grants::grant_private_ranges(&mut document, &config, &typed, resolve)?;
         let config = self.parse(&document)?;
+        notes.extend(self.unreferenced_secrets(&config));
         Ok(Configured {
             summary: [grants::summary(&config), notes].concat(),
             config,
@@ -125,7 +148,12 @@ pub(super) async fn inspect(
 }
 
 fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
-    let value = config.secret(name)?;
+    // After `--secret NAME=$VARIABLE`, the name of the variable is the secret itself.
+    let value = config.secret(name).map_err(|_| {
+        let message =
+            "its environment variable is unset or empty; set it, and pass its name without $";
+        config.wrong(&format!("secrets.{name}.env"), message)
+    })?;
     let sendable = config.secrets_by(|_| Ok(String::new()))?;
     let Some(secret) = sendable.into_iter().find(|it| it.name == name) else {
         return Ok(());

@@ -159,6 +159,17 @@ impl Overrides {
         targets: &[String],
         schema: &Schema,
     ) -> Result<(), String> {
+        // `init` and `new` name the checkpoint file after the id, so it follows a new one.
+        let string = |key: &[&str]| document.get(key).and_then(Value::as_str);
+        if let Some((old, new)) = string(&["sink_id"]).zip(self.sink_id())
+            && old != new
+            && let Some(store) = string(&["checkpoint", "store"])
+            && store.starts_with("file:")
+            && store.ends_with(&format!("{old}.checkpoint"))
+        {
+            let store = store.replace(&format!("{old}.checkpoint"), &format!("{new}.checkpoint"));
+            document.set("--sink-id", &["checkpoint", "store"], store.into())?;
+        }
         for url in &self.allowed {
             let grants = document.get(&["grants", "http"]).and_then(Value::as_array);
             let end = grants.map_or(0, Vec::len).to_string();

@@ -34,6 +34,8 @@ pub struct Request<'a> {
     pub overrides: &'a Overrides,
     /// The file that the configuration stands for.
     pub path: &'a Path,
+    /// Whether that file will be written.
+    pub is_saved: bool,
 }
 
 impl Request<'_> {
@@ -78,10 +80,21 @@ impl Request<'_> {
             }));
         }
         let scaffold = self.scaffold(views, inspection)?;
-        let mut configured = self
-            .draft(&scaffold)?
-            .finish(inspection, grants::system_resolver)?;
+        let draft = self.draft(&scaffold)?;
+        let mut configured = draft.finish(inspection, grants::system_resolver)?;
         self.check_names(&configured.config, &scaffold.views)?;
+        // Built-in sinks start in the working directory, which may be all that a container persists.
+        let may_create = !self.is_saved && self.builtin().is_none();
+        if configured.document.flag_for("checkpoint.store").is_none()
+            && let Some(file) = state::checkpoint_elsewhere(&configured.config, may_create)
+        {
+            let store = format!("file:{}", file.display());
+            configured
+                .document
+                .set("--to", &["checkpoint", "store"], store.into())
+                .map_err(bad_flag)?;
+            configured.config = draft.parse(&configured.document)?;
+        }
         configured.summary = self.summary(&scaffold, &configured);
         let privileges = SourceObject::privileges_of(&sources)
             + &target_privileges(&scaffold, &configured.config);

@@ -65,6 +65,7 @@ fn derive(inspection: &Inspection, target: &str, flags: &str) -> Result<Configur
         target,
         overrides: &Overrides::parse(id.as_deref(), &of("--set"), &of("--secret"), &of("--allow"))?,
         path: Path::new("f.toml"),
+        is_saved: true,
     };
     let scaffold = request.scaffold(vec![View::example()], Some(inspection))?;
     request.draft(&scaffold)?.finish(Some(inspection), resolver)
@@ -174,7 +175,7 @@ fn a_value_gets_the_type_of_its_setting() {
 #[test]
 fn typed_urls_are_granted_with_their_private_ranges_and_secrets_go_only_to_the_target() {
     let flags = "--allow http://public --allow http://absent --secret a=PATH --secret b=PATH@http://public \
-                 --set grants.http[1].methods=['GET'] --set grants.http.3=http://search:1";
+                 --set grants.http[1].methods=['GET'] --set grants.http.3=http://search:1 --set sink.table=a";
     let found = derive(&http(), "http://search:9200/a?b", flags).unwrap();
     let expected = [
         "grant    http://search:9200/a (private range 172.16.0.0/12)",
@@ -185,7 +186,9 @@ fn typed_urls_are_granted_with_their_private_ranges_and_secrets_go_only_to_the_t
         "secret   b, sent only to http://public",
         "note     absent does not resolve now, so no private range is granted for it",
     ];
-    assert_eq!(found.summary, expected);
+    let (unreferenced, summary) = found.summary.split_last().unwrap();
+    assert_eq!(summary, expected);
+    assert!(unreferenced.contains("no setting names the secret b"));
     assert!(
         found
             .document
@@ -220,7 +223,7 @@ fn an_error_names_the_flag_and_not_its_value() {
             "--set grants.http.0.methods: ",
         ),
         ("--secret hunter", "--secret must be"),
-        ("--secret a=hunter2", "--secret a: "),
+        ("--secret a=sk_live_hunter", "--secret a: "),
         ("--secret a=PATH@http://public", "--secret a: "),
         ("--sink-id ../\"a", "--sink-id: "),
         ("--allow http://u:hunter@public", "--allow"),

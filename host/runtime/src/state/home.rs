@@ -6,6 +6,7 @@
 //!  serve:  state_dir/TENANT/NAME/state.json                          one sink, whatever its address
 //! ```
 
+use std::cmp::Reverse;
 use std::env;
 use std::path::PathBuf;
 
@@ -18,9 +19,6 @@ use super::record::{self, Record};
 use crate::escape::one_line;
 
 pub(super) const DEAD_LETTERS: &str = "dead-letters.jsonl";
-
-/// The most similar sinks that a message names.
-const MAX_NAMED: usize = 3;
 
 fn state_directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
@@ -352,7 +350,16 @@ impl<'a> Home<'a> {
             let reads_same = it.component == own.component && it.objects == own.objects;
             (it.sink_id == own.sink_id || reads_same) && it.ledger.iter().all(|it| it.exists())
         });
-        similar.sort_by_key(|it| (it.path != found.path, it.path.clone()));
+        // Besides this sink, only the latest one is named.
+        similar.sort_by_cached_key(|it| {
+            let modified = it.path.metadata().and_then(|it| it.modified()).ok();
+            (
+                it.path != found.path,
+                it.sink_id != own.sink_id,
+                Reverse(modified),
+            )
+        });
+        similar.truncate(1 + usize::from(similar.iter().any(|it| it.path == found.path)));
         let describe = |it: &Record| {
             let id = &it.sink_id;
             match &it.checkpoint {
@@ -373,9 +380,7 @@ impl<'a> Home<'a> {
                 ),
             }
         };
-        let mut sentences: Vec<_> = similar.iter().take(MAX_NAMED).map(describe).collect();
-        sentences.dedup();
-        one_line(&sentences.concat())
+        one_line(&similar.iter().map(describe).collect::<String>())
     }
 }
 

@@ -62,6 +62,24 @@ pub(crate) fn has_run(config: &Config) -> bool {
     !home.records.is_empty() || is_released("json") || is_released(home::DEAD_LETTERS)
 }
 
+/// The file that replaces a derived checkpoint file that does not exist here: the one that the sink
+/// has used from another directory, or with `may_create` a new one in the state directory.
+pub(crate) fn checkpoint_elsewhere(config: &Config, may_create: bool) -> Option<PathBuf> {
+    let home = Home::read(config);
+    let local = home.checkpoint_file().filter(|it| !it.exists())?;
+    let default = home.folder.join(local.file_name()?);
+    let own = home
+        .records
+        .iter()
+        .filter(|it| it.target == Some(home.target));
+    let used = own.filter_map(|it| it.checkpoint.as_ref()?.strip_prefix("file:"));
+    let found = used
+        .map(PathBuf::from)
+        .chain([default.clone()])
+        .find(|it| it.exists());
+    found.or_else(|| (may_create && record::temporary_in(&home.folder).is_ok()).then_some(default))
+}
+
 /// Whether that file is of another address.
 pub(crate) fn is_guess_borrowed(config: &Config) -> bool {
     guess(config).borrowed.is_some()

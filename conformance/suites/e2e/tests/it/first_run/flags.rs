@@ -163,3 +163,20 @@ async fn a_bad_flag_is_named_before_anything_is_written() {
         assert!(shell.is_empty(), "{line} wrote {CONFIG}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_same_flags_find_their_checkpoint_from_any_folder() {
+    let mut shell = Shell::new().await;
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    let sink = format!("sink.wasm --from totals --to {}/stores/s", store.url());
+    for rows in [1, 0] {
+        shell.directory = e2e::folder().unwrap();
+        shell.copy_component("minimal-rust");
+        shell.expect(&format!("run {sink} --once"), 0, "").await;
+        assert_eq!(store.contents("s").unwrap().values.len(), rows);
+        shell.world.sql(&["DELETE FROM orders"]).await.unwrap();
+    }
+    shell.expect(&format!("init {sink}"), 0, "").await;
+    shell.expect("checkpoint show", 0, "totals").await;
+}

@@ -99,13 +99,16 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
 
     let first = std::mem::replace(&mut site.directory, site.world.file("elsewhere"));
     fs::create_dir(&site.directory).unwrap();
-    let output = site.command(&run, 3).await;
+    site.command(&format!("{run} --once"), 0).await;
+    assert_eq!(site.new_events(), []);
+    let moved = format!("{} --set checkpoint.store=file:new", site.webhook());
+    let output = site.command(&format!("run {moved}"), 3).await;
     assert!(
         output.contains("checkpoint-lost") && output.contains(&checkpoint),
         "{output}"
     );
 
-    site.refuses(&format!("retire --yes {}", site.webhook()), "foreign-state")
+    site.refuses(&format!("retire --yes {moved}"), "foreign-state")
         .await;
 
     // A rotated token makes another sink id, which may be intended.
@@ -117,6 +120,8 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     host.end(PATIENCE).await.unwrap();
 
     site.init(&site.webhook(), "").await;
+    let output = site.command("run --once --sink-id second", 0).await;
+    assert_eq!(output.matches("A similar sink").count(), 1, "{output}");
     fs::remove_file(&checkpoint).unwrap();
     site.gap().await;
     site.command("run", 3).await;
