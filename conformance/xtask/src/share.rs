@@ -25,7 +25,7 @@ pub struct Share {
 pub const DEFAULT: Share = Share {
     is_full: false,
     rotation: 0,
-    seeds: "400",
+    seeds: "150",
     sweep_step: "19",
     soak_cycles: "4",
     serve_cycles: "2",

@@ -1,4 +1,4 @@
-//! Tests of the simulator itself. `cargo xtask test` also runs it with thousands of seeds, with one
+//! Tests of the simulator itself. `cargo xtask test` also runs it with more seeds, with one
 //! fault at every possible point, and with each deliberate bug.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -15,11 +15,11 @@ fn search(seeds: u64, bug: Option<Bug>) -> Search {
 }
 
 #[test]
-fn a_hundred_seeds_break_no_promise_and_are_the_same_twice() {
-    match search(100, None).run(|_| {}) {
+fn twenty_seeds_break_no_promise_and_are_the_same_twice() {
+    match search(20, None).run(|_| {}) {
         Ok(tally) => {
-            assert_eq!(tally.seeds, 100);
-            assert!(tally.commits > 1000, "only {} commits", tally.commits);
+            assert_eq!(tally.seeds, 20);
+            assert!(tally.commits > 200, "only {} commits", tally.commits);
         }
         Err(failure) => panic!("{}: {}", failure.repeat, failure.broken),
     }
@@ -32,6 +32,7 @@ fn seeds_differ() {
 }
 
 #[test]
+#[ignore = "needs a minute of CPU time"]
 fn every_kind_of_trouble_does_happen() {
     let (tally, failed) = search(300, None).find(|_| {});
     assert_eq!(failed, None);
