@@ -57,16 +57,23 @@ async fn it_ends_on_constant_and_scheduled_views_and_follows_their_replacements(
             site.command(&format!("{command} {sink}"), 0).await;
         }
     }
+    site.sql(&["CREATE VIEW lookup (k, v) AS VALUES (1, 'a')"])
+        .await;
+    let sink = site.webhook().replace("orders", "lookup");
+    for _ in 0..2 {
+        site.command(&format!("{ONCE} {sink}"), 0).await;
+        assert_eq!(site.receiver.arrived(), 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_rebuilds_a_ledger_and_reports_the_dead_letters_of_earlier_runs() {
     let site = Site::with_stock_flags(false).await;
-    site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
-        .await;
     site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
         .await;
     site.init(&site.webhook(), "").await;
+    site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
+        .await;
     let output = site.command(ONCE, 0).await;
     assert!(output.contains("1 in this run, and 1 stored"), "{output}");
     fs::remove_file(site.file("ledger")).unwrap();
