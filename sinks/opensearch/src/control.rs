@@ -354,9 +354,8 @@ impl Document {
         }
     }
 
-    /// Creates the index, unless the alias has one. Of several workers that try this at the same time,
-    /// only one can succeed, because an alias has one index for writes.
-    fn create_index<H: Http>(&self, client: &Client<H>, next: &Stored) -> Result<(), Error> {
+    /// Whether the alias has an index. Fails if its name belongs to something else.
+    pub(crate) fn has_index<H: Http>(&self, client: &Client<H>) -> Result<bool, Error> {
         let existing = client.indices(&self.alias);
         let existing = existing.map_err(Trouble::of_idempotent)?;
         if existing.contains_key(&self.alias) {
@@ -368,7 +367,13 @@ impl Document {
         {
             return Err(self.taken("this alias belongs to an index that no sink created"));
         }
-        if !existing.is_empty() {
+        Ok(!existing.is_empty())
+    }
+
+    /// Creates the index, unless the alias has one. Of several workers that try this at the same time,
+    /// only one can succeed, because an alias has one index for writes.
+    fn create_index<H: Http>(&self, client: &Client<H>, next: &Stored) -> Result<(), Error> {
+        if self.has_index(client)? {
             return Ok(());
         }
         let name = control_index_name(&self.alias, &next.text);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::{self, Cleanup, Place, Unread};
 use mz_sink_guest::embeddings::{Element, StoresEmbeddings, Transform, Vectors};
-use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Exchange, Http, Log};
+use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Exchange, Http, Log, Sink};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -57,6 +57,9 @@ impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
     }
 
     fn diagnose_target(&mut self) -> Result<Vec<String>, Error> {
+        if self.checkpoint()?.is_none() {
+            self.document.has_index(&self.client)?;
+        }
         self.check_templates()
     }
 }

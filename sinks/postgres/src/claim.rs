@@ -112,12 +112,13 @@ impl<H: Postgres + Log> TableSink<H> {
         })
     }
 
-    /// Checks that the sink may begin to write `view` to a table.
+    /// Checks that the sink may begin to write `object` to a table. Only a write knows the object, so a
+    /// dry run passes `None`.
     pub(crate) fn claim(
         &self,
         neighbors: &Neighbors,
         (table, found): (&Table, &Relation),
-        view: &StoredView,
+        object: Option<&String>,
     ) -> Result<Claim> {
         let own = &self.checkpoint.identity;
         let owner = mark::owner(found).filter(|owner| owner != own);
@@ -138,10 +139,10 @@ impl<H: Postgres + Log> TableSink<H> {
             return Err(refused(taken(table, &problem, "")));
         }
         for rival in &rivals {
-            let is_successor = rival.object(&table.name) == Some(&view.object);
+            let is_successor = object.is_some() && rival.object(&table.name) == object;
             // `replace` allows replacing the rows of another object, but not altering its table.
             if self.config.on_existing == OnExisting::Refuse
-                || self.missing.is_some() && !is_successor
+                || self.missing.is_some() && object.is_some() && !is_successor
             {
                 return Err(refused(self.taken_by(table, rival, is_successor)));
             }
@@ -153,7 +154,7 @@ impl<H: Postgres + Log> TableSink<H> {
             );
             return Err(refused(taken(table, "belongs to another sink", &advice)));
         }
-        for rival in &rivals {
+        for rival in rivals.iter().filter(|_| object.is_some()) {
             let message = "taking over the table of another sink, which stops at its next commit";
             let fields = [("table", &*table.sql), ("other_sink_id", &rival.sink_id)];
             self.host.log(Level::Warn, message, &fields);

@@ -44,6 +44,10 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
         Ok((sink, stored))
     }
 
+    fn diagnose_target(&mut self) -> Result<Vec<String>> {
+        self.check_new_tables().map(|()| Vec::new())
+    }
+
     fn write_embedded<B: Batch>(
         &mut self,
         batch: &mut B,

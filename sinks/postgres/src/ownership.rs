@@ -66,7 +66,7 @@ impl<H: Postgres + Log> TableSink<H> {
                     unread => unread.insert(self.neighbors()?),
                 };
                 if is_new {
-                    claims.push(self.claim(neighbors, (table, found), now)?);
+                    claims.push(self.claim(neighbors, (table, found), Some(&now.object))?);
                 } else {
                     claims.extend(self.claim_unrecorded(neighbors, (table, found), info));
                 }
@@ -78,6 +78,18 @@ impl<H: Postgres + Log> TableSink<H> {
             }
         }
         self.postponed.clone().map_or(Ok(claims), Err)
+    }
+
+    /// Returns the error with which the first write would refuse a table, without claiming any.
+    pub(crate) fn check_new_tables(&mut self) -> Result {
+        let stored = self.checkpoint()?;
+        let neighbors = self.neighbors()?;
+        for (table, found) in self.tables.iter().zip(&self.relations) {
+            if found.exists() && StoredView::find(stored.as_deref(), &table.view).is_none() {
+                self.claim(&neighbors, (table, found), None)?;
+            }
+        }
+        self.postponed.clone().map_or(Ok(()), Err)
     }
 
     /// The columns of a table that hold neither values of the stored `view` nor values derived from them.

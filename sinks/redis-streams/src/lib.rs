@@ -9,8 +9,8 @@ use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
-    Batch, Context, Description, Envelope, Error, Guarantee, Log, Result, Retire, Sink, View,
-    json_rows,
+    Batch, Context, Description, Diagnose, Envelope, Error, Guarantee, Log, Result, Retire, Sink,
+    View, json_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -296,6 +296,19 @@ fn payload(
 }
 
 /// Streams stay, because their consumers may not have read them yet.
+impl<H: Redis + Log> Diagnose for StreamsSink<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>> {
+        let claim = Claim {
+            patterns: &self.streams,
+            snapshots: &[],
+            takes_over: false,
+            expiry: &BTreeMap::new(),
+        };
+        self.store.check_claim(&claim, |_, _| Ok(false))?;
+        Ok(Vec::new())
+    }
+}
+
 impl<H: Redis + Log> Retire for StreamsSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
@@ -306,4 +319,4 @@ impl<H: Redis + Log> Retire for StreamsSink<H> {
     }
 }
 
-mz_sink_guest::export!(StreamsSink<mz_sink_guest::Imports>, Retire);
+mz_sink_guest::export!(StreamsSink<mz_sink_guest::Imports>, Retire, Diagnose);

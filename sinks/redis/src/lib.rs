@@ -18,4 +18,9 @@ mod value;
 pub use settings::Settings;
 pub use sink::RedisSink;
 
-mz_sink_guest::export!(RedisSink<mz_sink_guest::Imports>, ReadBack, Retire);
+mz_sink_guest::export!(
+    RedisSink<mz_sink_guest::Imports>,
+    ReadBack,
+    Retire,
+    Diagnose
+);

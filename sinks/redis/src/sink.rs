@@ -3,7 +3,8 @@
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{
-    Batch, Context, Description, Error, Guarantee, Level, Log, Op, Result, Retire, Sink, StoredView,
+    Batch, Context, Description, Diagnose, Error, Guarantee, Level, Log, Op, Result, Retire, Sink,
+    StoredView,
 };
 use redis_fence::{Action, Candidate, Claim, OUT_OF_MEMORY, Operation, Pattern, Store, Write};
 
@@ -288,6 +289,22 @@ fn collect_keys(batch: &mut impl Batch, layouts: &[Layout], written: &mut Writte
         }
     }
     Ok(())
+}
+
+impl<H: Redis + Log> Diagnose for RedisSink<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>> {
+        let patterns = Vec::from_iter(self.layouts.iter().map(|layout| layout.pattern.clone()));
+        let claim = Claim {
+            patterns: &patterns,
+            snapshots: &Vec::from_iter(&patterns),
+            takes_over: self.settings.existing_keys == ExistingKeys::Replace,
+            expiry: &Default::default(),
+        };
+        self.store.check_claim(&claim, |store, candidate| {
+            check_existing_keys(store, candidate, &claim)
+        })?;
+        Ok(Vec::new())
+    }
 }
 
 impl<H: Redis + Log> Retire for RedisSink<H> {

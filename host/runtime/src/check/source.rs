@@ -8,7 +8,7 @@ use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::plural::counted;
 use mz_sink_core::recovery::{Forecast, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::session::{OnViewError, SessionConfig, SessionError};
 use mz_sink_core::statements::{self, LiveSubscribe, by_id};
 use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_driver::{Source, look_up};
@@ -221,7 +221,20 @@ pub(super) async fn probe_subscriptions(
                      and is not overloaded"
                 ),
             ),
-            Err(error) => check::failed("subscribe", &name, &error.in_relation(&object.sql_name())),
+            Err(error) => match error.in_relation(&object.sql_name()) {
+                SessionError::Server {
+                    class: ErrorClass::StreamPoisoned,
+                    error,
+                    ..
+                } if forecast.spec.settings().on_view_error == OnViewError::Wait => {
+                    let text = format!(
+                        "the object produced an error: {error}. A run waits until the object can \
+                         be queried, and then recovers"
+                    );
+                    Finding::bad("subscribe", &name, Level::Error, text)
+                }
+                error => check::failed("subscribe", &name, &error),
+            },
         })?;
     }
     source.disconnect().await;

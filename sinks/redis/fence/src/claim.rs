@@ -75,6 +75,29 @@ impl<H: Redis + Log> Store<H> {
         )
     }
 
+    /// Returns the error with which [`Write::claim`] would refuse a new pattern, without writing.
+    pub fn check_claim(
+        &self,
+        claim: &Claim<'_>,
+        check: impl Fn(&Self, &Candidate<'_>) -> Result<bool>,
+    ) -> Result {
+        let own = self.with_copies(self.owner()?)?;
+        let peers = self.peers()?;
+        let is_new = |pattern: &&Pattern| own.patterns().all(|own| own != *pattern);
+        for pattern in claim.patterns.iter().filter(is_new) {
+            let refuses = |peer| refusal(&own, peer, pattern, claim.takes_over);
+            peers.known.iter().find_map(refuses).map_or(Ok(()), Err)?;
+            let candidate = Candidate {
+                pattern,
+                is_new: true,
+                has_hidden_peers: peers.is_incomplete,
+                written: &own.owned,
+            };
+            check(self, &candidate)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn warn_of_hidden_peers(&mut self) {
         if !std::mem::replace(&mut self.has_warned, true) {
             let message = "the Redis user cannot check which keys other sinks own; add these rules to its ACL";

@@ -34,6 +34,7 @@ async fn both_sinks_write_by_slot_with_the_printed_acl() {
     assert_eq!(cli(&redis, &["XLEN", "events"]).await, "6");
     cache.succeeds("verify").await;
     let rival = Sink::cache(&redis, "rival", &table, "user:{k}").edited(&direct, &proxied);
+    rival.fails("check", "keys-owned").await;
     rival.fails("run", "keys-owned").await;
     drop(cache_host);
     cache.succeeds("retire --yes").await;

@@ -72,6 +72,7 @@ async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
     assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0", "user:1"]);
 
     let rival = cache(&redis, "rival", &table).await;
+    rival.fails("check", "keys-exist").await;
     rival.fails("run", "keys-exist").await;
     rival
         .fails("run", "add %R~mz-wasm-sink:* to the user's ACL and set")
