@@ -244,7 +244,12 @@ pub(crate) fn answered(
         },
     };
     let pause = response.retry_after_ms();
-    Err(trouble(response.status, &error, quotable, pause))
+    // The server's own 404 is JSON. An ingress sends text while it has no route, as in a rollout.
+    let is_unrouted = response.status == 404 && response.body.first().is_some_and(|it| *it != b'{');
+    Err(match trouble(response.status, &error, quotable, pause) {
+        Trouble::Refused(refusal) if is_unrouted => Trouble::NotProcessed(refusal.failure),
+        trouble => trouble,
+    })
 }
 
 /// Fails if a search or refresh is partial, which the server reports with status 200.
@@ -460,6 +465,7 @@ mod tests {
             body: vec![0x1f, 0x8b, 0xff],
         };
         let trouble = answered(Ok(response), Quotable::Yes).expect_err("an error");
+        assert!(trouble.transient().is_some(), "a gateway has sent it");
         let message = trouble.of_idempotent().to_string();
         assert!(message.contains("the response is not text"), "{message}");
     }

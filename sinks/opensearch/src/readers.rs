@@ -114,7 +114,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 return Err(self.taken(view, &foreign));
             }
             actions.extend(Self::moves(alias, &own, Some(index)));
-            if !own.contains_key(index) {
+            // A restored index comes back with all its aliases.
+            if !own.contains_key(index) || own.len() > 1 {
                 actions.extend(self.template_moves(index, &own)?);
             }
         }
@@ -146,7 +147,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let mut actions = Vec::new();
         for (alias, given) in state.iter().flat_map(|state| &state.template_aliases) {
             for holder in self.holders(alias)?.own.keys() {
-                if former.contains_key(holder) || retired.iter().any(|it| it.name == *holder) {
+                let is_former = former.contains_key(holder) && holder != index;
+                if is_former || retired.iter().any(|it| it.name == *holder) {
                     actions.push(json!({ "remove": { "index": holder, "alias": alias } }));
                 }
             }

@@ -41,7 +41,7 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
     // A gateway that cannot reach the endpoint says nothing about a change.
     let of_class = || {
         configured(config, &format!("{}xx", status / 100), op)
-            .filter(|action| !matches!((action, status), (Action::Reject, 502..=504)))
+            .filter(|action| !matches!((action, status), (Action::Reject, 502..=505 | 520..=530)))
     };
     configured(config, &status.to_string(), op)
         .or(specific)

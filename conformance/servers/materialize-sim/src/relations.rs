@@ -86,10 +86,18 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
                 .all(|rest| rest.starts_with("true or "))
             && query.trim_end_matches([' ', ')']).ends_with("limit 1")
     });
+    let mut sql = sql.to_owned();
     for input in inputs {
         load(&connection, input, reads_one_row).map_err(translate)?;
+        // The server coerces a string literal to the column's type, but SQLite has no booleans.
+        for column in input.object.columns.iter().filter(|it| it.oid == BOOL) {
+            let equals = |value| format!("\"{}\" = {value}", column.name);
+            sql = sql
+                .replace(&equals("'t'"), &equals("1"))
+                .replace(&equals("'f'"), &equals("0"));
+        }
     }
-    run(&connection, sql).map_err(translate)
+    run(&connection, &sql).map_err(translate)
 }
 
 /// The name of the table with the contents of an object.

@@ -7,7 +7,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 pub(super) const PROXY_LOGIN_ADVICE: &str = "check username and password_secret in [grants.proxy]";
 
 /// How AWS, Google and GitHub describe throttling in a 403, in lower case.
-const THROTTLING_PHRASES: [&str; 6] = [
+const THROTTLING_PHRASES: [&str; 8] = [
+    "rate exceeded",
+    "throttlingexception",
     "request throttled",
     "requestthrottled",
     "too many requests",
@@ -38,6 +40,7 @@ pub(super) fn check_forwarded(response: &reqwest::Response) -> Result<(), String
     let advice = match status {
         StatusCode::PROXY_AUTHENTICATION_REQUIRED => PROXY_LOGIN_ADVICE,
         StatusCode::NETWORK_AUTHENTICATION_REQUIRED => "give this machine access to the network",
+        StatusCode::MISDIRECTED_REQUEST => "check the routes of the gateway for this host name",
         StatusCode::FORBIDDEN if is_proxy_error(response.headers()) => {
             "allow this server in the proxy's rules"
         }

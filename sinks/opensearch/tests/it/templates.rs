@@ -65,6 +65,26 @@ fn aliases_show_only_the_current_rows() {
 }
 
 #[test]
+fn a_former_index_that_returns_loses_its_aliases() {
+    let search = Search::start();
+    put_template(
+        &search,
+        COMPOSABLE,
+        json!({ "aliases": { "docs-all": {} } }),
+    );
+    let mut worker = Worker::start(&search, json!({}));
+    worker.load(100, &[("old", Some("1"))]);
+    let (_, holders) = search.ask("GET", "/docs/_alias", Value::Null);
+    let former = holders.as_object().unwrap().keys().next().unwrap();
+    worker.load(200, &[("new", Some("1"))]);
+    let actions = ["docs", "docs-all"].map(|it| json!({ "add": { "index": former, "alias": it } }));
+    search.ok("POST", "/_aliases", json!({ "actions": actions }));
+    Worker::start(&search, json!({}));
+    assert_eq!(ids(&search, "docs"), ["new"]);
+    assert_eq!(ids(&search, "docs-all"), ["new"]);
+}
+
+#[test]
 fn aliases_are_right_after_crashes() {
     let search = Search::emulated();
     put_template(

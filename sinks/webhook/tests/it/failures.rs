@@ -235,7 +235,7 @@ fn a_delete_that_finds_nothing_gets_advice_about_deletes() {
 #[test]
 fn rejecting_a_class_of_statuses_excludes_failures_of_the_path() {
     let config = json!({ "statuses": { "4xx": "reject", "5xx": "reject" } });
-    for status in [400, 407, 411, 421, 426, 500, 502, 503, 504] {
+    for status in [400, 407, 411, 421, 426, 500, 502, 503, 504, 522] {
         let run = run(config.clone(), &[0], fails(0, json!(status)));
         let is_rejected = matches!(status, 400 | 500);
         assert_eq!(run.rejected.len(), usize::from(is_rejected), "{status}");

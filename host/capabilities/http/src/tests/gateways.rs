@@ -76,6 +76,7 @@ async fn only_a_403_that_throttles_becomes_429() {
 async fn a_request_that_a_proxy_refuses_was_not_sent() {
     for (head, advice) in [
         ("407 No", "[grants.proxy]"),
+        ("421 No", "routes"),
         ("511 No", "access to the network"),
         ("403 No\r\nx-squid-error: ERR_ACCESS_DENIED 0", "rules"),
         (
