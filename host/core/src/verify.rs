@@ -210,7 +210,9 @@ impl Comparison {
             let missing = least.saturating_sub(known.found);
             let extra = known.found.saturating_sub(known.most);
             let is_different = known.wrong.is_some() && extra == 0;
-            if missing + extra == 0 && !is_different {
+            // A key that is duplicated in the snapshot has no row on either side.
+            let is_omitted = known.is_unclear && known.most == 0;
+            if missing + extra == 0 && !is_different && !is_omitted {
                 counts.equal += known.found;
                 continue;
             }

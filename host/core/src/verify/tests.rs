@@ -311,11 +311,12 @@ fn what_has_a_dead_letter_is_no_difference() {
         comparison.change(row(key, 1), Change::Before(1));
     }
     comparison.change(row(2, 0), Change::Violation);
+    comparison.change(row(3, 0), Change::Violation);
     comparison.found(row(1, 1));
     let (counts, differences) = comparison.finish(&HashSet::from([vec![0], vec![1]]), 9);
     let expected = Counts {
         equal: 1,
-        rejected: 2,
+        rejected: 3,
         ..Counts::default()
     };
     assert_eq!((counts, differences.len()), (expected, 0));

@@ -188,18 +188,6 @@ impl Request<'_> {
             }
             names.push(name);
         }
-        // Releases accepted such a name, so a sink that has run with it continues.
-        if let Some((_, name)) = self.query
-            && let Some((schema, table)) = name.rsplit_once('.')
-            && config.postgres_for_sink().next().is_some()
-            && !self.overrides.sets("source.name")
-            && !state::has_run(config)
-        {
-            return Err(bad_flag(format!(
-                "--name {name} would create a table with a dot in its name; pass --name {table} \
-                 --set sink.schema={schema}, or add --set source.name={name} to keep the dot"
-            )));
-        }
         Ok(())
     }
 
@@ -212,6 +200,16 @@ impl Request<'_> {
             }
         }
         lines.extend_from_slice(&configured.summary);
+        // Releases accept such a name, so it cannot be an error.
+        if let Some((_, name)) = self.query
+            && let Some((schema, table)) = name.rsplit_once('.')
+            && configured.config.postgres_for_sink().next().is_some()
+        {
+            lines.push(format!(
+                "warning  --name {name} names a table with a dot in its name; for a table in the \
+                 schema {schema}, pass --name {table} --set sink.schema={schema}"
+            ));
+        }
         if scaffold
             .declaration
             .as_ref()

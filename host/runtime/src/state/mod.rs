@@ -55,13 +55,6 @@ pub(crate) fn guess_dead_letters(config: &Config) -> PathBuf {
     guess(config).readable().clone()
 }
 
-/// Whether a sink with this id has left state on this machine.
-pub(crate) fn has_run(config: &Config) -> bool {
-    let home = Home::read(config);
-    let is_released = |extension| !home.released_files(extension).is_empty();
-    !home.records.is_empty() || is_released("json") || is_released(home::DEAD_LETTERS)
-}
-
 /// The file that replaces a derived checkpoint file that does not exist here: the one that the sink
 /// has used from another directory, or with `may_create` a new one in the state directory.
 pub(crate) fn checkpoint_elsewhere(config: &Config, may_create: bool) -> Option<PathBuf> {

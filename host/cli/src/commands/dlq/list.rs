@@ -90,7 +90,10 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
             one_line(entry.id.get(..SHORT).unwrap_or(&entry.id)),
             output::time(entry.time),
             one_line(&entry.view),
-            one_line(&entry.op),
+            match entry.category.as_str() {
+                mz_sink_core::dead_letter::KEY_VIOLATION => "-".into(),
+                _ => one_line(&entry.op),
+            },
             entry
                 .row_key
                 .as_ref()

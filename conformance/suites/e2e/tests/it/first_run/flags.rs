@@ -152,16 +152,17 @@ async fn a_bad_flag_is_named_before_anything_is_written() {
         ("--from orders --key id,ID", 2, "--key repeats"),
         ("--from totals --set sink.shema=a", 2, "--set sink.shema: "),
         ("--from totals --secret a=PATH", 2, "--secret a: "),
-        (
-            "--query SELECT\tid\tFROM\torders --key id --name reporting.o2",
-            2,
-            "--name o2 --set sink.schema=reporting",
-        ),
     ] {
         let line = format!("init postgres {flags} --to {}", shell.world.url());
         shell.expect(&line, code, advice).await;
         assert!(shell.is_empty(), "{line} wrote {CONFIG}");
     }
+    // The simulator is not a usable target, so the run ends after its summary.
+    let flags = "--query SELECT\tid\tFROM\torders --key id --name reporting.o2";
+    let line = format!("run postgres {flags} --to {}", shell.world.url());
+    shell
+        .expect(&line, 1, "--name o2 --set sink.schema=reporting")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

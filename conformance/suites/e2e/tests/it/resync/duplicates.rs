@@ -201,3 +201,33 @@ async fn redis_has_the_new_row_after_an_insert_and_a_delete() {
     let output = site.command("verify", 0).await;
     assert!(output.contains("5 rows are equal"), "{output}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_a_boolean_recovers() {
+    let site = Site::new().await;
+    site.sql(&[
+        "CREATE TABLE t (k int, f bool, v text)",
+        "INSERT INTO t VALUES (1, true, 'a')",
+    ])
+    .await;
+    let url = site.receiver.url();
+    site.init(&format!("webhook --from t --key k,f --to {url}/hook"), "")
+        .await;
+    let _host = site.start("run");
+    let next = async || {
+        let mut received = Vec::new();
+        let deadline = std::time::Instant::now() + e2e::PATIENCE;
+        while received.is_empty() && std::time::Instant::now() < deadline {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            received = site.receiver.take_received();
+        }
+        serde_json::from_slice::<Value>(&received[0].body).unwrap()
+    };
+    assert_eq!(next().await["row"]["v"], "a");
+    site.sql(&[
+        "INSERT INTO t VALUES (1, true, 'new')",
+        "DELETE FROM t WHERE v = 'a'",
+    ])
+    .await;
+    assert_eq!(next().await["row"]["v"], "new");
+}
