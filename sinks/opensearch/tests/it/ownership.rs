@@ -57,7 +57,7 @@ fn no_checkpoint_is_written_into_an_index_of_the_application() {
     let definition = json!({ "aliases": { "docs-control": {} } });
     search.ask("PUT", "/docs-mine", definition);
     let (mut sink, _) = search.open(&json!({}), &[view("v")]).expect("opens");
-    let error = mz_sink_guest::Diagnose::diagnose(&mut sink);
+    let error = crate::templates::check(&search);
     assert_eq!(told(error.expect_err("taken")).1, "control-index-taken");
     let mut batch = ChunkBatch::new(Info::default(), []);
     let error = sink.write(&mut batch, None, "first").expect_err("taken");

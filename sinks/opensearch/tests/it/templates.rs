@@ -20,7 +20,7 @@ fn put_template(search: &Search, path: &str, mut template: Value) {
 }
 
 /// The warnings of `check`.
-fn check(search: &Search) -> Result<String, Error> {
+pub(crate) fn check(search: &Search) -> Result<String, Error> {
     let config = json!({ "url": search.net.url(), "index": search.named("docs") });
     let context = Context {
         sink_id: search.sink_id.into(),
