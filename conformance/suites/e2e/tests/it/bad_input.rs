@@ -377,8 +377,8 @@ async fn inspect_shows_what_a_sink_is_and_what_it_may_do() {
         "materialize:sink@0.1",
         "/http@",
         &granted,
-        "  namespace           string; required\n",
-        "  requests_in_flight  integer from 1 to 64; default 4\n",
+        "  namespace                    string; required\n",
+        "  requests_in_flight           integer from 1 to 64; default 4\n",
     ] {
         assert!(
             text.output.contains(part),
@@ -435,6 +435,8 @@ async fn what_a_server_says_is_one_line_and_controls_no_terminal() {
     let url = config.lines().find(|line| line.starts_with("url = "));
     let new = format!("url = \"postgres://u@{address}/db?sslmode=disable\"");
     let config = edited(&config, url.unwrap(), &new);
-    let says = r"Materialize failed: first second\u{1b}[2J; third error[fake]: x";
+    let says = &format!(
+        r"Materialize failed: first second\u{{1b}}[2J (at {address}); third error[fake]: x"
+    );
     refused(&world, &config, 1, &["error[server-error]", says]).await;
 }
