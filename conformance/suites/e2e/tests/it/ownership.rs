@@ -28,9 +28,12 @@ async fn a_displaced_postgres_sink_stops_and_can_be_given_its_table_back() {
     world
         .config_file(&edited(&other, "'replace'", "'refuse'"))
         .unwrap();
-    command(world, &component, "check")
-        .await
-        .assert(1, &["table-taken"]);
+    let checked = command(world, &component, "check").await;
+    assert!(
+        checked.code == Some(1) && checked.says("table-taken"),
+        "{}",
+        checked.output
+    );
     let second = postgres.host_with(&other).unwrap();
     let says = ["(table-taken-over)", "\"other\""];
     first.end(PATIENCE).await.unwrap().assert(1, &says);

@@ -65,7 +65,11 @@ async fn commits_that_the_server_has_lost_are_written_again() {
     let client = postgres.connect().await.unwrap();
     client.batch_execute(flush).await.unwrap();
     let mut lost = 0;
-    for k in 0..2 {
+    for k in 0..8 {
+        // On a busy machine, the server may flush before it is killed.
+        if k >= 2 && lost > 0 {
+            break;
+        }
         insert(&postgres, &table, k).await;
         let before = postgres.caught_up(&[&table], &mut host).await.unwrap();
         host.pause(true).unwrap();
