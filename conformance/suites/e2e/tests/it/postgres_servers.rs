@@ -77,7 +77,10 @@ async fn commits_that_the_server_has_lost_are_written_again() {
         cluster.restart().await.unwrap();
         let after = postgres.look(&[&table]).await.unwrap();
         host.pause(false).unwrap();
-        if after.is_none_or(|after| after.frontier < before.frontier) {
+        // The lost commit may also be one that came between `before` and the pause.
+        if after.is_none_or(|after| after.frontier < before.frontier)
+            || postgres.caught_up(&[&table], &mut host).await.is_err()
+        {
             lost += 1;
             host = started_again(host, &postgres, &table).await;
         }

@@ -244,8 +244,11 @@ async fn the_look_ups_of_the_readme_leave_out_what_is_newer_and_tell_whether_the
     let update = format!("UPDATE {t} SET bids = 10 WHERE auction_id = 1");
     before_the_commit(&world, &mut host, &update).await;
     let (early, older) = (json!(["lamp", "chair", "clock"]), json!(["chair", "clock"]));
+    // On a busy machine, the held request would time out and be repeated during the lookup.
+    host.pause(true).unwrap();
     let found = looked_up(&world).await;
     assert_eq!(found, vec![(early.clone(), older, false); 2]);
+    host.pause(false).unwrap();
 
     world.turbopuffer.clear_faults();
     world.exact_look(&table, &mut host).await.unwrap();

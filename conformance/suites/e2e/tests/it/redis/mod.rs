@@ -66,8 +66,13 @@ async fn the_kit_passes_for_strings_hashes_and_streams() {
     } else {
         " --calls 5 --only changes --only all-types --only odd-names --only null-values --only many-columns"
     };
+    let fewer = if e2e::is_full() {
+        ""
+    } else {
+        " --calls 5 --random 10"
+    };
     for (command, settings) in [
-        ("test redis".into(), ""),
+        (format!("test redis{fewer}"), ""),
         (format!("test redis{some}"), "format = 'hash'"),
         (format!("test redis-streams{some}"), ""),
     ] {

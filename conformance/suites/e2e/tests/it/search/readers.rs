@@ -86,10 +86,18 @@ async fn the_program_of_the_readme_leaves_out_what_is_newer_and_tells_whether_th
     )
     .await;
     search.held(1, &mut host).await.unwrap();
+    host.pause(true).unwrap();
     search.server.clear_faults();
     search.server.add_faults([late("PUT", "/e2e-control", "")]);
+    while search.server.held() > 0 {
+        tokio::task::yield_now().await;
+    }
+    host.pause(false).unwrap();
     search.held(1, &mut host).await.unwrap();
+    // On a busy machine, the held request would time out and be repeated during the lookup.
+    host.pause(true).unwrap();
     let [early, older, is_exact] = looked_up(&search).await;
+    host.pause(false).unwrap();
     assert_eq!(early, json!(["lamp", "clock"]));
     assert_eq!((older, is_exact), (json!(["clock"]), json!(false)));
 
