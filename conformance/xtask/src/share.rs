@@ -26,7 +26,7 @@ pub const DEFAULT: Share = Share {
     is_full: false,
     rotation: 0,
     seeds: "150",
-    sweep_step: "19",
+    sweep_step: "79",
     soak_cycles: "4",
     serve_cycles: "2",
     batches: "500",
