@@ -257,7 +257,10 @@ impl<'a, S: Sink> Writer<'a, S> {
                 let written = ledger.write(self.sink, prepare, batch, plan, report);
                 written.await.map_err(WriteError::Ledger)??;
             }
-            (Payload::Batch { batch, prepare, .. }, _) => {
+            (Payload::Batch { batch, prepare, .. }, ledger) => {
+                if let Some(ledger) = ledger.as_mut().filter(|_| batch.info.rows > 0) {
+                    ledger.check_ownership(self.sink, expected).await?;
+                }
                 let written = self
                     .sink
                     .write(Box::new(prepare.batch(batch)?), texts.0, texts.1);

@@ -31,6 +31,8 @@ pub(crate) struct ModelSink {
     is_open: bool,
     /// Whether the host does not know the result of the last write.
     in_doubt: bool,
+    /// Whether `checkpoint` has succeeded since the last write.
+    has_reread: bool,
 }
 
 impl ModelSink {
@@ -40,6 +42,7 @@ impl ModelSink {
             views: Vec::new(),
             is_open: false,
             in_doubt: false,
+            has_reread: false,
         }
     }
 
@@ -118,6 +121,7 @@ impl ModelSink {
         }
         let stored = self.own_checkpoint().await?;
         self.in_doubt = false;
+        self.has_reread = true;
         point(&self.link.sim, self.link.worker, "checkpoint read").await;
         Ok(stored)
     }
@@ -248,6 +252,17 @@ impl ModelSink {
         if self.in_doubt {
             self.link.sim.broken(format!(
                 "worker {} writes although it does not know what became of its last write",
+                self.link.worker
+            ));
+        }
+        let needs_reread = {
+            let profile = &self.link.sim.state().profile;
+            profile.ledgers.is_some() && profile.kind != Kind::Transactional && !profile.stored
+        };
+        // Few schedules turn this into a wrong row, so the rule itself is checked.
+        if !std::mem::take(&mut self.has_reread) && needs_reread && info.rows > 0 {
+            self.link.sim.broken(format!(
+                "worker {} sends rows that it may have read after a successor's claim",
                 self.link.worker
             ));
         }

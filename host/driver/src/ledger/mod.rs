@@ -285,13 +285,7 @@ impl Ledger {
         let teed = pending.teed.clone();
         report(prepared);
 
-        // A successor with a ledger of its own relies on this: no worker sends rows that it has read
-        // after that successor's claim.
-        let is_checked = self.is_transactional || sink.checks_checkpoint_first();
-        let skips = has_ledger_bug(LedgerBug::NoSecondRead) || has_ledger_bug(LedgerBug::NoFence);
-        if !is_checked && !skips {
-            check_checkpoint(sink, expected).await?;
-        }
+        self.check_ownership(sink, expected).await?;
         let (expected, next) = (write.expected.clone(), write.next.clone());
         if teed.is_empty() {
             let written = sink.write(Box::new(reader), expected, next);
@@ -331,6 +325,21 @@ impl Ledger {
             }
         }
         Ok(written?)
+    }
+
+    /// Precedes every batch with rows, recorded or not. A successor with a ledger of its own relies
+    /// on this: no worker sends rows that it has read after that successor's claim.
+    pub(crate) async fn check_ownership(
+        &mut self,
+        sink: &mut impl Sink,
+        expected: Option<&str>,
+    ) -> Result<(), SinkError> {
+        let is_checked = self.is_transactional || sink.checks_checkpoint_first();
+        let skips = has_ledger_bug(LedgerBug::NoSecondRead) || has_ledger_bug(LedgerBug::NoFence);
+        if is_checked || skips {
+            return Ok(());
+        }
+        check_checkpoint(sink, expected).await
     }
 
     /// Takes the ledger from any earlier worker. Only the owner of the checkpoint may do that, and a
