@@ -1,16 +1,17 @@
 //! Checks that code written against released libraries compiles with today's.
 //!
-//! Each release is exported to `target/released/COMMIT`, and its workspace dependencies on the
-//! published libraries are pointed at this workspace. What remains of it is the code of a user:
-//! programs, sinks, examples and integration tests.
+//! Each release is exported to `target/released/COMMIT`, and its published libraries are replaced by
+//! today's. What remains of it is the code of a user: programs, sinks, examples and integration tests.
+
+mod artifacts;
+mod rustc;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use toml::{Table, Value};
 
 use crate::process;
 use crate::share::Share;
@@ -24,20 +25,15 @@ const RELEASES: [&str; 4] = [
     "c238115e6646401d2fbd424bf803e6e5c80c4ac1",
 ];
 
-fn folder_of(package: &Package) -> Result<Value> {
-    let folder = package.folder()?.to_str();
-    let folder = folder.with_context(|| format!("the path of {} is not UTF-8", package.name))?;
-    Ok(folder.into())
-}
-
 /// Checks the latest release, which has all items of the older ones. A full run checks those too.
 pub fn check(share: &Share) -> Result<()> {
     let (root, target) = (process::root()?, process::target()?);
     for commit in RELEASES {
         require_commit(&root, commit)?;
     }
-    let mut libraries = packages(&root)?;
-    libraries.retain(Package::is_published_library);
+    let members = packages(&root)?;
+    let libraries = artifacts::libraries(&members)?;
+    let published = published_libraries(&members);
     let mut broken = Vec::new();
     let count = if share.is_full { RELEASES.len() } else { 1 };
     for commit in &RELEASES[..count] {
@@ -45,12 +41,20 @@ pub fn check(share: &Share) -> Result<()> {
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());
         export(&root, commit, &folder)?;
-        redirect(&folder, release, &root, &libraries)?;
-        let mut check = process::cargo(&["check", "--workspace", "--all-targets", "--keep-going"])?;
-        check.arg("--manifest-path").arg(folder.join("Cargo.toml"));
-        check.arg("--target-dir").arg(&target);
-        let output = check.arg("--message-format=short").output()?;
-        if let Err(error) = compare_errors(&root, release, &output) {
+        let released = packages(&folder)?;
+        for name in published_libraries(&released) {
+            ensure!(
+                published.contains(&name),
+                "release {release} published the library {name}, which this workspace does not"
+            );
+        }
+        let checker = rustc::Checker {
+            folder: &folder,
+            search_path: &target.join("debug/deps"),
+            libraries: libraries.clone(),
+        };
+        let errors = checker.errors(&released, &published)?;
+        if let Err(error) = compare_errors(&root, release, &errors) {
             eprintln!("{error:#}");
             broken.push(release);
         }
@@ -62,6 +66,11 @@ pub fn check(share: &Share) -> Result<()> {
         broken.join(" and ")
     );
     Ok(())
+}
+
+fn published_libraries(packages: &[Package]) -> Vec<&str> {
+    let published = packages.iter().filter(|it| it.is_published_library());
+    published.map(|it| &*it.name).collect()
 }
 
 fn git(root: &Path) -> Command {
@@ -80,7 +89,7 @@ fn require_commit(root: &Path, commit: &str) -> Result<()> {
 
 /// Compares the places of compile errors with the release's `conflicts.txt`. That lists the uses of
 /// items to which a later release gave an incompatible definition.
-fn compare_errors(root: &Path, release: &str, output: &Output) -> Result<()> {
+fn compare_errors(root: &Path, release: &str, errors: &[String]) -> Result<()> {
     let list = root.join(format!(
         "conformance/fixtures/releases/{release}/conflicts.txt"
     ));
@@ -90,8 +99,7 @@ fn compare_errors(root: &Path, release: &str, output: &Output) -> Result<()> {
         .filter(|it| !it.starts_with('#'))
         .map(place)
         .collect();
-    let messages = String::from_utf8_lossy(&output.stderr);
-    let errors = || messages.lines().filter(|line| line.contains(": error"));
+    let errors = || errors.iter().map(String::as_str);
     let new: BTreeSet<_> = errors()
         .filter(|line| !expected.contains(place(line)))
         .collect();
@@ -100,9 +108,8 @@ fn compare_errors(root: &Path, release: &str, output: &Output) -> Result<()> {
     let stale: Vec<_> = expected.difference(&found).collect();
     ensure!(
         stale.is_empty(),
-        "{messages}\nno error at these places of conflicts.txt: {stale:?}"
+        "no error at these places of conflicts.txt: {stale:?}"
     );
-    ensure!(output.status.success() || !found.is_empty(), "{messages}");
     Ok(())
 }
 
@@ -122,74 +129,12 @@ fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {
             .args(["archive", "--format=tar", commit, "--output"])
             .arg(archive.path()),
     )?;
-    // `-m` sets new timestamps. With those of the commit, cargo would reuse stale builds.
     process::run(
         Command::new("tar")
-            .arg("-xmf")
+            .arg("-xf")
             .arg(archive.path())
             .current_dir(folder),
     )
-}
-
-/// Makes the exported workspace in `folder` use `libraries` instead of its own.
-fn redirect(folder: &Path, release: &str, root: &Path, libraries: &[Package]) -> Result<()> {
-    let mut manifest = read(&folder.join("Cargo.toml"))?;
-    let workspace = table(&mut manifest, "workspace")?;
-    let mut members = Vec::new();
-    for package in packages(folder)? {
-        let name = &package.name;
-        let Some(library) = libraries.iter().find(|library| library.name == *name) else {
-            ensure!(
-                !package.is_published_library(),
-                "release {release} published the library {name}, which this workspace does not"
-            );
-            members.push(folder_of(&package)?);
-            continue;
-        };
-        let dependency = Table::from_iter([("path".to_owned(), folder_of(library)?)]);
-        table(workspace, "dependencies")?.insert(name.clone(), dependency.into());
-        if package.has_target(&["bin", "example", "test"]) {
-            let mut member = read(&package.manifest_path)?;
-            replace_library(&mut member, name)?;
-            fs::write(&package.manifest_path, member.to_string())?;
-            members.push(folder_of(&package)?);
-        }
-    }
-    workspace.insert("members".to_owned(), members.into());
-    // Renamed items keep deprecated aliases, whose warnings would bury the errors.
-    table(table(workspace, "lints")?, "rust")?.insert("deprecated".to_owned(), "allow".into());
-    // Cargo identifies a member's builds by its name, version and relative path. With the same
-    // version, a release would overwrite those of this workspace, which would then look fresh.
-    let version = format!("0.0.0-release-{release}");
-    table(workspace, "package")?.insert("version".to_owned(), version.into());
-    // The same profiles and versions let cargo reuse the builds of third-party crates.
-    let profiles = read(&root.join("Cargo.toml"))?.remove("profile");
-    manifest.extend(profiles.map(|profiles| ("profile".to_owned(), profiles)));
-    fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock"))?;
-    Ok(fs::write(folder.join("Cargo.toml"), manifest.to_string())?)
-}
-
-/// Makes the other targets of a package use today's library of the same name instead of its own.
-fn replace_library(manifest: &mut Table, name: &str) -> Result<()> {
-    manifest.remove("lib");
-    table(manifest, "package")?.insert("autolib".to_owned(), false.into());
-    let dependency = Table::from_iter([("workspace".to_owned(), true.into())]);
-    table(manifest, "dependencies")?.insert(name.to_owned(), dependency.into());
-    Ok(())
-}
-
-fn read(path: &Path) -> Result<Table> {
-    let context = || format!("reading {}", path.display());
-    let text = fs::read_to_string(path).with_context(context)?;
-    text.parse().with_context(context)
-}
-
-/// Returns the table `key`, which is added if it is missing.
-fn table<'a>(parent: &'a mut Table, key: &str) -> Result<&'a mut Table> {
-    let value = parent.entry(key).or_insert_with(|| Table::new().into());
-    value
-        .as_table_mut()
-        .with_context(|| format!("`{key}` in a manifest is not a table"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The packages of a workspace, from `cargo metadata`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -10,7 +11,7 @@ use crate::process;
 /// A member of the workspace.
 #[derive(Deserialize)]
 pub struct Package {
-    id: String,
+    pub id: String,
     /// Whether plain `cargo test` covers it.
     #[serde(skip)]
     pub is_default: bool,
@@ -20,12 +21,27 @@ pub struct Package {
     /// The allowed registries; `None` for all.
     publish: Option<Vec<String>>,
     pub targets: Vec<Target>,
+    pub dependencies: Vec<Dependency>,
+    pub features: BTreeMap<String, Vec<String>>,
+}
+
+/// A dependency as the manifest declares it.
+#[derive(Deserialize)]
+pub struct Dependency {
+    pub name: String,
+    pub req: String,
+    /// `dev` or `build`; `None` for a normal one.
+    pub kind: Option<String>,
 }
 
 /// A library, program, example or test of a package.
 #[derive(Deserialize)]
 pub struct Target {
     kind: Vec<String>,
+    pub name: String,
+    pub src_path: PathBuf,
+    #[serde(default, rename = "required-features")]
+    pub required_features: Vec<String>,
     pub test: bool,
     pub doctest: bool,
 }
