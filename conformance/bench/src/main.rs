@@ -27,6 +27,8 @@ mod blind_store;
 mod catalog;
 mod contender;
 mod crowd;
+mod delay;
+mod distance;
 mod drain;
 mod languages;
 mod latency;
@@ -69,6 +71,8 @@ enum Command {
     Postgres(postgres::Arguments),
     /// Measure the Redis sink beside redis-cli and redis-py, with a real server.
     Redis(redis::Arguments),
+    /// Measure the PostgreSQL and Redis sinks with network delay.
+    Distance(distance::Arguments),
     /// Measure a resync beside a snapshot, and the cost of the ledger.
     Resync(resync::Arguments),
     /// Measure a view far above the result limit, into PostgreSQL while it changes.
@@ -135,6 +139,7 @@ async fn main() -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     match Arguments::parse().command {
         Command::Redis(arguments) => redis::measure(&arguments).await,
+        Command::Distance(arguments) => distance::measure(&arguments).await,
         Command::Resync(arguments) => resync::measure(&arguments).await,
         Command::Native(arguments) => native::run(arguments).await,
         Command::Path(path) => measure(&path).await,

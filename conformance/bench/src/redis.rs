@@ -171,7 +171,7 @@ impl Bench<'_> {
                 (1..self.arguments.commits).try_fold(first, |_, _| source.commit(CHANGES))?;
             let started = Instant::now();
             source.stall(false);
-            self.committed(&mut sink, last + 1).await?;
+            committed(&self.server, &mut sink, last + 1).await?;
             let seconds = started.elapsed().as_secs_f64();
             drop(sink);
 
@@ -210,27 +210,27 @@ impl Bench<'_> {
             &self.arguments.built.component,
             &config,
         )?;
-        self.committed(&mut sink, 1).await?;
+        committed(&self.server, &mut sink, 1).await?;
         Ok((sink, started.elapsed().as_secs_f64()))
     }
+}
 
-    async fn committed(&self, sink: &mut Process, frontier: u64) -> Result<()> {
-        loop {
-            let text: Option<String> = self
-                .server
-                .query(&["HGET", "mz-wasm-sink:bench", "checkpoint"])
-                .await?;
-            let checkpoint: Value = serde_json::from_str(text.as_deref().unwrap_or("null"))?;
-            if checkpoint["frontier"]
-                .as_str()
-                .unwrap_or("0")
-                .parse::<u64>()?
-                >= frontier
-            {
-                return Ok(());
-            }
-            sink.check_running()?;
-            tokio::time::sleep(Duration::from_millis(10)).await;
+/// Waits until the sink with the id `bench` has committed this frontier.
+pub async fn committed(server: &Server, sink: &mut Process, frontier: u64) -> Result<()> {
+    loop {
+        let text: Option<String> = server
+            .query(&["HGET", "mz-wasm-sink:bench", "checkpoint"])
+            .await?;
+        let checkpoint: Value = serde_json::from_str(text.as_deref().unwrap_or("null"))?;
+        if checkpoint["frontier"]
+            .as_str()
+            .unwrap_or("0")
+            .parse::<u64>()?
+            >= frontier
+        {
+            return Ok(());
         }
+        sink.check_running()?;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -28,6 +28,9 @@ const WEBHOOK: &str = "webhook";
 /// With this one, the SQS and Pub/Sub sinks are compared with the vendors' clients.
 const QUEUES: &str = "queues";
 
+/// With this one, the PostgreSQL and Redis sinks run with network delay.
+const DISTANCE: &str = "distance";
+
 /// With this one, a resync is compared with a snapshot.
 const RESYNC: &str = "resync";
 
@@ -64,7 +67,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE)
+        Some(POSTGRES | REDIS | VERIFY | SCALE | DISTANCE)
     ) {
         crate::setup::servers()?;
     }
@@ -81,6 +84,12 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == SECRETS => {
             let mut command = Command::new(build()?.join("bench"));
             command.arg(SECRETS).args(others);
+            command
+        }
+        Some((first, _)) if first == DISTANCE => {
+            let folder = build()?;
+            let mut command = Command::new(folder.join("bench"));
+            command.args(arguments).arg("--binaries").arg(folder);
             command
         }
         Some((first, others)) if first == QUEUES => queues(others)?,

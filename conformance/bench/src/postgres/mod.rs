@@ -16,7 +16,7 @@ mod latency;
 pub mod scale;
 mod snapshot;
 pub mod source;
-mod target;
+pub mod target;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
