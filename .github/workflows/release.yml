@@ -41,16 +41,36 @@ jobs:
     needs: version
     if: needs.version.outputs.tag != ''
     strategy:
+      fail-fast: false
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        # The container has an older glibc than the runner, so that the program runs on older systems.
+        include:
+          - { runner: ubuntu-24.04, container: "docker.io/library/rust:1.95-bookworm" }
+          - { runner: ubuntu-24.04-arm, container: "docker.io/library/rust:1.95-bookworm" }
+          - { runner: macos-15, container: "" }
     runs-on: ${{ matrix.runner }}
-    # Links against an older glibc than the runner's, so that the program runs on older systems.
-    container: docker.io/library/rust:1.95-bookworm
+    container: ${{ matrix.container }}
+    env:
+      MACOSX_DEPLOYMENT_TARGET: "11.0"
     steps:
       - uses: actions/checkout@v4
-      - run: apt-get update && apt-get install --yes --no-install-recommends npm python3-pip
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - if: runner.os == 'Linux'
+        run: apt-get update && apt-get install --yes --no-install-recommends python3-pip python3-venv
+      - if: runner.os == 'macOS'
+        run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: MZ_WASM_SINK_COMMIT="$GITHUB_SHA" cargo xtask dist
-      - run: target/release/mz-wasm-sink demo
+      - name: Install the wheel and the npm package, and run the demo from each
+        run: |
+          dist="$PWD/target/dist"
+          cd "$(mktemp -d)"
+          python3 -m venv venv
+          venv/bin/pip install --no-index --find-links "$dist" mz-wasm-sink
+          venv/bin/python -m mz_wasm_sink demo
+          npm install --offline --prefix . "$dist"/mz-wasm-sink-[0-9]*.tgz
+          node_modules/.bin/mz-wasm-sink demo
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

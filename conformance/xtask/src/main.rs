@@ -88,9 +88,9 @@ enum Task {
     },
     /// Rebuild the stale built-in sinks in host/builtins.
     Builtins,
-    /// Build the release archive, the SDK packages and their checksums in target/dist.
+    /// Build the release archive, the wheels, the npm packages and their checksums in target/dist.
     Dist {
-        /// Archive this binary instead of building one.
+        /// Package this binary instead of building one.
         #[arg(long)]
         program: Option<PathBuf>,
     },

@@ -226,8 +226,11 @@ fn limit(memory: u64, seconds: u64) -> io::Result<()> {
     // A parent that is killed cannot end its compiler, so the system does it.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    // This counts private writable memory, but not address space that is only reserved.
-    lower(Resource::Data, memory, memory)?;
+    // This counts private writable memory, but not address space that is only reserved. macOS
+    // counts both, and rejects any useful limit with EINVAL.
+    if !cfg!(target_os = "macos") {
+        lower(Resource::Data, memory, memory)?;
+    }
     // At the first limit the system sends SIGXCPU, which shows the reason. At the second it kills
     // the process.
     lower(Resource::Cpu, seconds, seconds.saturating_add(1))?;
