@@ -9,8 +9,6 @@ pub struct Share {
     pub is_full: bool,
     /// Which share of the matrices runs otherwise. Tests read this from `E2E_ROTATION`.
     pub rotation: u32,
-    /// Seeds of the simulator. Each is run twice.
-    pub seeds: &'static str,
     /// The simulator injects a fault at every so many points of its sweep.
     pub sweep_step: &'static str,
     /// How often real processes are killed.
@@ -25,7 +23,6 @@ pub struct Share {
 pub const DEFAULT: Share = Share {
     is_full: false,
     rotation: 0,
-    seeds: "150",
     sweep_step: "79",
     soak_cycles: "4",
     serve_cycles: "2",
@@ -36,7 +33,6 @@ pub const DEFAULT: Share = Share {
 pub const FULL: Share = Share {
     is_full: true,
     rotation: 0,
-    seeds: "2000",
     sweep_step: "1",
     soak_cycles: "20",
     serve_cycles: "5",

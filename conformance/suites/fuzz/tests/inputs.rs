@@ -12,7 +12,12 @@ use proptest::sample::Index;
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 
 /// The number of edited inputs for each target, in addition to the corpus.
-const INPUTS: u32 = 20_000;
+fn inputs() -> u32 {
+    match std::env::var_os("E2E_FULL") {
+        Some(_) => 20_000,
+        None => 4_000,
+    }
+}
 
 /// Longer inputs are rarely worth the time.
 const LONGEST: usize = 4096;
@@ -155,7 +160,7 @@ fn feed(name: &str) {
     }
     let corpus: Vec<_> = corpus.into_values().collect();
     let config = Config {
-        cases: INPUTS,
+        cases: inputs(),
         failure_persistence: None,
         ..Config::default()
     };
