@@ -120,6 +120,7 @@ impl Checker<'_> {
             .env("CARGO_PKG_NAME", &package.name)
             .env("CARGO_PKG_VERSION", &package.version)
             .env("CARGO_PKG_RUST_VERSION", "")
+            .env("CARGO_PKG_DESCRIPTION", "")
             .env("CARGO_TARGET_TMPDIR", "");
         for program in package.targets.iter().filter(|it| it.is(&["bin"])) {
             rustc.env(format!("CARGO_BIN_EXE_{}", program.name), "");
