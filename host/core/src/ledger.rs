@@ -13,10 +13,12 @@
 //! Each recorded batch has a random *tag*, which its checkpoint carries. A ledger belongs to a
 //! checkpoint if its [`Manifest`] lists the checkpoint's tag.
 
+mod buckets;
 mod entry;
 mod fingerprints;
 mod manifest;
 mod page;
+mod record;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
+pub(crate) use buckets::{bucket_count, hashed_columns};
 pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{Manifest, Run, Table};
@@ -56,6 +60,8 @@ pub struct Plan {
     pub mode: Mode,
     /// Views in `snapshot_of` of which the sink gets only the difference.
     pub resync_of: Vec<u32>,
+    /// Those of them whose rows are only from some buckets.
+    pub selections: BTreeMap<u32, Selection>,
     /// Whether a row differs if it only has more columns than when it was delivered.
     pub sends_added_columns: bool,
     /// For each watched view in `snapshot_of`, the keys that must not be deleted.

@@ -1,4 +1,10 @@
-//! Divides the rows of one timestamp by a hash, so that each part fits into `max_result_size`.
+//! Divides the rows of one timestamp, so that each part fits into `max_result_size`.
+//!
+//! A slice is a conjunction of up to three predicates: a hash, the buckets that a resync has to read,
+//! and a range of the first column.
+
+#[doc(hidden)]
+pub mod ranges;
 
 use crate::catalog::{CatalogError, Object, Table};
 use crate::classify::is_bound_on_constant;
@@ -9,6 +15,7 @@ use crate::session::SessionConfig;
 use crate::statements::{self, LiveSubscribe};
 use crate::text::parse_unsigned;
 use crate::types::{Envelope, Frontier, Guarantee, View};
+use ranges::{RangeColumn, Ranges};
 
 /// A slice this narrow that is still too large consists of one row or key.
 pub(crate) const MAX_SLICES: u32 = 1 << 20;
@@ -24,19 +31,22 @@ pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
 pub(crate) struct Slice {
     pub(crate) index: u32,
     pub(crate) modulus: u32,
+    /// Restricts it to this one of the relation's ranges.
+    pub(crate) range: Option<usize>,
 }
 
 impl Slice {
     pub(crate) const WHOLE: Self = Self {
         index: 0,
         modulus: 1,
+        range: None,
     };
 }
 
 /// An object as it is subscribed to.
 #[derive(Clone, Debug)]
 pub struct Relation {
-    sql: String,
+    pub(crate) sql: String,
     /// In SQL, for messages.
     pub(crate) name: String,
     /// Whether it has turned out to be a plain view of constants, whose stream ends without `UP TO`.
@@ -46,6 +56,11 @@ pub struct Relation {
     /// The key if there is one, because the upsert envelope must see all of its rows together.
     hashed: Vec<String>,
     has_buckets: bool,
+    /// A predicate that all slices have.
+    pub(crate) filter: Option<String>,
+    /// The column by which it may be divided.
+    range_column: Option<RangeColumn>,
+    pub(crate) ranges: Option<Ranges>,
 }
 
 impl Relation {
@@ -65,6 +80,7 @@ impl Relation {
             key,
             hashed,
             has_buckets: config.guarantee == Guarantee::AtLeastOnce,
+ filter: None, range_column: RangeColumn::of(object, view, config), ranges: None,
         }
     }
 
@@ -74,17 +90,23 @@ impl Relation {
         start: Start,
         up_to: Option<Frontier>,
     ) -> [String; 2] {
+        let range = self.ranges.as_ref().zip(slice.range);
+        let range = range.map(|(ranges, at)| ranges.predicate(at));
+        let predicates = self.filter.iter().cloned().chain(range).collect();
         statements::subscribe_live(&LiveSubscribe {
-            of: if slice == Slice::WHOLE {
-                self.sql.clone()
-            } else {
-                statements::slice(&self.sql, &self.hashed, slice, self.has_buckets)
-            },
+            of: statements::slice(&self.sql, &self.hashed, slice, self.has_buckets, predicates),
             key: &self.key,
             with_snapshot: start.is_snapshot(),
             as_of: start.as_of(),
             up_to: up_to.filter(|_| !self.is_constant),
         })
+    }
+
+    /// The expected bytes of a slice, if all slices together have this size.
+    pub(crate) fn slice_bytes(&self, slice: Slice, size: Size) -> u64 {
+        let range = self.ranges.as_ref().zip(slice.range);
+        let bytes = range.map_or(size.bytes, |(ranges, at)| ranges.share(at, size.bytes));
+        bytes / u64::from(slice.modulus).min(size.rows).max(1)
     }
 
     /// Returns whether a subscription that failed with `error` can be repeated, now without `UP TO`.
@@ -106,6 +128,7 @@ impl Relation {
         let part = |part| Slice {
             index: slice.index + part * slice.modulus,
             modulus: slice.modulus * parts,
+ ..slice
         };
         (parts > 1).then(|| (0..parts).map(part).collect())
     }
@@ -163,6 +186,12 @@ impl Size {
             .div_ceil((limit - limit / 4).max(1))
             .min(self.rows)
     }
+}
+
+/// `value * part / whole`, without overflow.
+pub(crate) fn scale(value: u64, part: u64, whole: u64) -> u64 {
+    let scaled = u128::from(value) * u128::from(part) / u128::from(whole.max(1));
+    scaled.try_into().unwrap_or(u64::MAX)
 }
 
 /// Parses the response to [`statements::RESULT_LIMIT`] into bytes.

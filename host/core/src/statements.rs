@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use crate::catalog::is_computed;
 use crate::hold::HoldTarget;
+use crate::ledger::{BucketSums, Selection, hashed_columns};
 use crate::release::Start;
 use crate::server_error::ServerError;
 use crate::slice::{BUCKET_COLUMN, BUCKETS, Slice};
-use crate::types::{Envelope, Frontier, Timestamp};
+use crate::types::{Envelope, Frontier, Timestamp, View};
 
 /// The name of the one cursor of a session.
 const CURSOR: &str = "mz_wasm_sink";
@@ -86,25 +87,94 @@ pub const SIZE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Asks for the rows and bytes of `relation`, by default at the present.
 pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
-    let as_of = as_of
-        .map(|time| format!(" AS OF {time}"))
-        .unwrap_or_default();
+    let as_of = as_of_clause(as_of);
     // A column with the name of the alias would hide it.
     format!(
         "SELECT count(*), sum(mz_row_size(mz_wasm_sink_row.*)) FROM {relation} mz_wasm_sink_row{as_of}"
     )
 }
 
-/// One slice of `relation`, as SUBSCRIBE takes it.
-pub(crate) fn slice(relation: &str, hashed: &[String], slice: Slice, with_bucket: bool) -> String {
-    let hash = format!("crc32(ROW({})::text)", identifiers(hashed, ", "));
-    let columns = if with_bucket {
-        format!("*, {hash} % {BUCKETS}::uint4 AS {BUCKET_COLUMN}")
-    } else {
-        "*".into()
-    };
-    let Slice { index, modulus } = slice;
-    format!("(SELECT {columns} FROM {relation} WHERE {hash} % {modulus}::uint4 = {index}::uint4)")
+fn as_of_clause(as_of: Option<Timestamp>) -> String {
+    as_of.map(|time| format!(" AS OF {time}")).unwrap_or_default()
+}
+
+fn record(columns: &[String]) -> String {
+    format!("ROW({})::text", identifiers(columns, ", "))
+}
+
+/// One slice of the rows of `relation` that satisfy `predicates`, as SUBSCRIBE takes it.
+pub(crate) fn slice(
+    relation: &str,
+    hashed: &[String],
+    Slice { index, modulus, .. }: Slice,
+    with_bucket: bool,
+    mut predicates: Vec<String>,
+) -> String {
+    let mut columns = String::from("*");
+    if modulus > 1 {
+        let hash = format!("crc32({})", record(hashed));
+        predicates.insert(0, format!("{hash} % {modulus}::uint4 = {index}::uint4"));
+        if with_bucket {
+            columns += &format!(", {hash} % {BUCKETS}::uint4 AS {BUCKET_COLUMN}");
+        }
+    }
+    if predicates.is_empty() {
+        return relation.into();
+    }
+    format!("(SELECT {columns} FROM {relation} WHERE {})", predicates.join(" AND "))
+}
+
+fn bucket(view: &View, buckets: usize) -> String {
+    let key = hashed_columns(view).into_iter().filter(|(_, is_key)| *is_key);
+    let key: Vec<_> = key.map(|(column, _)| column.name.clone()).collect();
+    format!("(seahash({}) % {buckets})::int", record(&key))
+}
+
+/// Asks for the server's counterpart of `sums` (recording `bucket_digests`).
+pub(crate) fn bucket_sums(relation: &str, view: &View, sums: &BucketSums, as_of: Timestamp) -> String {
+    let columns = hashed_columns(view).into_iter();
+    let columns: Vec<_> = columns.map(|(column, _)| column.name.clone()).collect();
+    format!(
+        "SELECT {}, count(*), sum(seahash({} || {})) FROM {relation} GROUP BY 1 AS OF {as_of}",
+        bucket(view, sums.buckets.len()),
+        literal(&sums.salt),
+        record(&columns),
+    )
+}
+
+/// The predicate for the selected buckets. `IN` with a subquery would be a join, which holds the
+/// whole view in the cluster's memory.
+pub(crate) fn in_buckets(view: &View, selection: &Selection) -> String {
+    let (bitmap, bucket) = (hex::encode(&selection.bitmap), bucket(view, selection.buckets()));
+    format!("get_bit('\\x{bitmap}'::bytea, {bucket}) = 1")
+}
+
+/// Asks for `column` and the size of about one row in every `step` bytes, in order. A sample that
+/// ignored sizes could miss a cluster of large rows.
+pub(crate) fn sample(relation: &str, column: &str, key: &[String], step: u64, as_of: Option<Timestamp>) -> String {
+    let (column, size) = (identifier(column), "mz_row_size(mz_wasm_sink_row.*)");
+    format!(
+        "SELECT {column}, {size} FROM {relation} mz_wasm_sink_row \
+         WHERE seahash({}) % {step} < {size} ORDER BY {column}{}",
+        record(key),
+        as_of_clause(as_of),
+    )
+}
+
+/// The predicate for `[lower, upper)`, given as SQL literals. NULL belongs to the first range.
+pub(crate) fn in_range(column: &str, lower: Option<String>, upper: Option<String>) -> String {
+    let column = identifier(column);
+    match (lower, upper) {
+        (None, None) => "true".into(),
+        (None, Some(upper)) => format!("({column} < {upper} OR {column} IS NULL)"),
+        (Some(lower), Some(upper)) => format!("{column} >= {lower} AND {column} < {upper}"),
+        (Some(lower), None) => format!("{column} >= {lower}"),
+    }
+}
+
+/// Asks how many stored bytes a filter reads, without reading them (recording `key_ranges`).
+pub(crate) fn explain_pushdown(relation: &str, predicate: &str) -> String {
+    format!("EXPLAIN FILTER PUSHDOWN FOR SELECT * FROM {relation} WHERE {predicate}")
 }
 
 /// Opens a cursor over the keys that several rows of `relation` have.

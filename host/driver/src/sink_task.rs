@@ -46,32 +46,33 @@ impl Poll {
 pub(crate) struct SinkTask {
     commands: mpsc::UnboundedSender<(Command, Option<Poll>)>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// Whether a call has no answer yet.
-    is_busy: bool,
+    /// The calls that have no response yet.
+    pending: usize,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl SinkTask {
-    /// Sends one call to the sink. There is only one call at a time.
+    /// Sends one call to the sink. Only a sum of the ledger is queued with another.
     pub(crate) fn send(&mut self, command: Command, poll: Option<Poll>) {
         // If the task has ended, `answer` notices it.
-        self.is_busy = self.commands.send((command, poll)).is_ok();
+        self.pending += usize::from(self.commands.send((command, poll)).is_ok());
     }
 
     /// The result of the call; `None` when the task has ended.
     pub(crate) async fn answer(&mut self) -> Option<Event> {
         let event = self.events.recv().await;
-        self.is_busy = matches!(
+        let is_interim = matches!(
             event,
             Some(Event::Ledger(Report::Opened(_) | Report::Prepared { .. }) | Event::State(Ok(_)))
         );
+        self.pending = self.pending.saturating_sub(usize::from(!is_interim));
         event
     }
 
     /// Closes the sink and waits for it, at most until `until`. A call that has no answer yet is
     /// aborted. Both are safe, because the target holds everything that was committed.
     pub(crate) async fn close(mut self, until: Instant) {
-        if self.is_busy {
+        if self.pending > 0 {
             self.task.abort();
             return;
         }
@@ -187,6 +188,13 @@ pub(crate) fn spawn<S: Sink>(
                 Command::Maintain { committed } => {
                     Event::Maintained(writer.maintain(committed).await)
                 }
+                Command::SumLedger(request) => {
+                    report(Event::LedgerSummed(
+                        request.id,
+                        writer.sum_ledger(&request).await,
+                    ));
+                    continue;
+                }
                 _ => continue,
             };
             has_instance = matches!(
@@ -204,7 +212,7 @@ pub(crate) fn spawn<S: Sink>(
     SinkTask {
         commands,
         events,
-        is_busy: false,
+        pending: 0,
         task,
     }
 }

@@ -14,7 +14,7 @@ use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ObjectName};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::ledger::{self, Plan, Report, Status};
+use mz_sink_core::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
 use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
@@ -192,6 +192,14 @@ impl<'a, S: Sink> Writer<'a, S> {
             return Ok(None);
         };
         Ok(Some(ledger.inspect(self.sink, stored).await?))
+    }
+
+    pub(crate) async fn sum_ledger(&mut self, request: &SumRequest) -> Result<BucketSums, String> {
+        self.ledger
+            .as_mut()
+            .ok_or("it has no ledger")?
+            .sums(request)
+            .await
     }
 
     /// Names the owner in a command's checkpoint.

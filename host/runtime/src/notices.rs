@@ -8,7 +8,7 @@ use mz_sink_core::check::{unproved_key, watched_key};
 use mz_sink_core::ledger::Status;
 use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{Notice, OnHistoryLoss, SessionError};
+use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan, SessionError};
 
 use crate::escape::one_line;
 use crate::state::State;
@@ -158,6 +158,20 @@ pub fn logger(
                 "does not match the checkpoint"
             }
         ),
+        Notice::ReadPlanned { object, plan } => match plan {
+            ReadPlan::Buckets { differing, rows } => {
+                tracing::info!(%sink_id, %object, buckets = differing, rows, "reading only the buckets that differ");
+            }
+            ReadPlan::Whole(reason) => {
+                tracing::info!(%sink_id, %object, "reading the whole view, because {}", one_line(reason));
+            }
+            ReadPlan::Ranges(slices) => {
+                tracing::info!(%sink_id, %object, slices, "slicing by range");
+            }
+            ReadPlan::Hash(reason) => {
+                tracing::info!(%sink_id, %object, "slicing by hash, because {}", one_line(reason));
+            }
+        },
         Notice::RebuildingLedger => {
             tracing::info!(%sink_id, "rebuilding the ledger; delivery waits until it finishes");
         }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{State, Version};
 use super::page::{Corrupt, append};
+use super::record::RecordHasher;
 use crate::catalog::column_type;
 use crate::checkpoint::ViewIdentity;
 use crate::chunk::{Chunk, Value};
@@ -21,6 +23,9 @@ pub struct Layout {
     key: BTreeMap<String, String>,
     /// All columns; none under the diff envelope.
     digested: BTreeMap<String, String>,
+    /// Whether Materialize can compute the digests too. Those of release 71a3aa4 are XXH3.
+    #[serde(default)]
+    has_record_digests: bool,
 }
 
 impl Layout {
@@ -50,7 +55,21 @@ impl Layout {
             Envelope::Upsert => key.retain(|name, _| key_names.contains(name)),
             Envelope::Diff => digested.clear(),
         }
-        Self { key, digested }
+        Self { key, digested, has_record_digests: envelope == Envelope::Upsert }
+    }
+
+    /// The same columns with the digest function of `other`.
+    #[must_use]
+    pub fn with_digests_of(&self, other: &Self) -> Self {
+        Self { has_record_digests: other.has_record_digests, ..self.clone() }
+    }
+
+    /// The prefix of each digested record. It depends on the columns, so that digests in different
+    /// layouts never match, and it fills all four lanes of seahash. `seed` is that of the manifest.
+    pub fn salt(&self, seed: u64) -> String {
+        let mut input = Vec::new();
+        append(&(seed, &self.digested), &mut input);
+        hex::encode(Sha256::digest(input))
     }
 
     /// The layout whose keys identify the rows of a view at a receiver: its key, or else the whole row.
@@ -150,6 +169,7 @@ pub struct RowCodec {
     digested: Vec<usize>,
     /// Depends on the layout, so that digests in different layouts never match.
     seed: u64,
+    record: Option<RecordHasher>,
     scratch: Vec<u8>,
 }
 
@@ -167,6 +187,7 @@ impl RowCodec {
             key: positions(&layout.key),
             digested: positions(&layout.digested),
             seed: xxh3_64_with_seed(&scratch, seed),
+            record: layout.has_record_digests.then(|| RecordHasher::new(&layout.salt(seed))),
             scratch,
         }
     }
@@ -203,6 +224,12 @@ impl RowCodec {
     }
 
     fn digest(&mut self, chunk: &Chunk, row: usize) -> [u8; 8] {
+        if let Some(record) = &mut self.record {
+            for column in &self.digested {
+                record.push(chunk.columns[*column].get(row), &self.types[*column]);
+            }
+            return record.finish().to_le_bytes();
+        }
         let out = &mut self.scratch;
         out.clear();
         for column in &self.digested {

@@ -61,6 +61,9 @@ pub enum Event {
     /// What the driver has found in the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),
+    /// The response to [`Command::SumLedger`] with this id, or why the ledger has no sums. Internal.
+    #[doc(hidden)]
+    LedgerSummed(u64, Result<ledger::BucketSums, String>),
     /// Precedes a successful [`Self::SinkOpened`]: the owner that the next checkpoints name. An error
     /// replaces the result of any call to the sink, and ends the session. Internal.
     #[doc(hidden)]
@@ -128,6 +131,9 @@ pub enum Command {
     /// [`Command::Write`] of a batch that the ledger records. Internal.
     #[doc(hidden)]
     WriteWithLedger(Box<Write>, ledger::Plan),
+    /// Add up the ledger's digests. This may be queued with a call to the sink. Internal.
+    #[doc(hidden)]
+    SumLedger(ledger::SumRequest),
     /// Watch exactly these names. Internal.
     #[doc(hidden)]
     WatchNames(WatchedNames),
@@ -344,6 +350,9 @@ pub enum Notice {
         /// The object.
         object: String,
     },
+    /// The predicates for a large view were chosen. Internal.
+    #[doc(hidden)]
+    ReadPlanned { object: String, plan: super::ReadPlan },
     /// A gap was closed. Internal.
     #[doc(hidden)]
     GapClosed(Gap),

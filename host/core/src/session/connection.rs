@@ -26,6 +26,7 @@ enum State {
     Idle,
     Running(Phase, Then),
     Sizing(Option<Size>),
+    Selecting,
     Fetching {
         since: Now,
         has_rows: bool,
@@ -41,6 +42,8 @@ enum Then {
     Continue,
     Respond,
     Fetch,
+    /// Its own rows are streamed.
+    Stream,
 }
 
 /// The result of an event.
@@ -53,6 +56,8 @@ pub(super) enum Step {
     Response(Table),
     /// The response to [`Connection::size`].
     Sized(Size),
+    /// The end of the rows of [`Connection::select`].
+    Selected,
     /// A FETCH reached its timeout without a row.
     Quiet,
     /// The stream has ended.
@@ -145,6 +150,11 @@ impl Connection {
         self.state = State::Sizing(None);
     }
 
+    /// Runs a query that may take as long as [`Self::size`], and whose rows arrive like those of a FETCH.
+    pub(super) fn select(&mut self, sql: String, out: &mut VecDeque<Command>) {
+        self.enqueue(sql, Phase::Declare, Then::Stream, out);
+    }
+
     /// Declares a cursor and fetches it to its end.
     pub(super) fn subscribe(&mut self, [begin, declare]: [String; 2], out: &mut VecDeque<Command>) {
         self.execute(begin, Phase::Declare, out);
@@ -164,8 +174,14 @@ impl Connection {
             self.state = State::Idle;
             return Step::Idle;
         };
-        self.send(SourceCommand::Run { sql }, out);
-        self.state = State::Running(phase, then);
+        if matches!(then, Then::Stream) {
+            let silence = statements::SIZE_TIMEOUT;
+            self.send(SourceCommand::Fetch { sql, silence }, out);
+            self.state = State::Selecting;
+        } else {
+            self.send(SourceCommand::Run { sql }, out);
+            self.state = State::Running(phase, then);
+        }
         Step::Pending
     }
 
@@ -175,7 +191,7 @@ impl Connection {
             *size = Size::parse(row);
         }
         let State::Fetching { has_rows, .. } = &mut self.state else {
-            return false;
+            return matches!(self.state, State::Selecting);
         };
         *has_rows = true;
         true
@@ -203,7 +219,7 @@ impl Connection {
                 self.state = State::Idle;
                 let table = result.map_err(|error| failed(phase, error))?;
                 Ok(match then {
-                    Then::Continue => self.run_next(out),
+                    Then::Continue | Then::Stream => self.run_next(out),
                     Then::Respond => {
                         self.run_next(out);
                         Step::Response(table)
@@ -245,11 +261,16 @@ impl Connection {
                     size.ok_or(CatalogError::Shape("the size of the object"))?,
                 ))
             }
+            (State::Selecting, SourceEvent::Fetched(result)) => {
+                self.state = State::Idle;
+                result.map_err(|error| failed(Phase::Declare, error))?;
+                Ok(Step::Selected)
+            }
             (state, event) => Err(SourceError::Final(SessionError::Unexpected {
                 event: event.name(),
                 state: match state {
                     State::Connecting => "connecting",
-                    State::Running(..) | State::Sizing(_) => "running a statement",
+                    State::Running(..) | State::Sizing(_) | State::Selecting => "running a statement",
                     State::Fetching { .. } => "fetching",
                     State::Closed | State::Idle | State::Ended => "idle",
                 },

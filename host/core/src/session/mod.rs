@@ -55,6 +55,8 @@ pub use config::{
     KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
 };
 pub use error::{FailedCall, SessionError};
+#[doc(hidden)]
+pub use load::ReadPlan;
 pub use policy::SourcePolicy;
 
 use crate::batch::SinkError;
@@ -276,6 +278,7 @@ impl Session {
                 let outcome = self.writer.handle_ledger(now, report, out);
                 self.after_writing(outcome);
             }
+            Event::LedgerSummed(id, sums) => self.reader.handle_sums(id, sums, out),
             Event::State(Ok(owner)) => self.writer.owner = Some(owner),
             Event::State(Err(error)) => self.after_writing(writer::Outcome::Failed(error)),
             Event::Names(names) => self.reader.set_names(names),

@@ -315,9 +315,14 @@ impl Reader {
         max_bytes: usize,
         out: &mut VecDeque<Command>,
     ) -> Option<(Taken, Frontier, Reload)> {
-        self.closed()?;
+        self.closed().filter(|_| !self.is_load_outdated())?;
         let mut taken = cut::take(&mut self.backlog.held, self.backlog.lower, max_bytes)?;
+        let mut reload = Reload {
+            is_rebuild: std::mem::take(&mut self.rebuild.is_reading),
+            ..Reload::default()
+        };
         if let Some(load) = &self.loads.current {
+ reload.selections.clone_from(&load.selections);
             taken.segments.extend(load.placeholders());
             taken.segments.sort_by_key(|segment| segment.view);
             self.loads.is_writing = load.placeholders().next().is_some();
@@ -331,10 +336,6 @@ impl Reader {
             None => self.backlog.lower.unwrap_or(0),
         };
         self.backlog.lower = Some(taken.upper);
-        let mut reload = Reload {
-            is_rebuild: std::mem::take(&mut self.rebuild.is_reading),
-            ..Reload::default()
-        };
         if !reload.is_rebuild {
             self.expired.take(&taken.snapshot_of, &mut reload);
         }
@@ -346,7 +347,7 @@ impl Reader {
     pub(super) fn release(&mut self, segments: &[Segment], out: &mut VecDeque<Command>) {
         if segments.iter().any(|segment| segment.id == STREAMED) {
             if !self.is_load_lost() {
-                self.loads.failures = 0;
+                (self.loads.failures, self.loads.was_refused) = (0, false);
             }
             self.loads.is_writing = false;
             self.end_load(out);

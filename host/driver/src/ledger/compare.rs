@@ -112,7 +112,8 @@ impl ViewRows<'_> {
     ) -> Result<(Vec<Run>, Option<Vec<Run>>), Error> {
         // If a column is gone or has another text form, no digest matches and every row is sent.
         let is_extended = table.layout != self.layout && self.layout.extends(&table.layout);
-        let mut old_codec = (is_extended && !plan.sends_added_columns)
+        let has_same_columns = self.layout.with_digests_of(&table.layout) == table.layout;
+        let mut old_codec = (is_extended && (has_same_columns || !plan.sends_added_columns))
             .then(|| RowCodec::new(self.view, &table.layout, self.log.manifest.seed));
         let mut all = (table.layout != self.layout).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());

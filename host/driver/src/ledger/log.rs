@@ -3,7 +3,7 @@
 //! Every update compares the version that this worker wrote last, so a successor's first update fences
 //! it. New pages are *staged*: they count only once the manifest lists their run.
 
-use mz_sink_core::ledger::{Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
+use mz_sink_core::ledger::{Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
 use mz_sink_core::owner::Stamp;
 use mz_sink_core::types::Frontier;
 
@@ -57,6 +57,16 @@ impl Log {
     /// Forgets the fence, because the manifest in memory may differ from the stored one.
     pub(super) fn release(&mut self) {
         self.version = None;
+    }
+
+    /// Makes the stored ledger readable without taking it.
+    pub(super) async fn peek(&mut self, tag: Option<&str>) -> Result<(), Error> {
+        if !self.is_fenced_in() {
+            let loaded = self.store.load(tag).await?.ok_or(Corrupt)?;
+            self.manifest = Manifest::parse(&loaded.json)?;
+            self.discard_staged();
+        }
+        Ok(())
     }
 
     /// Takes the ledger that was loaded. A manifest that cannot be read is replaced.
@@ -165,16 +175,46 @@ impl Log {
     pub(super) async fn stage(&mut self, mut pages: PageWriter) -> Result<Run, Error> {
         let mut run = Run::default();
         self.append(&mut run, &mut pages).await?;
-        let listed: u64 = self.manifest.runs().map(|run| run.bytes).sum();
-        if listed + self.staged_bytes > self.max_bytes {
+        if !self.has_room(0) {
             return Err(Error::Full(self.max_bytes));
         }
         Ok(run)
     }
 
+    /// Whether the quota allows this many more bytes.
+    pub(super) fn has_room(&self, bytes: u64) -> bool {
+        let listed: u64 = self.manifest.runs().map(|run| run.bytes).sum();
+        listed + self.staged_bytes + bytes <= self.max_bytes
+    }
+
     pub(super) async fn page(&mut self, id: u64) -> Result<PageReader, Error> {
         let page = self.store.page(id).await?.ok_or(StoreError::Corrupt)?;
         Ok(PageReader::new(page, self.manifest.seed)?)
+    }
+
+    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota.
+    pub(super) async fn merge(
+        &mut self,
+        runs: &[Run],
+        committed: Option<Frontier>,
+        mut is_wanted: impl FnMut(&[u8], &[Version]) -> Result<bool, Corrupt>,
+    ) -> Result<Run, Error> {
+        let mut scan = Scan::open(self, runs, committed).await?;
+        let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
+        while scan.advance(self).await? {
+            if is_wanted(&scan.key, &scan.versions)? {
+                pages.push(&scan.key, &scan.versions);
+            }
+            if pages.sealed() > 0 {
+                self.append(&mut merged, &mut pages).await?;
+            }
+        }
+        pages.seal();
+        self.append(&mut merged, &mut pages).await?;
+        self.staged_bytes -= merged.bytes;
+        // The scan has turned the entries of unconfirmed runs into doubts.
+        merged.confirmed = true;
+        Ok(merged)
     }
 
     /// Merges runs until none is due. Nothing else may be staged.
@@ -188,18 +228,9 @@ impl Log {
             let Some((name, is_whole, runs)) = due else {
                 return Ok(());
             };
-            let mut scan = Scan::open(self, &runs, is_whole.then_some(committed)).await?;
-            let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
-            while scan.advance(self).await? {
-                pages.push(&scan.key, &scan.versions);
-                if pages.sealed() > 0 {
-                    self.append(&mut merged, &mut pages).await?;
-                }
-            }
-            pages.seal();
-            self.append(&mut merged, &mut pages).await?;
-            // The scan has turned the entries of unconfirmed runs into doubts.
-            merged.confirmed = true;
+            let merged = self
+                .merge(&runs, is_whole.then_some(committed), |_, _| Ok(true))
+                .await?;
             if let Some(table) = self.manifest.tables.get_mut(&name) {
                 table.runs.retain(|run| !runs.contains(run));
                 table.runs.extend((merged.entries > 0).then_some(merged));

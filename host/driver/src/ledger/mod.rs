@@ -6,6 +6,7 @@
 //!             (a resync compares here)
 //! ```
 
+mod buckets;
 mod compare;
 mod convert;
 mod doubt;
@@ -113,6 +114,8 @@ pub(crate) struct Ledger {
     log: Log,
     /// Whether the ledger was valid, but not stamped as this sink's at this address.
     lacks_stamp: bool,
+    /// The tag of the checkpoint that the sink was last opened with.
+    inspected_tag: Option<String>,
     dead_letters: ReadDeadLetters,
     sink_id: String,
     envelope: Envelope,
@@ -139,6 +142,7 @@ impl Ledger {
         Self {
             log,
             lacks_stamp: false,
+            inspected_tag: None,
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
@@ -192,6 +196,7 @@ impl Ledger {
 
     async fn compare(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
         let tag = stored.and_then(ledger::tag);
+        self.inspected_tag.clone_from(&tag);
         let manifest = match self.log.store.load(tag.as_deref()).await {
             Ok(loaded) => loaded.and_then(|it| Manifest::parse(&it.json).ok()),
             Err(StoreError::Corrupt) => None,

@@ -29,6 +29,8 @@ pub(super) struct Pending {
     /// Snapshots that are recorded while the sink pulls them.
     pub(super) teed: Vec<u32>,
     spool: Spool,
+    /// Whether the entries of some buckets are staged, which no run will list.
+    has_selections: bool,
 }
 
 impl Pending {
@@ -112,6 +114,7 @@ impl Ledger {
             marks: Vec::new(),
             replacements: BTreeMap::new(),
             teed: Vec::new(),
+            has_selections: !plan.selections.is_empty(),
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
         let mut reader = prepare.unpaired().batch(&rows_of(write))?;
@@ -225,9 +228,18 @@ impl Ledger {
         pending: &mut Pending,
     ) -> Result<Option<Table>, Error> {
         let view = &write.views[index as usize];
-        let layout = Layout::of(view, self.envelope);
+        let mut layout = Layout::of(view, self.envelope);
         let stored = self.log.manifest.tables.get(&view.name).cloned();
         let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
+        if let Some(table) = &comparable {
+            // Only a read of all rows can replace the digests of an earlier release. A resync stages a
+            // copy of the table for that, besides its marks, which must not stop a sink at its quota.
+            let bytes: u64 = table.runs.iter().map(|run| run.bytes).sum();
+            let lacks_room = plan.resync_of.contains(&index) && !self.log.has_room(2 * bytes);
+            if lacks_room || !write.info.snapshot_of.contains(&index) {
+                layout = layout.with_digests_of(&table.layout);
+            }
+        }
         let convertible = stored
             .clone()
             .filter(|it| it.layout.identifies_rows_of(view));
@@ -279,13 +291,17 @@ impl Ledger {
                     )));
                 }
             };
+            let compared = match plan.selections.get(&index) {
+                Some(selection) => rows.select(&table, selection, committed).await?,
+                None => table.clone(),
+            };
             let marks = if self.envelope == Envelope::Upsert {
-                let (marks, all) = rows.resync_by_key(&table, plan, time, spool).await?;
+                let (marks, all) = rows.resync_by_key(&compared, plan, time, spool).await?;
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
                 pending.replacements.extend(replacement);
                 marks
             } else {
-                rows.resync_by_count(&table, (committed, time), spool)
+                rows.resync_by_count(&compared, (committed, time), spool)
                     .await?
             };
             (table, marks)
@@ -333,7 +349,9 @@ impl Ledger {
 
     /// Records that the batch is committed, and merges runs if that is due.
     pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
-        let collects = !pending.replacements.is_empty() || !pending.spool.segments.is_empty();
+        let collects = pending.has_selections
+            || !pending.replacements.is_empty()
+            || !pending.spool.segments.is_empty();
         let mut tables = self.log.manifest.tables.clone();
         for run in tables.values_mut().flat_map(|table| &mut table.runs) {
             run.confirmed |= pending.marks.contains(run);

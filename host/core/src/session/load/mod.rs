@@ -10,25 +10,33 @@
 //! full speed, so that the server does not buffer for a slow sink; the next one waits for the sink.
 
 mod cache;
+mod planning;
 mod rows;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::{Connection, SourceError, Step};
 use super::reservation::{Read, Reservation};
 use super::{Command, Notice, Now, SessionConfig, SessionError, SourceEvent};
-use crate::budget::{MemoryBudget, SnapshotPlan};
+use crate::budget::MemoryBudget;
 use crate::chunk::Chunk;
-use crate::classify::{ErrorClass, Phase, classify, is_permanent, view_error};
+use crate::classify::{ErrorClass, Phase, classify, is_dropped_id, is_permanent, view_error};
 use crate::duplicates::DuplicateKeys;
+use crate::ledger::Selection;
 use crate::release::{STREAMED, Segment, SegmentId, Start};
 use crate::retry::Retries;
 use crate::server_error::ServerError;
-use crate::slice::{BucketOrdinals, Relation, Size, Slice};
-use crate::types::{Timestamp, View};
+use crate::slice::{BucketOrdinals, Relation, Size, Slice, ranges};
+use crate::types::{Frontier, Timestamp, View};
 use cache::Cache;
+use planning::Planning;
+#[doc(hidden)]
+pub use planning::ReadPlan;
+
+/// How often an optional query is repeated after a transient error, which it may have caused.
+const PLANNING_RETRIES: u32 = 2;
 
 /// What to load.
 #[derive(Debug)]
@@ -38,6 +46,10 @@ pub(super) struct LoadPlan {
     pub(super) relations: Vec<(Relation, Size)>,
     /// For each view, the keys whose row comes from the key watch; `None` until the watch knows them.
     pub(super) omitted: Vec<Option<DuplicateKeys>>,
+    /// The views whose buckets are compared with the ledger. Their sizes are only estimates.
+    pub(super) compared: BTreeSet<usize>,
+    pub(super) tries_ranges: bool,
+    pub(super) committed: Frontier,
     pub(super) read_at: Timestamp,
     /// The time that the rows stand for, which is later for scheduled views.
     pub(super) as_of: Timestamp,
@@ -73,7 +85,12 @@ struct Tally {
 
 #[derive(Debug)]
 pub(super) struct Load {
+    id: u64,
     plan: LoadPlan,
+    /// `None` once all slices are known.
+    planning: Option<Planning>,
+    /// The views of which only some buckets are read.
+    pub(super) selections: BTreeMap<u32, Selection>,
     connection: Connection,
     reservation: Reservation,
     /// Whether any slice was opened.
@@ -91,6 +108,8 @@ pub(super) struct Load {
     /// The rows of each view that the sink gets.
     rows: Vec<u64>,
     is_counting: bool,
+    /// Whether the counting pass keeps its rows, so that they are read only once.
+    caches_count: bool,
     /// The rows after those in the cache.
     open: Option<Chunk>,
     cache: Cache,
@@ -111,15 +130,11 @@ impl Load {
         first_id: SegmentId,
         config: &SessionConfig,
     ) -> Self {
-        let sizes = plan.relations.iter().map(|(_, size)| *size);
-        let plans: Vec<_> = sizes
-            .map(|size| SnapshotPlan::new(size, plan.result_limit, plan.budget, config))
-            .collect();
-        let mut load = Self {
+        let mut load = Self { id: first_id, planning: None, selections: BTreeMap::new(),
             connection: Connection::new(connection),
             reservation: Reservation::new(connection),
             has_started: false,
-            parts: plans.iter().map(|plan| plan.parts).collect(),
+            parts: Vec::new(),
             state: State::BetweenSlices,
             retries: Retries::default(),
             slices: Vec::new(),
@@ -127,7 +142,7 @@ impl Load {
             tally: Tally::default(),
             buckets: BucketOrdinals::default(),
             rows: plan.relations.iter().map(|(_, size)| size.rows).collect(),
-            is_counting: plan.counts_first,
+            is_counting: false, caches_count: false,
             open: None,
             cache: Cache::new(first_id),
             furthest: 0,
@@ -137,13 +152,7 @@ impl Load {
             spill_quota: config.spill_bytes.div_ceil(2),
             plan,
         };
-        for view in (0..load.rows.len()).filter(|view| load.rows[*view] > 0) {
-            let is_sliced = plans[view].slices > 1;
-            let slices = load.split(view, Slice::WHOLE).filter(|_| is_sliced);
-            load.slices
-                .extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
-        }
-        load.is_counting &= !load.slices.is_empty();
+        load.plan_views(config);
         load
     }
 
@@ -162,15 +171,20 @@ impl Load {
         self.plan.omitted[view].get_or_insert_with(|| keys.clone());
     }
 
-    /// The view and slice to read; `None` at the end.
+    /// The view and slice to read; `None` during the planning and at the end.
     fn current(&self) -> Option<(usize, Slice)> {
-        self.slices.get(self.finished.len()).copied()
+        self.slices.get(self.finished.len()).copied().filter(|_| self.planning.is_none())
     }
 
     /// Whether the write must wait. It would time out in a long queue for the first slice.
     pub(super) fn delays_write(&self) -> bool {
         let awaits_budget = self.plan.budget.is_some() && !self.has_started;
-        self.is_counting || (awaits_budget && !self.slices.is_empty())
+        self.planning.is_some() || self.is_counting || (awaits_budget && !self.slices.is_empty())
+    }
+
+    /// How far reading may be ahead of the sink before the next slice waits.
+    fn disk_margin(&self) -> u64 {
+        self.spill_quota / 4
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -237,7 +251,12 @@ impl Load {
     pub(super) fn pump(&mut self, now: Now, config: &SessionConfig, out: &mut VecDeque<Command>) {
         // A quarter is left for the changes that arrive meanwhile.
         let memory = config.memory_bytes / 4 * 3;
-        let disk_margin = self.spill_quota / 4;
+        let disk_margin = self.disk_margin();
+        // The size was underestimated, and no sink drains the cache during a count.
+        if self.is_counting && self.cache.bytes_from(0) > disk_margin {
+            (self.caches_count, self.open, self.furthest) = (false, None, 0);
+            self.cache.reset(0, out);
+        }
         let margin = disk_margin.min(memory as u64 / 2);
         self.cache.evict(
             self.cursor,
@@ -256,6 +275,9 @@ impl Load {
         if matches!(self.state, State::Backoff { until } if until <= now) {
             self.state = State::BetweenSlices;
         }
+        if self.planning.is_some() && self.state == State::BetweenSlices {
+            self.request_plan(out);
+        }
         if let Some((view, slice)) = current
             && self.state == State::BetweenSlices
             && ahead <= disk_margin
@@ -264,9 +286,9 @@ impl Load {
             if self.plan.budget.is_none() {
                 return self.open_slice(out);
             }
-            let (_, size) = self.plan.relations[view];
+            let (relation, size) = &self.plan.relations[view];
             let read = Read {
-                result_bytes: size.bytes / u64::from(slice.modulus).min(size.rows).max(1),
+                result_bytes: relation.slice_bytes(slice, *size),
                 scan_time: self.plan.scan_time,
                 is_continuation: self.has_started,
                 deadline: None,
@@ -318,6 +340,7 @@ impl Load {
                 self.retries.reset();
                 self.finish_slice(config)
             }
+            Ok(Step::Selected) => self.advance_plan(config, out),
             Ok(_) => Ok(()),
             Err(SourceError::Server(phase, error)) => {
                 self.failed(now, phase, error, jitter, config, out)
@@ -337,7 +360,8 @@ impl Load {
     ) -> Result<(), SourceError> {
         use ErrorClass::{Canceled, CredentialsExpired, FellBehind, ResultTooLarge, Transient};
         self.end_slice(out);
-        if let Some((view, _)) = self.current() {
+        let planned = self.planning.as_ref().map(|_| self.planned_view());
+        if let Some(view) = planned.or(self.current().map(|(view, _)| view)) {
             let (relation, _) = &mut self.plan.relations[view];
             if relation.drop_refused_bound(&error) {
                 return Ok(());
@@ -347,9 +371,21 @@ impl Load {
         let class = classify(phase, error.code.as_deref(), &error.message);
         let is_transient = matches!(class, Transient | FellBehind | CredentialsExpired)
             || (class == ErrorClass::Fatal && !is_permanent(&error));
+        let is_gone = matches!(class, ErrorClass::HistoryLost | ErrorClass::ObjectDropped) || is_dropped_id(&error);
+        let has_bounds = matches!(self.planning, Some(Planning::Ranges(_)))
+            || self.current().is_some_and(|(_, slice)| slice.range.is_some());
+        if has_bounds && class == ErrorClass::Fatal && !is_gone {
+            ranges::redact(&mut error);
+        }
+        let is_optional = !is_gone && self.planning.as_ref().is_some_and(Planning::is_optional);
+        let may_retry = is_transient && (!is_optional || self.retries.failures() < PLANNING_RETRIES);
+        let wait = may_retry.then(|| self.retries.next_wait(&config.retry, now, None, jitter)).flatten();
+        if is_optional && wait.is_none() {
+            self.fall_back(format!("a query failed: {error}"), config, out);
+            return Ok(());
+        }
         let error = SessionError::Server { class, error };
-        if is_transient && let Some(wait) = self.retries.next_wait(&config.retry, now, None, jitter)
-        {
+        if let Some(wait) = wait {
             self.state = State::Backoff {
                 until: now.saturating_add(wait),
             };

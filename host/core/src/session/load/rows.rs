@@ -25,6 +25,12 @@ impl Load {
         let is_expected = rows
             .peek()
             .is_some_and(|row| self.connection.accepts_row(row));
+        if let Some(planning) = self.planning.as_mut().filter(|_| is_expected) {
+            if rows.any(|row| planning.push(&row).is_none()) && planning.is_optional() {
+                self.fall_back("a response was malformed".into(), config, out);
+            }
+            return Ok(0);
+        }
         let Some((index, _)) = self.current().filter(|_| is_expected) else {
             return Ok(0);
         };
@@ -77,7 +83,7 @@ impl Load {
                     continue;
                 }
             }
-            if self.is_counting || tally.position < self.cache.end + at as u64 {
+            if (self.is_counting && !self.caches_count) || tally.position < self.cache.end + at as u64 {
                 open.pop();
             } else {
                 self.furthest = self.furthest.max(tally.position + 1);
@@ -130,7 +136,7 @@ impl Load {
         self.finished.push(self.tally);
         if self.is_counting && self.current().is_none() {
             self.is_counting = false;
-            self.finished.clear();
+if !self.caches_count { self.finished.clear(); }
         }
         Ok(())
     }

@@ -5,11 +5,12 @@
 //!       └──large──> hold a time ──> count ──> load, beside subscriptions to the later changes
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{Outcome, Phase, Plan, Reader};
 use crate::classify::{self, ErrorClass, classify};
+use crate::ledger::BucketSums;
 use crate::recovery::Keyword;
 use crate::session::connection::{SourceError, Step};
 use crate::session::key_watch::WatchMode;
@@ -31,6 +32,8 @@ pub(super) struct Loads {
     started: u16,
     /// Whether one has met duplicate keys.
     has_duplicates: bool,
+    /// Whether the server has refused a slice, so that the next load uses neither buckets nor ranges.
+    pub(super) was_refused: bool,
 }
 
 /// The sizes of the views that need a snapshot.
@@ -38,6 +41,8 @@ pub(super) struct Loads {
 pub(super) struct Sizes {
     /// `None` if the server has refused to tell.
     of_views: BTreeMap<usize, Option<Size>>,
+    /// The views that keep their estimates, because the sums of their buckets count the rows.
+    compared: BTreeSet<usize>,
     result_limit: u64,
     asked: Now,
 }
@@ -52,12 +57,22 @@ impl Reader {
     /// Asks for the sizes: exactly at a held time, or else as an estimate.
     pub(super) fn size(
         &mut self,
+        now: Now,
         mut plan: Plan,
         as_of: Option<Timestamp>,
         out: &mut VecDeque<Command>,
     ) {
-        plan.sizes = Sizes::default();
-        for view in &plan.snapshots {
+        let mut resyncs = self.expired.resyncs();
+        if self.loads.was_refused || self.rebuild.is_reading {
+            resyncs.clear();
+        }
+        let sizes = &mut plan.sizes;
+        sizes.of_views.retain(|view, size| resyncs.contains_key(view) && size.is_some_and(|it| it.rows > 0));
+        sizes.compared = sizes.of_views.keys().copied().collect();
+        if sizes.compared == plan.snapshots {
+            return self.start(now, &plan, as_of, out);
+        }
+        for view in plan.snapshots.difference(&sizes.compared) {
             self.streams[*view].connection.query(
                 statements::RESULT_LIMIT.into(),
                 classify::Phase::SetUp,
@@ -110,7 +125,7 @@ impl Reader {
         if plan.sizes.of_views.len() < plan.snapshots.len() {
             return Ok(());
         }
-        self.estimates.scan_time = now.saturating_sub(plan.sizes.asked);
+        if plan.sizes.compared.is_empty() { self.estimates.scan_time = now.saturating_sub(plan.sizes.asked); }
         let (mut plan, as_of) = (std::mem::take(plan), *as_of);
         if as_of.is_some() {
             self.start(now, &plan, as_of, out);
@@ -136,7 +151,8 @@ impl Reader {
         Ok(())
     }
 
-    pub(super) fn start_load(&mut self, sizes: &Sizes, read_at: Timestamp, as_of: Timestamp) {
+    pub(super) fn start_load(&mut self, plan: &Plan, read_at: Timestamp, as_of: Timestamp) {
+let sizes = &plan.sizes;
         let relation = |view| {
             let size = sizes.of(view).unwrap_or_default();
             (
@@ -150,6 +166,7 @@ impl Reader {
             omitted: (0..self.views.len()).map(omitted).collect(),
             views: self.views.clone(),
             relations: (0..self.views.len()).map(relation).collect(),
+compared: sizes.compared.clone(), tries_ranges: !self.loads.was_refused, committed: plan.from.unwrap_or_default(),
             read_at,
             as_of,
             result_limit: sizes.result_limit,
@@ -203,6 +220,19 @@ impl Reader {
         }
     }
 
+    pub(in crate::session) fn handle_sums(&mut self, id: u64, sums: Result<BucketSums, String>, out: &mut VecDeque<Command>) {
+        if let Some(load) = &mut self.loads.current {
+            load.handle_sums(id, sums, &self.config, out);
+        }
+    }
+
+    /// Whether the load has only some buckets of a view that has come to need a snapshot. The lookup
+    /// that is under way then starts another.
+    pub(super) fn is_load_outdated(&self) -> bool {
+        let mut partial = self.loads.current.iter().flat_map(|it| it.selections.keys());
+        partial.any(|view| !self.expired.resyncs().contains_key(&(*view as usize)))
+    }
+
     /// Starts over at a new time. If the sink is writing, the session does so once it has returned.
     pub(super) fn load_failed(
         &mut self,
@@ -215,6 +245,9 @@ impl Reader {
             SourceError::Temporary(error) => error,
             other => return self.failed(now, 0, other, out),
         };
+        if let SessionError::Server { class: ErrorClass::Fatal, error } = &error {
+            self.loads.was_refused |= !classify::is_dropped_id(error);
+        }
         if matches!(error, SessionError::Recount(_)) {
             self.loads.has_duplicates = true;
         } else if self.loads.failures == self.config.retry.attempts {

@@ -62,7 +62,7 @@ impl Reader {
             .all(|found| !found.object.has_own_timeline);
         if self.spec.settings.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
             self.drop_held(out);
-            self.size(plan, None, out);
+            self.size(now, plan, None, out);
         } else {
             self.hold_or_start(now, plan, out);
         }
@@ -187,7 +187,7 @@ impl Reader {
 
     fn start_at(&mut self, now: Now, plan: Plan, as_of: Timestamp, out: &mut VecDeque<Command>) {
         if plan.is_streamed {
-            self.size(plan, Some(as_of), out);
+            self.size(now, plan, Some(as_of), out);
         } else {
             self.start(now, &plan, Some(as_of), out);
         }
@@ -235,7 +235,7 @@ impl Reader {
             }
         }
         if let Some((read_at, as_of)) = read_at.zip(as_of).filter(|_| plan.is_streamed) {
-            self.start_load(&plan.sizes, read_at, as_of);
+            self.start_load(plan, read_at, as_of);
         }
         let sizes = (0..starts.len()).map(|view| plan.sizes.of(view).map(|size| size.bytes));
         self.estimates.snapshot_bytes = sizes.collect();

@@ -16,6 +16,8 @@ use crate::types::{Frontier, Timestamp};
 pub(in crate::session) struct Reload {
     /// Views of which the sink gets only the difference.
     pub(in crate::session) resync_of: Vec<u32>,
+    /// See [`Plan::selections`].
+    pub(in crate::session) selections: BTreeMap<u32, ledger::Selection>,
     /// The cause, if the batch closes a gap.
     pub(in crate::session) cause: Option<GapCause>,
     /// Whether the rows are only for the ledger.
@@ -138,6 +140,7 @@ impl Writer {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
             resync_of: reload.resync_of,
+            selections: reload.selections,
             duplicates: reload.duplicates,
             // A receiver that stores rows would otherwise lack the column until each row changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),

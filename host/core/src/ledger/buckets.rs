@@ -1,0 +1,248 @@
+//! Finds the part of a view that a resync has to read.
+//!
+//! ```text
+//!   ledger ──sum of each bucket──┐
+//!                                ├──> Selection: the buckets that differ, and the sum of the rest
+//!   server ──sum of each bucket──┘
+//! ```
+//!
+//! The ledger is not fenced while it is summed, so a selection only decides what is read. The resync
+//! itself adds up the entries outside the selection again, and starts over unless they match
+//! [`Selection::rest`].
+
+use std::fmt;
+use std::ops::AddAssign;
+
+use super::entry::{State, Version};
+use super::page::Corrupt;
+use super::record::RecordHasher;
+use super::rows::Layout;
+use crate::decode::Fields;
+use crate::duplicates::DuplicateKeys;
+use crate::text::parse_unsigned;
+use crate::types::{Column, ColumnType, Frontier, View};
+
+/// A sum takes about 50 bytes on the wire, so all of them cost about 1% of the view.
+const BUCKET_BYTES: u64 = 8 << 10;
+
+const MIN_BUCKETS: u64 = 64;
+
+/// 1,000 changes then select 0.8% of the rows, with a bitmap of 32 KiB in SQL.
+const MAX_BUCKETS: u64 = 1 << 17;
+
+/// Asks the driver for the [`BucketSums`] of a view.
+#[derive(Debug)]
+pub struct SumRequest {
+    /// Comes back in the response.
+    pub id: u64,
+    pub view: View,
+    /// A power of two.
+    pub buckets: usize,
+    pub committed: Frontier,
+}
+
+/// The number of buckets for a view of this size.
+pub(crate) fn bucket_count(bytes: u64) -> usize {
+    let buckets = (bytes / BUCKET_BYTES).clamp(MIN_BUCKETS, MAX_BUCKETS);
+    buckets.next_power_of_two() as usize
+}
+
+/// The count and the sum of the digests of some rows, modulo 2^64.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sum {
+    rows: u64,
+    digests: u64,
+    /// No sum of the server equals one that is in doubt.
+    is_in_doubt: bool,
+}
+
+impl Sum {
+    const IN_DOUBT: Self = Self {
+        is_in_doubt: true,
+        ..Self::new(0, 0)
+    };
+
+    const fn new(rows: u64, digests: u64) -> Self {
+        Self {
+            rows,
+            digests,
+            is_in_doubt: false,
+        }
+    }
+}
+
+impl AddAssign for Sum {
+    fn add_assign(&mut self, other: Self) {
+        self.rows = self.rows.saturating_add(other.rows);
+        self.digests = self.digests.wrapping_add(other.digests);
+        self.is_in_doubt |= other.is_in_doubt;
+    }
+}
+
+/// The sum of each bucket of a view.
+pub struct BucketSums {
+    pub(crate) salt: String,
+    pub buckets: Vec<Sum>,
+}
+
+impl fmt::Debug for BucketSums {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} buckets", self.buckets.len())
+    }
+}
+
+impl BucketSums {
+    /// Empty buckets.
+    pub fn new(salt: String, buckets: usize) -> Self {
+        Self {
+            salt,
+            buckets: vec![Sum::default(); buckets],
+        }
+    }
+
+    /// Adds a row of the server's response. Returns `None` if it is malformed.
+    pub(crate) fn push(&mut self, row: &(impl Fields + ?Sized)) -> Option<()> {
+        if row.len() != 3 {
+            return None;
+        }
+        let bucket = usize::try_from(parse_unsigned(row.get(0)?)?).ok()?;
+        let digests: u128 = str::from_utf8(row.get(2)?).ok()?.parse().ok()?;
+        *self.buckets.get_mut(bucket)? += Sum::new(parse_unsigned(row.get(1)?)?, digests as u64);
+        Some(())
+    }
+
+    pub(crate) fn rows(&self) -> u64 {
+        let rows = self.buckets.iter().map(|sum| sum.rows);
+        rows.fold(0, u64::saturating_add)
+    }
+
+    /// Puts the buckets of these keys in doubt.
+    pub(crate) fn doubt(&mut self, view: &View, keys: &DuplicateKeys) {
+        let (mut hasher, mask) = (RecordHasher::new(""), self.buckets.len() - 1);
+        for key in keys.0.iter() {
+            let mut fields: Vec<_> = view.key.iter().map(|at| &view.columns[*at]).zip(key).collect();
+            fields.sort_by_key(|(column, _)| &column.name);
+            for (column, value) in fields {
+                hasher.push_text(value.as_deref().map(str::as_bytes), &column.ty);
+            }
+            self.buckets[hasher.finish() as usize & mask] += Sum::IN_DOUBT;
+        }
+    }
+
+    /// Selects the buckets in which the server differs. Returns `None` if most do.
+    pub(crate) fn compare(&self, server: &Self) -> Option<Selection> {
+        let mut selection = Selection {
+            bitmap: vec![0; self.buckets.len() / 8],
+            rest: Sum::default(),
+        };
+        let mut equal = 0;
+        for (bucket, (ours, theirs)) in self.buckets.iter().zip(&server.buckets).enumerate() {
+            if ours == theirs {
+                selection.rest += *theirs;
+                equal += usize::from(theirs.rows > 0);
+            } else {
+                selection.bitmap[bucket / 8] |= 1 << (bucket % 8);
+            }
+        }
+        (selection.selected() <= equal).then_some(selection)
+    }
+}
+
+/// The buckets of a view that a resync reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selection {
+    /// In the bit order of `get_bit`.
+    pub(crate) bitmap: Vec<u8>,
+    /// The server's sum of all other buckets.
+    pub rest: Sum,
+}
+
+impl Selection {
+    /// The number of all buckets.
+    pub fn buckets(&self) -> usize {
+        self.bitmap.len() * 8
+    }
+
+    pub fn contains(&self, bucket: usize) -> bool {
+        self.bitmap[bucket / 8] & (1 << (bucket % 8)) != 0
+    }
+
+    pub(crate) fn selected(&self) -> usize {
+        self.bitmap.iter().map(|it| it.count_ones() as usize).sum()
+    }
+
+    pub(crate) fn unread_rows(&self) -> u64 {
+        self.rest.rows
+    }
+}
+
+/// The columns in the order of a [`Layout`], each with whether it decides the bucket.
+pub(crate) fn hashed_columns(view: &View) -> Vec<(&Column, bool)> {
+    let is_key = |at| view.key.is_empty() || view.key.contains(&at);
+    let mut columns: Vec<_> = view.columns.iter().zip((0..).map(is_key)).collect();
+    columns.sort_by_key(|(column, _)| &column.name);
+    columns
+}
+
+/// Derives buckets and sums from the entries of one table.
+#[derive(Debug)]
+pub struct BucketCodec {
+    /// The fields of a ledger key, each with whether it decides the bucket.
+    fields: Vec<(ColumnType, bool)>,
+    key: RecordHasher,
+    /// Whole rows have no stored digest.
+    row: Option<RecordHasher>,
+    mask: usize,
+}
+
+impl BucketCodec {
+    /// `layout` is the view's own, `seed` is that of the manifest, and `buckets` is a power of two.
+    pub fn new(view: &View, layout: &Layout, seed: u64, buckets: usize) -> Self {
+        let (mut columns, has_whole_rows) = (hashed_columns(view), layout.has_whole_rows());
+        columns.retain(|(_, is_key)| *is_key || has_whole_rows);
+        Self {
+            fields: columns.iter().map(|(it, is_key)| (it.ty.clone(), *is_key)).collect(),
+            key: RecordHasher::new(""),
+            row: has_whole_rows.then(|| RecordHasher::new(&layout.salt(seed))),
+            mask: buckets - 1,
+        }
+    }
+
+    /// The bucket of a key, and what its [reduced](super::reduce) entries add to it.
+    ///
+    /// # Errors
+    /// Returns an error if `key` is not a key in this layout.
+    pub fn sum(
+        &mut self,
+        mut key: &[u8],
+        versions: &[Version],
+        committed: Frontier,
+    ) -> Result<(usize, Sum), Corrupt> {
+        for (ty, is_key) in &self.fields {
+            let value: Option<&[u8]>;
+            (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
+            if *is_key {
+                self.key.push_text(value, ty);
+            }
+            if let Some(row) = &mut self.row {
+                row.push_text(value, ty);
+            }
+        }
+        let (mut sum, mut count) = (Sum::default(), 0_i64);
+        for version in versions {
+            match version.state {
+                State::Present(digest) => sum += Sum::new(1, u64::from_le_bytes(digest)),
+                State::Deleted => {}
+                State::Counted { diff, .. } if version.time < committed => {
+                    count = count.saturating_add(diff);
+                }
+                State::Counted { .. } | State::InFlight | State::Rejected => sum += Sum::IN_DOUBT,
+            }
+        }
+        if let Some(digest) = self.row.as_mut().map(RecordHasher::finish) {
+            let copies = |count| Sum::new(count, digest.wrapping_mul(count));
+            sum += u64::try_from(count).map_or(Sum::IN_DOUBT, copies);
+        }
+        Ok((self.key.finish() as usize & self.mask, sum))
+    }
+}

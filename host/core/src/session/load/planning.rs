@@ -1,0 +1,241 @@
+//! Chooses the predicates of each view's slices, before the first one is read.
+//!
+//! ```text
+//!   resync ──> ledger's sums ──> server's sums ──┬──> ranges ──> slices
+//!                    └────none────────┴──> size ─┤       └──no saving──> slices by hash
+//!   snapshot ────────────────────────────────────┘
+//! ```
+//!
+//! Sums and ranges only save work, so the load continues without those that fail.
+
+use std::collections::VecDeque;
+
+use super::{Load, State};
+use crate::budget::SnapshotPlan;
+use crate::catalog::CatalogError;
+use crate::decode::Fields;
+use crate::ledger::{BucketSums, SumRequest, bucket_count};
+use crate::session::connection::SourceError;
+use crate::session::{Command, Notice, SessionConfig};
+use crate::slice::ranges::RangePlanner;
+use crate::slice::{Size, Slice, scale};
+use crate::statements;
+
+/// How a large view is read. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadPlan {
+    /// Only the buckets that differ from the ledger, which have this many rows.
+    Buckets { differing: usize, rows: u64 },
+    /// All rows although it is a resync, for this reason.
+    Whole(String),
+    /// In this many slices by range.
+    Ranges(u64),
+    /// In slices by hash although the key allows ranges, for this reason.
+    Hash(String),
+}
+
+/// What the plan of a view waits for.
+#[derive(Debug)]
+pub(super) enum Planning {
+    Ledger,
+    Sums { ledger: BucketSums, server: BucketSums },
+    Size(Option<Size>),
+    Ranges(Box<RangePlanner>),
+}
+
+impl Planning {
+    /// Takes a row of the response. Returns `None` if it is malformed.
+    pub(super) fn push(&mut self, row: &impl Fields) -> Option<()> {
+        match self {
+            Self::Ledger => None,
+            Self::Sums { server, .. } => server.push(row),
+            Self::Size(size) => Size::parse(row).map(|parsed| *size = Some(parsed)),
+            Self::Ranges(planner) => planner.push(row),
+        }
+    }
+
+    pub(super) fn is_optional(&self) -> bool {
+        !matches!(self, Self::Size(_))
+    }
+}
+
+impl Load {
+    /// The view that is being planned.
+    pub(super) fn planned_view(&self) -> usize {
+        self.parts.len()
+    }
+
+    /// Plans views until one has to wait.
+    pub(super) fn plan_views(&mut self, config: &SessionConfig) {
+        while self.planning.is_none() && self.planned_view() < self.rows.len() {
+            let view = self.planned_view();
+            if self.plan.compared.contains(&view) {
+                self.planning = Some(Planning::Ledger);
+            } else {
+                self.divide(self.plan.relations[view].1.bytes, config);
+            }
+        }
+        if self.planning.is_none() {
+            let sizes = self.plan.relations.iter().map(|(_, size)| size.bytes);
+            let fits = sizes.fold(0, u64::saturating_add) <= self.disk_margin() / 2;
+            self.caches_count = fits && !self.selections.is_empty();
+            // Counting is free then, and a duplicated key does not cause a second attempt.
+            self.plan.counts_first |= self.caches_count;
+            self.is_counting = self.plan.counts_first && !self.slices.is_empty();
+        }
+    }
+
+    /// Sends the request that the plan waits for.
+    pub(super) fn request_plan(&mut self, out: &mut VecDeque<Command>) {
+        let (index, plan) = (self.planned_view(), &self.plan);
+        let (view, (relation, size)) = (&plan.views[index], &plan.relations[index]);
+        let (Some(planning), Some(omitted)) = (&mut self.planning, &plan.omitted[index]) else {
+            return;
+        };
+        self.state = State::Reading;
+        let sql = match planning {
+            Planning::Ledger => {
+                return out.push_back(Command::SumLedger(SumRequest {
+                    id: self.id,
+                    view: view.clone(),
+                    buckets: bucket_count(size.bytes),
+                    committed: plan.committed,
+                }));
+            }
+            Planning::Sums { ledger, server } => {
+                // The batch has a row for each of these keys, whatever is read.
+                ledger.doubt(view, omitted);
+                server.buckets.fill_with(Default::default);
+                statements::bucket_sums(&relation.sql, view, ledger, plan.read_at)
+            }
+            Planning::Size(_) => statements::size(&relation.sql, Some(plan.read_at)),
+            Planning::Ranges(planner) => planner.statement(),
+        };
+        self.connection.select(sql, out);
+    }
+
+    /// Takes the response to [`Command::SumLedger`].
+    pub(in crate::session) fn handle_sums(
+        &mut self,
+        id: u64,
+        sums: Result<BucketSums, String>,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
+        if id != self.id || !matches!(self.planning, Some(Planning::Ledger)) {
+            return;
+        }
+        match sums {
+            Ok(ledger) => {
+                let server = BucketSums::new(ledger.salt.clone(), ledger.buckets.len());
+                self.planning = Some(Planning::Sums { ledger, server });
+                self.state = State::BetweenSlices;
+            }
+            Err(reason) => self.fall_back(reason, config, out),
+        }
+    }
+
+    /// Continues after the last row of a response.
+    pub(super) fn advance_plan(
+        &mut self,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        let view = self.planned_view();
+        self.state = State::BetweenSlices;
+        self.retries.reset();
+        match self.planning.take() {
+            Some(Planning::Sums { ledger, server }) => self.select(&ledger, &server, config, out),
+            Some(Planning::Size(size)) => {
+                let size = size.ok_or(CatalogError::Shape("the size of the object"))?;
+                self.plan.relations[view].1 = size;
+                self.divide(size.bytes, config);
+            }
+            Some(Planning::Ranges(mut planner)) => {
+                if planner.advance() {
+                    self.planning = Some(Planning::Ranges(planner));
+                    return Ok(());
+                }
+                let ranges = planner.finish();
+                let plan = match &ranges {
+                    Some(ranges) => ReadPlan::Ranges(ranges.slice_count()),
+                    None => ReadPlan::Hash("storage would skip too little for ranges".into()),
+                };
+                self.report(plan, config, out);
+                self.plan.relations[view].0.ranges = ranges;
+                self.add_slices(config);
+            }
+            Some(Planning::Ledger) | None => {}
+        }
+        self.plan_views(config);
+        Ok(())
+    }
+
+    /// Continues without the sums or the ranges.
+    pub(super) fn fall_back(&mut self, reason: String, config: &SessionConfig, out: &mut VecDeque<Command>) {
+        self.end_slice(out);
+        self.retries.reset();
+        if let Some(Planning::Ranges(_)) = self.planning.take() {
+            self.report(ReadPlan::Hash(reason), config, out);
+            self.add_slices(config);
+            self.plan_views(config);
+        } else {
+            self.report(ReadPlan::Whole(reason), config, out);
+            self.planning = Some(Planning::Size(None));
+        }
+    }
+
+    fn select(&mut self, ledger: &BucketSums, server: &BucketSums, config: &SessionConfig, out: &mut VecDeque<Command>) {
+        let (view, mut rows) = (self.planned_view(), server.rows());
+        let (relation, size) = &mut self.plan.relations[view];
+        let whole_bytes = scale(size.bytes, rows, size.rows);
+        let plan = if let Some(selection) = ledger.compare(server) {
+            let differing = selection.selected();
+            rows -= selection.unread_rows();
+            relation.filter = Some(statements::in_buckets(&self.plan.views[view], &selection));
+            self.selections.insert(view as u32, selection);
+            ReadPlan::Buckets { differing, rows }
+        } else {
+            ReadPlan::Whole("most of its buckets differ".into())
+        };
+        *size = Size { rows, bytes: scale(size.bytes, rows, size.rows) };
+        self.report(plan, config, out);
+        self.divide(whole_bytes, config);
+    }
+
+    fn snapshot_plan(&self, config: &SessionConfig) -> SnapshotPlan {
+        let (_, size) = self.plan.relations[self.planned_view()];
+        SnapshotPlan::new(size, self.plan.result_limit, self.plan.budget, config)
+    }
+
+    /// Divides a view whose number of rows is known. `whole_bytes` includes the buckets that are not read.
+    fn divide(&mut self, whole_bytes: u64, config: &SessionConfig) {
+        let (relation, _) = &self.plan.relations[self.planned_view()];
+        let slices = self.snapshot_plan(config).slices;
+        match RangePlanner::new(relation, whole_bytes, slices, Some(self.plan.read_at)) {
+            Some(planner) if self.plan.tries_ranges => {
+                self.planning = Some(Planning::Ranges(Box::new(planner)));
+            }
+            _ => self.add_slices(config),
+        }
+    }
+
+    fn add_slices(&mut self, config: &SessionConfig) {
+        let (view, plan) = (self.planned_view(), self.snapshot_plan(config));
+        let (relation, size) = &self.plan.relations[view];
+        self.rows[view] = size.rows;
+        self.parts.push(plan.parts);
+        if let Some(ranges) = &relation.ranges {
+            self.slices.extend(ranges.slices().map(|slice| (view, slice)));
+        } else if size.rows > 0 {
+            let slices = self.split(view, Slice::WHOLE).filter(|_| plan.slices > 1);
+            self.slices.extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
+        }
+    }
+
+    fn report(&self, plan: ReadPlan, config: &SessionConfig, out: &mut VecDeque<Command>) {
+        let object = config.views[self.planned_view()].object.clone();
+        out.push_back(Command::Tell(Notice::ReadPlanned { object, plan }));
+    }
+}

@@ -1,0 +1,74 @@
+//! The ledger's side of a resync that reads only the buckets that differ.
+
+use mz_sink_core::ledger::{
+    BucketCodec, BucketSums, Layout, Selection, Sum, SumRequest, Table, Version,
+};
+use mz_sink_core::types::Frontier;
+
+use super::compare::ViewRows;
+use super::scan::Scan;
+use super::{Error, Ledger};
+
+const CHANGED: Error = Error::Outdated("the ledger has changed since its digests were compared");
+
+impl Ledger {
+    /// Adds up a view's entries, or says why the server could not compute the same sums.
+    pub(crate) async fn sums(&mut self, request: &SumRequest) -> Result<BucketSums, String> {
+        self.try_sums(request).await.map_err(|it| it.to_string())
+    }
+
+    async fn try_sums(&mut self, request: &SumRequest) -> Result<BucketSums, Error> {
+        self.log.peek(self.inspected_tag.as_deref()).await?;
+        let (view, seed) = (&request.view, self.log.manifest.seed);
+        let layout = Layout::of(view, self.envelope);
+        let runs = match self.log.manifest.tables.get(&view.name) {
+            Some(table) if table.layout == layout => table.runs.clone(),
+            Some(table) if table.layout.with_digests_of(&layout) == layout => {
+                return Err(Error::Outdated("its ledger is from an earlier release"));
+            }
+            _ => {
+                return Err(Error::Outdated(
+                    "its columns differ from those in the ledger",
+                ));
+            }
+        };
+        let mut codec = BucketCodec::new(view, &layout, seed, request.buckets);
+        let mut sums = BucketSums::new(layout.salt(seed), request.buckets);
+        let mut scan = Scan::open(&mut self.log, &runs, None).await?;
+        while scan.advance(&mut self.log).await? {
+            let (bucket, sum) = codec.sum(&scan.key, &scan.versions, request.committed)?;
+            sums.buckets[bucket] += sum;
+        }
+        Ok(sums)
+    }
+}
+
+impl ViewRows<'_> {
+    /// Stages the entries of the selected buckets, and proves that all others match the server's rows.
+    pub(super) async fn select(
+        &mut self,
+        table: &Table,
+        selection: &Selection,
+        committed: Frontier,
+    ) -> Result<Table, Error> {
+        if table.layout != self.layout {
+            return Err(CHANGED);
+        }
+        let seed = self.log.manifest.seed;
+        let mut codec = BucketCodec::new(self.view, &self.layout, seed, selection.buckets());
+        let mut rest = Sum::default();
+        let is_selected = |key: &[u8], versions: &[Version]| {
+            let (bucket, sum) = codec.sum(key, versions, committed)?;
+            let is_selected = selection.contains(bucket);
+            if !is_selected {
+                rest += sum;
+            }
+            Ok(is_selected)
+        };
+        let selected = self.log.merge(&table.runs, None, is_selected).await?;
+        if rest != selection.rest {
+            return Err(CHANGED);
+        }
+        Ok(Table::new(self.layout.clone(), vec![selected]))
+    }
+}
