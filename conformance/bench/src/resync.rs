@@ -2,7 +2,7 @@
 //!
 //! | what | against | goal |
 //! | --- | --- | --- |
-//! | a resync in which 1,000 rows differ | the first snapshot | a fifth of its time, under 300 MiB |
+//! | a resync in which 1,000 rows differ | the first snapshot | 3 scans, 2% of its bytes, a fifth of its CPU time, 200 MiB |
 //! | changes with a ledger | the same without one | 0.8 of the throughput |
 //! | the ledger's file | | under 100 bytes for each key |
 
@@ -36,6 +36,9 @@ pub struct Arguments {
     /// Rounds; the median counts.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
+    /// Do not measure the throughput of changes.
+    #[arg(long)]
+    skip_changes: bool,
     #[command(flatten)]
     built: Built,
 }
@@ -51,10 +54,19 @@ struct Site<'a> {
     folder: TempDir,
 }
 
-struct Resync {
-    snapshot: f64,
-    resync: f64,
+/// What one run of a worker has cost.
+struct Cost {
+    seconds: f64,
     usage: Usage,
+    /// Statements that read the whole view.
+    scans: usize,
+    /// Of the rows that Materialize has sent.
+    bytes: u64,
+}
+
+struct Resync {
+    snapshot: Cost,
+    resync: Cost,
     ledger_bytes: u64,
 }
 
@@ -62,22 +74,33 @@ struct Resync {
 pub async fn measure(arguments: &Arguments) -> Result<()> {
     // Compiles the component, if it is not in the cache yet.
     resync(&arguments.built, 1, 1).await?;
-    println!("      rows  snapshot s  resync s   ratio  own CPU s  peak MiB  ledger bytes/key");
+    println!("      rows  read      seconds  scans  MiB read  own CPU s  peak MiB");
     for rows in &arguments.rows {
         let mut runs = Vec::new();
         for _ in 0..arguments.rounds {
             runs.push(resync(&arguments.built, *rows, arguments.changed.min(*rows)).await?);
         }
-        let run = median_of(runs, |run| run.resync / run.snapshot);
+        let cpu = |run: &Resync| run.resync.usage.cpu_seconds / run.snapshot.usage.cpu_seconds;
+        let run = median_of(runs, cpu);
+        for (name, cost) in [("snapshot", &run.snapshot), ("resync", &run.resync)] {
+            println!(
+                "{rows:>10}  {name:<8} {:>8.2} {:>6} {:>9.1} {:>10.2} {:>9.0}",
+                cost.seconds,
+                cost.scans,
+                mib(cost.bytes),
+                cost.usage.cpu_seconds,
+                mib(cost.usage.peak_bytes),
+            );
+        }
         println!(
-            "{rows:>10} {:>11.2} {:>9.2} {:>7.2} {:>10.2} {:>9.0} {:>17.0}",
-            run.snapshot,
-            run.resync,
-            run.resync / run.snapshot,
-            run.usage.cpu_seconds,
-            mib(run.usage.peak_bytes),
+            "{rows:>10}  {:.1}% of the bytes, {:.2} of the CPU time, a ledger of {:.0} bytes/key",
+            100.0 * run.resync.bytes as f64 / run.snapshot.bytes as f64,
+            cpu(&run),
             run.ledger_bytes as f64 / *rows as f64,
         );
+    }
+    if arguments.skip_changes {
+        return Ok(());
     }
     let rows = *arguments.rows.first().context("no rows")?;
     let mut runs = Vec::new();
@@ -101,12 +124,12 @@ async fn resync(built: &Built, rows: u64, changed: u64) -> Result<Resync> {
         ..BenchOptions::default()
     };
     let site = Site::start(built, options).await?;
-    let (snapshot, _) = site.run("on_history_loss = 'resync'", 1).await?;
+    let snapshot = site.run("on_history_loss = 'resync'", 1).await?;
     let before = site.committed().await?;
 
     site.control.drop_object(TABLE)?;
     site.control.create_changed_bench(TABLE, rows, changed)?;
-    let (resync, usage) = site.run("on_schema_change = 'follow'", before + 1).await?;
+    let resync = site.run("on_schema_change = 'follow'", before + 1).await?;
     let query = json!({
         "aggregate_by": { "n": ["Count"] },
         "filters": ["mz_timestamp", "Gte", before],
@@ -124,7 +147,6 @@ async fn resync(built: &Built, rows: u64, changed: u64) -> Result<Resync> {
     Ok(Resync {
         snapshot,
         resync,
-        usage,
         ledger_bytes: site.ledger_bytes(),
     })
 }
@@ -150,7 +172,7 @@ async fn changes(built: &Built, rows: u64, on_history_loss: &str) -> Result<(f64
     while site.control.frontier(TABLE)? < Some(end) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let (seconds, _) = site.run(&format!("{settings}\nup_to = {end}"), end).await?;
+    let Cost { seconds, .. } = site.run(&format!("{settings}\nup_to = {end}"), end).await?;
     Ok((rows as f64 / seconds, site.ledger_bytes()))
 }
 
@@ -180,8 +202,8 @@ impl<'a> Site<'a> {
     }
 
     /// Runs a worker with more source settings until it has committed `frontier`, and stops it. Returns
-    /// the seconds from its start to that commit.
-    async fn run(&self, settings: &str, frontier: u64) -> Result<(f64, Usage)> {
+    /// the cost from its start to that commit.
+    async fn run(&self, settings: &str, frontier: u64) -> Result<Cost> {
         let config = configuration(&self.materialize.url(), &self.url).replace(
             "[source]\n",
             &format!("[ledger]\nstore = 'file:ledger'\n[source]\n{settings}\n"),
@@ -196,6 +218,7 @@ impl<'a> Site<'a> {
         command.env("API_KEY", "bench-key").env("RUST_LOG", "error");
         command.env("XDG_STATE_HOME", self.folder.path());
 
+        let earlier = self.control.statements().len();
         let started = Instant::now();
         let mut process = Process::start(&mut command)?;
         let mut usage = process.usage()?;
@@ -210,7 +233,19 @@ impl<'a> Site<'a> {
         }
         let seconds = started.elapsed().as_secs_f64();
         process.stop().await?;
-        Ok((seconds, usage))
+        let is_scan = |sql: &&String| {
+            let is_snapshot = sql.contains("FOR SUBSCRIBE") && !sql.contains("SNAPSHOT = false");
+            sql.contains("[u") && (sql.starts_with("SELECT") || is_snapshot)
+        };
+        Ok(Cost {
+            seconds,
+            usage,
+            scans: self.control.statements()[earlier..]
+                .iter()
+                .filter(is_scan)
+                .count(),
+            bytes: self.control.take_sent_row_bytes(),
+        })
     }
 
     async fn query(&self, namespace: &str, query: &Value) -> Result<Value> {

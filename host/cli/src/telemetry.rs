@@ -42,6 +42,11 @@ fn start_with(format: LogFormat, recent: Option<RecentLog>) {
         .ok()
         .and_then(|directives| EnvFilter::try_new(expand_directives(&directives)).ok())
         .unwrap_or_else(|| EnvFilter::new("info,tokio_postgres=warn,reqsign=off"));
+    // It logs each statement at the debug level, and a statement can contain keys.
+    let filter = "tokio_postgres::simple_query=off"
+        .parse()
+        .into_iter()
+        .fold(filter, EnvFilter::add_directive);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || Log {
             json: format == LogFormat::Json,

@@ -80,7 +80,9 @@ impl Relation {
             key,
             hashed,
             has_buckets: config.guarantee == Guarantee::AtLeastOnce,
- filter: None, range_column: RangeColumn::of(object, view, config), ranges: None,
+            filter: None,
+            range_column: RangeColumn::of(object, view, config),
+            ranges: None,
         }
     }
 
@@ -128,7 +130,7 @@ impl Relation {
         let part = |part| Slice {
             index: slice.index + part * slice.modulus,
             modulus: slice.modulus * parts,
- ..slice
+            ..slice
         };
         (parts > 1).then(|| (0..parts).map(part).collect())
     }

@@ -95,7 +95,9 @@ pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
 }
 
 fn as_of_clause(as_of: Option<Timestamp>) -> String {
-    as_of.map(|time| format!(" AS OF {time}")).unwrap_or_default()
+    as_of
+        .map(|time| format!(" AS OF {time}"))
+        .unwrap_or_default()
 }
 
 fn record(columns: &[String]) -> String {
@@ -121,17 +123,27 @@ pub(crate) fn slice(
     if predicates.is_empty() {
         return relation.into();
     }
-    format!("(SELECT {columns} FROM {relation} WHERE {})", predicates.join(" AND "))
+    format!(
+        "(SELECT {columns} FROM {relation} WHERE {})",
+        predicates.join(" AND ")
+    )
 }
 
 fn bucket(view: &View, buckets: usize) -> String {
-    let key = hashed_columns(view).into_iter().filter(|(_, is_key)| *is_key);
+    let key = hashed_columns(view)
+        .into_iter()
+        .filter(|(_, is_key)| *is_key);
     let key: Vec<_> = key.map(|(column, _)| column.name.clone()).collect();
     format!("(seahash({}) % {buckets})::int", record(&key))
 }
 
 /// Asks for the server's counterpart of `sums` (recording `bucket_digests`).
-pub(crate) fn bucket_sums(relation: &str, view: &View, sums: &BucketSums, as_of: Timestamp) -> String {
+pub(crate) fn bucket_sums(
+    relation: &str,
+    view: &View,
+    sums: &BucketSums,
+    as_of: Timestamp,
+) -> String {
     let columns = hashed_columns(view).into_iter();
     let columns: Vec<_> = columns.map(|(column, _)| column.name.clone()).collect();
     format!(
@@ -145,13 +157,22 @@ pub(crate) fn bucket_sums(relation: &str, view: &View, sums: &BucketSums, as_of:
 /// The predicate for the selected buckets. `IN` with a subquery would be a join, which holds the
 /// whole view in the cluster's memory.
 pub(crate) fn in_buckets(view: &View, selection: &Selection) -> String {
-    let (bitmap, bucket) = (hex::encode(&selection.bitmap), bucket(view, selection.buckets()));
+    let (bitmap, bucket) = (
+        hex::encode(&selection.bitmap),
+        bucket(view, selection.buckets()),
+    );
     format!("get_bit('\\x{bitmap}'::bytea, {bucket}) = 1")
 }
 
 /// Asks for `column` and the size of about one row in every `step` bytes, in order. A sample that
 /// ignored sizes could miss a cluster of large rows.
-pub(crate) fn sample(relation: &str, column: &str, key: &[String], step: u64, as_of: Option<Timestamp>) -> String {
+pub(crate) fn sample(
+    relation: &str,
+    column: &str,
+    key: &[String],
+    step: u64,
+    as_of: Option<Timestamp>,
+) -> String {
     let (column, size) = (identifier(column), "mz_row_size(mz_wasm_sink_row.*)");
     format!(
         "SELECT {column}, {size} FROM {relation} mz_wasm_sink_row \

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use crate::datarow::{self, RowBuffer};
+use crate::digests::Values;
 use crate::envelope::State;
 use crate::error::SqlError;
 use crate::feed::{Feed, Request, Step, too_large};
 use crate::row::Row;
-use crate::slice::{hash_record, row_size};
+use crate::slice::row_size;
 use crate::types::{BOOL, Column, INT4, INT8, NUMERIC, TEXT};
 use crate::wall_clock;
 
 /// The type `real[]`.
 const FLOAT4_ARRAY: u32 = 1021;
+
+const MAX_COLUMNS: usize = 8;
 
 /// The time between two steps of changes, in milliseconds.
 const STEP: u64 = 1000;
@@ -127,6 +130,21 @@ impl Bench {
         }
     }
 
+    /// [`Self::for_each_row`] without allocations. It computes only the id if no other column is `needed`.
+    pub(crate) fn scan(&self, as_of: u64, needed: &[usize], mut each: impl FnMut(&Values<'_>)) {
+        let (mut bytes, updates) = (Vec::new(), self.updates(as_of));
+        for id in (0..self.rows).filter(|_| as_of >= self.start) {
+            bytes.clear();
+            if needed.iter().all(|at| *at == 0) {
+                datarow::integer(&mut bytes, id);
+            } else {
+                self.write_row(&mut bytes, id, self.version(id, updates));
+            }
+            let mut values = values(&bytes);
+            each(&std::array::from_fn::<_, MAX_COLUMNS, _>(|_| values.next()));
+        }
+    }
+
     /// Writes the values of a row into a message.
     fn write_row(&self, out: &mut Vec<u8>, id: u64, version: u64) {
         let mixed = (id ^ (version << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -220,14 +238,17 @@ fn pieces(out: &mut Vec<u8>, parts: &[&[u8]]) {
     }
 }
 
-fn decode(mut bytes: &[u8]) -> Row {
-    let mut row = Row::new();
-    while let Some((length, rest)) = bytes.split_first_chunk::<4>() {
-        let (text, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
-        row.push(Some(String::from_utf8_lossy(text).into_owned()));
-        bytes = rest;
-    }
-    row
+fn values(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = bytes.split_off(..4)?.try_into().ok()?;
+        bytes.split_off(..u32::from_be_bytes(length) as usize)
+    })
+}
+
+fn decode(bytes: &[u8]) -> Row {
+    values(bytes)
+        .map(|text| Some(String::from_utf8_lossy(text).into_owned()))
+        .collect()
 }
 
 enum Phase {
@@ -253,6 +274,8 @@ pub(crate) struct BenchFeed {
     request: Request,
     phase: Phase,
     upper: u64,
+    /// A buffer for the text that a slice hashes.
+    record: Vec<u8>,
 }
 
 impl BenchFeed {
@@ -281,31 +304,38 @@ impl BenchFeed {
         }
         Ok(Self {
             upper: request.as_of,
+            record: Vec::new(),
             bench,
             request,
             phase: Phase::Start,
         })
     }
 
-    fn contains(&self, id: u64, version: u64) -> bool {
+    fn contains(&mut self, id: u64, version: u64) -> bool {
         self.request.slice.as_ref().is_none_or(|slice| {
-            slice.contains(match slice.columns[..] {
-                [0] => hash_record(itoa::Buffer::new().format(id)),
-                _ => slice.hash(&self.bench.row(id, version)),
-            })
+            if !slice.reads_only_first_column() {
+                return slice.select_row(&self.bench.row(id, version)).is_some();
+            }
+            let mut digits = itoa::Buffer::new();
+            let id = digits.format(id).as_bytes();
+            slice.select(|_| Some(id), &mut self.record).is_some()
         })
     }
 
     /// Refuses a batch of so many rows if this slice's share of it is above the limit.
     fn check_size(&self, rows: u64) -> Result<(), SqlError> {
-        let slices = self.request.slice.as_ref().map_or(1, |slice| slice.modulus);
-        if rows.div_ceil(slices.into()) * self.bench.row_size() > self.request.max_batch_bytes {
+        let rows = self
+            .request
+            .slice
+            .as_ref()
+            .map_or(rows, |slice| slice.share(rows));
+        if rows * self.bench.row_size() > self.request.max_batch_bytes {
             return Err(too_large("result", self.request.max_batch_bytes));
         }
         Ok(())
     }
 
-    fn row(&self, out: &mut RowBuffer, time: &[u8], diff: i64, id: u64, version: u64) {
+    fn row(&mut self, out: &mut RowBuffer, time: &[u8], diff: i64, id: u64, version: u64) {
         if !self.contains(id, version) {
             return;
         }
@@ -321,7 +351,7 @@ impl BenchFeed {
         });
     }
 
-    fn snapshot(&self, out: &mut RowBuffer, mut next: u64, updates: u64) -> Phase {
+    fn snapshot(&mut self, out: &mut RowBuffer, mut next: u64, updates: u64) -> Phase {
         let time = self.request.as_of.to_string();
         let rows = if self.request.snapshot {
             self.bench.rows

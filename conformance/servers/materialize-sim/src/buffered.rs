@@ -57,3 +57,11 @@ impl Control {
         self.world.notify();
     }
 }
+
+#[doc(hidden)]
+impl Control {
+    /// The bytes of the rows of all queries that have ended since the last call.
+    pub fn take_sent_row_bytes(&self) -> u64 {
+        std::mem::take(&mut self.world.inner().sent_row_bytes)
+    }
+}

@@ -1,8 +1,6 @@
 //! Rewrites expressions of a SELECT that SQLite does not have.
 
-use crate::error::SqlError;
 use crate::lexer::{Kind, Token};
-use crate::record::RecordFormat;
 use crate::session::Session;
 
 /// The SQLite function for `alias::text`. Its arguments are the alias, the catalog number of the
@@ -10,12 +8,12 @@ use crate::session::Session;
 pub(crate) const RECORD_FUNCTION: &str = "mz_record";
 
 impl Session {
-    pub(crate) fn to_sqlite(&self, tokens: &[Token]) -> Result<Vec<Token>, SqlError> {
+    pub(crate) fn to_sqlite(&self, tokens: &[Token]) -> Vec<Token> {
         let mut rewritten = Vec::with_capacity(tokens.len());
         let mut at = 0;
         while let Some(token) = tokens.get(at) {
             let rest = &tokens[at..];
-            let found = self.record(tokens, at)?;
+            let found = self.record(tokens, at);
             match found
                 .or_else(|| empty_select(rest))
                 .or_else(|| unnest(rest))
@@ -36,24 +34,21 @@ impl Session {
                 }
             }
         }
-        Ok(rewritten)
+        rewritten
     }
 
     /// `alias::text`. Like the other rewrites, it returns the SQL and the number of replaced tokens.
-    fn record(&self, tokens: &[Token], at: usize) -> Result<Option<(String, usize)>, SqlError> {
+    fn record(&self, tokens: &[Token], at: usize) -> Option<(String, usize)> {
         let [alias, cast, to, ..] = &tokens[at..] else {
-            return Ok(None);
+            return None;
         };
         if !(alias.is_name() && cast.is_symbol("::") && to.is_word("text")) {
-            return Ok(None);
+            return None;
         }
         let alias = &alias.text;
         let object = self.aliased_object(tokens, alias);
         // A column takes precedence over a table of the same name.
-        let Some(object) = object.filter(|o| o.columns.iter().all(|c| c.name != *alias)) else {
-            return Ok(None);
-        };
-        RecordFormat::new(&object.columns)?;
+        let object = object.filter(|o| o.columns.iter().all(|c| c.name != *alias))?;
         let quote = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
         let mut arguments = vec![
             format!("'{}'", alias.replace('\'', "''")),
@@ -61,10 +56,7 @@ impl Session {
         ];
         let columns = object.columns.iter();
         arguments.extend(columns.map(|c| format!("{}.{}", quote(alias), quote(&c.name))));
-        Ok(Some((
-            format!("{RECORD_FUNCTION}({})", arguments.join(", ")),
-            3,
-        )))
+        Some((format!("{RECORD_FUNCTION}({})", arguments.join(", ")), 3))
     }
 }
 

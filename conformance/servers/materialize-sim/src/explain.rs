@@ -36,6 +36,9 @@ impl Session {
                     ),
                 }
             }
+            Explain::Pushdown(from, filter) => {
+                return self.explain_pushdown(&from, &filter, &cluster).await;
+            }
             Explain::RawPlan(query) => {
                 let plan = self.raw_plan(&query, &cluster)?;
                 self.wire

@@ -223,6 +223,18 @@ impl Control {
         self.world.inner().catalog_failure = failure;
     }
 
+    /// Makes every statement that contains `part` fail. `None` ends this.
+    #[doc(hidden)]
+    pub fn fail_statements(&self, part: &str, failure: Option<Failure>) {
+        self.world.inner().statement_failure = failure.map(|it| (part.into(), it));
+    }
+
+    /// Adds this to the reported size of each object, so that a few rows are read like a large view.
+    #[doc(hidden)]
+    pub fn overstate_sizes(&self, bytes: u64) {
+        self.world.inner().extra_size = bytes;
+    }
+
     /// Makes `mz_storage_shards` empty for the next `queries` queries that read it. A real server
     /// lists a shard a little after CREATE.
     pub fn hide_shards(&self, queries: usize) {

@@ -9,13 +9,13 @@ use crate::object::Object;
 use crate::row::Row;
 use crate::slice::Slice;
 use crate::statement::Literal;
-use crate::types::is_small_integer;
+use crate::types::{TEXT, is_small_integer};
 
 /// `real`, `double precision`, `numeric` and `uint8`.
 const OTHER_NUMBERS: [u32; 4] = [700, 701, 1700, 16464];
 
 /// Booleans, strings, dates, times and UUIDs, whose canonical text sorts like their values.
-const SORTED_AS_TEXT: [u32; 9] = [16, 25, 1042, 1043, 1082, 1083, 1114, 1184, 2950];
+const SORTED_AS_TEXT: [u32; 10] = [16, 17, 25, 1042, 1043, 1082, 1083, 1114, 1184, 2950];
 
 /// Whether an ordering satisfies a comparison.
 pub(crate) type Operator = fn(Ordering) -> bool;
@@ -55,7 +55,7 @@ impl Filter {
             }
             Self::Slice(slice) => {
                 let slice = slice.resolve(&mut object.columns.clone())?;
-                Box::new(move |row| Some(slice.contains(slice.hash(row))))
+                Box::new(move |row| Some(slice.select_row(row).is_some()))
             }
             Self::Not(inner) => {
                 let inner = inner.bind(object)?;
@@ -95,18 +95,25 @@ fn comparison(
         .map(|text| stored_text(column, text))
         .transpose()?;
     let is_equality = operator(Ordering::Less) == operator(Ordering::Greater);
-    let order = if is_equality || SORTED_AS_TEXT.contains(&column.oid) {
-        |a: &str, b: &str| Some(a.cmp(b))
-    } else if is_small_integer(column.oid) || OTHER_NUMBERS.contains(&column.oid) {
-        compare_numbers
-    } else {
-        return Err(SqlError::unsupported(
-            "ordering this type in UPDATE, DELETE or a view",
-        ));
-    };
+    let order = value_order(if is_equality { TEXT } else { column.oid })?;
     Ok(Box::new(move |row| {
         order(row[at].as_deref()?, wanted.as_deref()?).map(operator)
     }))
+}
+
+type ValueOrder = fn(&str, &str) -> Option<Ordering>;
+
+/// How the values of a type are compared.
+pub(crate) fn value_order(oid: u32) -> Result<ValueOrder, SqlError> {
+    if SORTED_AS_TEXT.contains(&oid) {
+        Ok(|a, b| Some(a.cmp(b)))
+    } else if is_small_integer(oid) || OTHER_NUMBERS.contains(&oid) {
+        Ok(compare_numbers)
+    } else {
+        Err(SqlError::unsupported(
+            "ordering this type in UPDATE, DELETE or a view",
+        ))
+    }
 }
 
 fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {

@@ -1,45 +1,63 @@
 //! The text form of a row, `r::text`, and its digest, as in the recording `row_digests`.
 
-use crate::error::SqlError;
 use crate::types::{Column, LIST, MAP, is_array};
 
 /// Converts the rows of one object to text.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecordFormat {
     /// For each column, whether it is never quoted. PostgreSQL would quote arrays.
     verbatim: Vec<bool>,
 }
 
 impl RecordFormat {
-    pub(crate) fn new(columns: &[Column]) -> Result<Self, SqlError> {
-        // No recording shows whether a map is quoted.
-        if columns.iter().any(|column| column.oid == MAP) {
-            return Err(SqlError::unsupported("the text of a record with a map"));
-        }
-        let is_verbatim = |column: &Column| column.oid == LIST || is_array(column.oid);
-        Ok(Self {
+    pub(crate) fn new(columns: &[Column]) -> Self {
+        // No recording has a map in a record. The server's `strconv` treats it like a list.
+        let is_verbatim =
+            |column: &Column| matches!(column.oid, LIST | MAP) || is_array(column.oid);
+        Self {
             verbatim: columns.iter().map(is_verbatim).collect(),
-        })
+        }
     }
 
     pub(crate) fn text(&self, row: &[Option<String>]) -> String {
-        let fields = row.iter().zip(&self.verbatim);
-        let fields = fields.map(|(value, verbatim)| match value {
-            Some(text) if *verbatim => text.clone(),
-            value => field(value.as_deref()),
-        });
-        format!("({})", fields.collect::<Vec<_>>().join(","))
+        let mut text = Vec::new();
+        self.write(
+            0..row.len(),
+            |at| row[at].as_deref().map(str::as_bytes),
+            &mut text,
+        );
+        String::from_utf8_lossy(&text).into_owned()
     }
-}
 
-/// A scalar in a record. NULL is empty.
-pub(crate) fn field(value: Option<&str>) -> String {
-    let is_special = |c: char| matches!(c, '(' | ')' | ',' | '"' | '\\') || c.is_ascii_whitespace();
-    match value {
-        Some(text) if text.is_empty() || text.contains(is_special) => {
-            format!("\"{}\"", text.replace('"', "\"\"").replace('\\', "\\\\"))
+    /// Appends `ROW(columns)::text`. NULL is empty.
+    pub(crate) fn write<'a>(
+        &self,
+        columns: impl Iterator<Item = usize>,
+        value: impl Fn(usize) -> Option<&'a [u8]>,
+        out: &mut Vec<u8>,
+    ) {
+        let is_special =
+            |c: &u8| matches!(c, b'(' | b')' | b',' | b'"' | b'\\') || c.is_ascii_whitespace();
+        out.push(b'(');
+        for (nth, at) in columns.enumerate() {
+            out.extend((nth > 0).then_some(b','));
+            match value(at) {
+                Some(text)
+                    if !self.verbatim[at] && (text.is_empty() || text.iter().any(is_special)) =>
+                {
+                    out.push(b'"');
+                    for byte in text {
+                        if matches!(byte, b'"' | b'\\') {
+                            out.push(*byte);
+                        }
+                        out.push(*byte);
+                    }
+                    out.push(b'"');
+                }
+                text => out.extend_from_slice(text.unwrap_or_default()),
+            }
         }
-        text => text.unwrap_or_default().to_owned(),
+        out.push(b')');
     }
 }
 

@@ -207,7 +207,7 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
         Ok(text.repeat(usize::try_from(count).unwrap_or(0)))
     })?;
     connection.create_scalar_function("md5", 1, flags, |context| {
-        Ok(context.get::<Option<String>>(0)?.as_deref().map(md5))
+        Ok(text_of(context.get_raw(0), TEXT).as_deref().map(md5))
     })?;
     let world = view.world.clone();
     connection.create_scalar_function("pg_cancel_backend", 1, flags, move |context| {
@@ -225,9 +225,9 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
 }
 
 fn record_function(connection: &Connection, inputs: &[Input]) -> rusqlite::Result<()> {
-    let formats = inputs.iter().filter_map(|Input { object, .. }| {
-        let format = RecordFormat::new(&object.columns).ok()?;
-        Some((object.id() as i64, (format, object.columns.clone())))
+    let formats = inputs.iter().map(|Input { object, .. }| {
+        let format = RecordFormat::new(&object.columns);
+        (object.id() as i64, (format, object.columns.clone()))
     });
     let formats: HashMap<_, _> = formats.collect();
     connection.create_scalar_function(

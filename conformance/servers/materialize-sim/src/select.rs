@@ -101,12 +101,17 @@ impl Session {
             }
         }
         self.wire.describe(&answer.columns);
+        self.send_result(&answer.rows).await
+    }
+
+    /// Completes a SELECT, unless its result is too large.
+    pub(crate) async fn send_result(&mut self, rows: &[Row]) -> Result<(), Stop> {
         let limit = self.world.inner().max_result_size;
-        if answer.rows.iter().map(row_size).sum::<u64>() > limit {
+        if rows.iter().map(row_size).sum::<u64>() > limit {
             return Err(self.select_error(too_large("total result", limit)));
         }
-        self.answer(&answer.rows).await?;
-        self.wire.complete(format!("SELECT {}", answer.rows.len()));
+        self.answer(rows).await?;
+        self.wire.complete(format!("SELECT {}", rows.len()));
         Ok(())
     }
 
@@ -255,7 +260,7 @@ impl Session {
     /// Replaces every user object in the SQL with the table of its contents. Also returns these
     /// objects.
     fn replace_objects(&self, tokens: &[Token]) -> Result<(String, Vec<Arc<Object>>), SqlError> {
-        let tokens = &self.to_sqlite(tokens)?[..];
+        let tokens = &self.to_sqlite(tokens)[..];
         let mut sql = String::new();
         let mut after_table = None;
         let mut objects: Vec<Arc<Object>> = Vec::new();

@@ -161,6 +161,7 @@ impl Session {
                 PgWireFrontendMessage::Terminate(_) => return Ok(()),
                 PgWireFrontendMessage::Query(query) => {
                     self.query(&query.query).await?;
+                    self.world.inner().sent_row_bytes += std::mem::take(&mut self.wire.row_bytes);
                     self.wire.ready(self.transaction);
                 }
                 PgWireFrontendMessage::Sync(_) => {
@@ -268,6 +269,10 @@ impl Session {
             return Err(SqlError::new("25P02", text).into());
         }
         self.fits_in(&statement, text)?;
+        let failure = self.world.inner().statement_failure.clone();
+        if let Some((_, failure)) = failure.filter(|(part, _)| text.contains(part)) {
+            return Err(failure.error().into());
+        }
         match statement {
             Statement::Begin { serializable } => {
                 self.serializable = serializable;
@@ -326,6 +331,7 @@ impl Session {
             }
             Statement::Select { tokens, as_of } => self.select(tokens, as_of).await?,
             Statement::Size { from, as_of } => self.size(&from, as_of).await?,
+            Statement::Hash(query) => self.hash_query(&query).await?,
             Statement::Explain(explain) => self.explain(explain).await?,
             change => {
                 let tag = self.change(change)?;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::error::{SqlError, quoted};
+use crate::digests::{Bitmap, positions};
+use crate::error::SqlError;
 use crate::object::Content;
-use crate::record;
+use crate::record::RecordFormat;
 use crate::row::{Row, SharedChange};
 use crate::session::Session;
 use crate::statement::Relation;
@@ -12,30 +13,29 @@ use crate::types::{Column, INT8};
 use crate::wire::Stop;
 
 /// `WHERE crc32(ROW(columns)::text) % modulus = index`. Columns are names or positions.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Slice<C> {
     pub(crate) columns: Vec<C>,
     pub(crate) modulus: u32,
     pub(crate) index: u32,
     /// The modulus and name of an extra output column with the same hash.
     pub(crate) output: Option<(u32, String)>,
+    /// A further condition.
+    pub(crate) bitmap: Option<Bitmap<C>>,
+    /// Known once the names are resolved.
+    pub(crate) format: RecordFormat,
 }
 
 impl Slice<String> {
     /// Resolves the names, and adds the extra column.
     pub(crate) fn resolve(&self, columns: &mut Vec<Column>) -> Result<Slice<usize>, SqlError> {
         const UINT4: u32 = 16_462;
-        let position = |name: &String| {
-            let found = columns.iter().position(|column| column.name == *name);
-            found.ok_or_else(|| {
-                SqlError::new("42703", format!("column {} does not exist", quoted(name)))
-            })
-        };
-        let positions = self
-            .columns
-            .iter()
-            .map(position)
-            .collect::<Result<_, _>>()?;
+        let positions = positions(&self.columns, columns)?;
+        let bitmap = self
+            .bitmap
+            .as_ref()
+            .map(|it| it.resolve(columns))
+            .transpose()?;
         columns.extend(
             self.output
                 .iter()
@@ -46,38 +46,58 @@ impl Slice<String> {
             modulus: self.modulus,
             index: self.index,
             output: self.output.clone(),
+            bitmap,
+            format: RecordFormat::new(columns),
         })
     }
 }
 
 impl Slice<usize> {
-    pub(crate) fn contains(&self, hash: u32) -> bool {
-        hash % self.modulus == self.index
+    /// The row's CRC-32, if it is in the slice. `text` is a buffer.
+    pub(crate) fn select<'a>(
+        &self,
+        value: impl Fn(usize) -> Option<&'a [u8]>,
+        text: &mut Vec<u8>,
+    ) -> Option<u32> {
+        if let Some(bitmap) = &self.bitmap {
+            text.clear();
+            self.format
+                .write(bitmap.columns.iter().copied(), &value, text);
+            bitmap.contains(text).then_some(())?;
+        }
+        text.clear();
+        self.format.write(self.columns.iter().copied(), value, text);
+        let mut crc = flate2::Crc::new();
+        crc.update(text);
+        Some(crc.sum()).filter(|hash| hash % self.modulus == self.index)
     }
 
-    pub(crate) fn hash(&self, row: &Row) -> u32 {
-        let field = |at: &usize| record::field(row[*at].as_deref());
-        hash_record(&self.columns.iter().map(field).collect::<Vec<_>>().join(","))
+    pub(crate) fn select_row(&self, row: &Row) -> Option<u32> {
+        self.select(|at| row[at].as_deref().map(str::as_bytes), &mut Vec::new())
+    }
+
+    pub(crate) fn reads_only_first_column(&self) -> bool {
+        let of_bitmap = self.bitmap.iter().flat_map(|it| &it.columns);
+        self.columns.iter().chain(of_bitmap).all(|at| *at == 0)
+    }
+
+    /// About how many of so many rows it has.
+    pub(crate) fn share(&self, rows: u64) -> u64 {
+        self.bitmap
+            .as_ref()
+            .map_or(rows, |it| it.share(rows))
+            .div_ceil(self.modulus.into())
     }
 
     pub(crate) fn apply(&self, changes: &mut Vec<SharedChange>) {
         changes.retain_mut(|(row, _)| {
-            let hash = self.hash(row);
-            if let Some((modulus, _)) = self.output {
+            let hash = self.select_row(row);
+            if let Some((hash, (modulus, _))) = hash.zip(self.output.as_ref()) {
                 Arc::make_mut(row).push(Some((hash % modulus).to_string()));
             }
-            self.contains(hash)
+            hash.is_some()
         });
     }
-}
-
-/// The CRC-32 of a record with this text between its parentheses.
-pub(crate) fn hash_record(fields: &str) -> u32 {
-    let mut crc = flate2::Crc::new();
-    for part in ["(", fields, ")"] {
-        crc.update(part.as_bytes());
-    }
-    crc.sum()
 }
 
 /// `mz_row_size`. Values other than integers count as strings.
@@ -109,6 +129,7 @@ impl Session {
                 bytes += count.unsigned_abs() * row_size(row);
             }),
         }
+        bytes += self.world.inner().extra_size;
         self.answer(&[vec![
             Some(rows.to_string()),
             (rows > 0).then(|| bytes.to_string()),

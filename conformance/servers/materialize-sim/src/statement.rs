@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::derived::Operator;
+use crate::digests::HashQuery;
 use crate::features::{ADD_COLUMN, Feature, REFRESH, RETAIN_HISTORY};
 use crate::filter::Filter;
 use crate::lexer::Token;
@@ -147,6 +148,7 @@ pub(crate) enum Statement {
         from: Relation,
         as_of: Option<u64>,
     },
+    Hash(HashQuery),
     Select {
         tokens: Vec<Token>,
         as_of: Option<u64>,
@@ -191,6 +193,7 @@ impl Statement {
                 | Self::InsertSelect { .. }
                 | Self::Select { .. }
                 | Self::Size { .. }
+                | Self::Hash(_)
         )
     }
 }
@@ -199,6 +202,8 @@ impl Statement {
 pub(crate) enum Explain {
     /// The optimized plan of `SELECT *`, with keys.
     Keys(Relation),
+    /// The stored parts that `SELECT *` with a filter reads.
+    Pushdown(Relation, Filter),
     /// The raw plan of a query, as JSON.
     RawPlan(ViewQuery),
     /// `CREATE MATERIALIZED VIEW .. AS SELECT 1`.

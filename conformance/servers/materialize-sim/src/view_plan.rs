@@ -127,7 +127,7 @@ impl Scope<'_> {
                     "md5 of a column or a group in a view",
                 ));
             }
-            Expression::Digest(_) => Scalar::Digest(RecordFormat::new(&input.columns)?),
+            Expression::Digest(_) => Scalar::Digest(RecordFormat::new(&input.columns)),
             Expression::ToInteger(name) => self.grouped(name, Scalar::ToInteger)?,
             Expression::Number(number) => Scalar::Number(*number),
             Expression::Binary(operator, left, right) => Scalar::Binary(

@@ -46,6 +46,8 @@ pub(crate) struct Wire {
     outbox: BytesMut,
     /// The number of bytes that may still be sent before the connection is cut.
     left: Option<u64>,
+    /// The bytes of the rows that the current query has sent.
+    pub(crate) row_bytes: u64,
 }
 
 impl Wire {
@@ -56,6 +58,7 @@ impl Wire {
             inbox: BytesMut::new(),
             outbox: BytesMut::new(),
             left: None,
+            row_bytes: 0,
         }
     }
 
@@ -163,6 +166,7 @@ impl Wire {
 
     /// Sends the buffered messages, and then `rows`.
     pub(crate) async fn send_rows(&mut self, rows: &[u8]) -> Result<(), Stop> {
+        self.row_bytes += rows.len() as u64;
         self.flush().await?;
         write(&mut self.socket, &mut self.left, rows).await
     }

@@ -102,6 +102,9 @@ pub(crate) struct Inner {
     pub(crate) own_timelines: BTreeSet<u64>,
     /// The error for all queries of the catalog.
     pub(crate) catalog_failure: Option<Failure>,
+    pub(crate) statement_failure: Option<(String, Failure)>,
+    pub(crate) extra_size: u64,
+    pub(crate) sent_row_bytes: u64,
     /// The error for the next change of rows, and whether that is committed anyway.
     pub(crate) write_failure: Option<(Failure, bool)>,
     /// Whether the errors of a SELECT have their own SQLSTATEs.
@@ -172,6 +175,9 @@ impl World {
                 password: None,
                 own_timelines: BTreeSet::new(),
                 catalog_failure: None,
+                statement_failure: None,
+                extra_size: 0,
+                sent_row_bytes: 0,
                 write_failure: None,
                 specific_sqlstates: false,
                 cut_next_after: None,

@@ -8,7 +8,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::release::SegmentId;
-use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, SessionConfig};
+use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionConfig};
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
@@ -222,6 +222,12 @@ fn hear(sim: &Shared, id: WorkerId, target: TargetId, notice: &Notice) {
             Notice::HoldingHistory { .. } => state.count("holding history"),
             Notice::GapClosed(gap) if gap.resync => state.count("a resync"),
             Notice::SnapshotInstead { .. } => state.count("a snapshot instead of a resync"),
+            Notice::ReadPlanned { plan, .. } => state.count(match plan {
+                ReadPlan::Buckets { .. } => "a resync of some buckets",
+                ReadPlan::Whole(_) => "a resync of all buckets",
+                ReadPlan::Ranges(_) => "slices by range",
+                ReadPlan::Hash(_) => "slices by hash instead of range",
+            }),
             Notice::LedgerRebuilt => state.count("a ledger rebuilt"),
             Notice::NotAwaited => {
                 state.workers[id].mark(Mark::NotAwaited);

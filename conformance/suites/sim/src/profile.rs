@@ -112,6 +112,10 @@ impl Profile {
         {
             profile.pair_rows();
         }
+        if profile.ledgers.is_some() && dice.chance(400) {
+            // Only a streamed resync compares buckets.
+            profile.settings.stream_above = Some(0);
+        }
         profile
     }
 

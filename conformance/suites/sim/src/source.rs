@@ -185,7 +185,7 @@ impl ModelSource {
 
     async fn try_fetch(&mut self, sql: &str) -> Result<(), ServerError> {
         self.response = None;
-        if sql.starts_with("SELECT") {
+        if !sql.starts_with("FETCH") {
             self.response = Some(self.try_run(sql).await?);
             return Ok(());
         }

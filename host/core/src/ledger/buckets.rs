@@ -120,7 +120,12 @@ impl BucketSums {
     pub(crate) fn doubt(&mut self, view: &View, keys: &DuplicateKeys) {
         let (mut hasher, mask) = (RecordHasher::new(""), self.buckets.len() - 1);
         for key in keys.0.iter() {
-            let mut fields: Vec<_> = view.key.iter().map(|at| &view.columns[*at]).zip(key).collect();
+            let mut fields: Vec<_> = view
+                .key
+                .iter()
+                .map(|at| &view.columns[*at])
+                .zip(key)
+                .collect();
             fields.sort_by_key(|(column, _)| &column.name);
             for (column, value) in fields {
                 hasher.push_text(value.as_deref().map(str::as_bytes), &column.ty);
@@ -201,7 +206,10 @@ impl BucketCodec {
         let (mut columns, has_whole_rows) = (hashed_columns(view), layout.has_whole_rows());
         columns.retain(|(_, is_key)| *is_key || has_whole_rows);
         Self {
-            fields: columns.iter().map(|(it, is_key)| (it.ty.clone(), *is_key)).collect(),
+            fields: columns
+                .iter()
+                .map(|(it, is_key)| (it.ty.clone(), *is_key))
+                .collect(),
             key: RecordHasher::new(""),
             row: has_whole_rows.then(|| RecordHasher::new(&layout.salt(seed))),
             mask: buckets - 1,

@@ -52,7 +52,11 @@ impl RecordHasher {
     /// Takes a value as a ledger key has it, where floats have another form than the server's.
     pub(super) fn push_text(&mut self, text: Option<&[u8]>, ty: &ColumnType) {
         let float = |text| match ty {
-            ColumnType::Float32 => str::from_utf8(text).ok()?.parse::<f32>().ok().map(f64::from),
+            ColumnType::Float32 => str::from_utf8(text)
+                .ok()?
+                .parse::<f32>()
+                .ok()
+                .map(f64::from),
             ColumnType::Float64 => str::from_utf8(text).ok()?.parse().ok(),
             _ => None,
         };

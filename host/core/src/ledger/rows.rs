@@ -55,13 +55,20 @@ impl Layout {
             Envelope::Upsert => key.retain(|name, _| key_names.contains(name)),
             Envelope::Diff => digested.clear(),
         }
-        Self { key, digested, has_record_digests: envelope == Envelope::Upsert }
+        Self {
+            key,
+            digested,
+            has_record_digests: envelope == Envelope::Upsert,
+        }
     }
 
     /// The same columns with the digest function of `other`.
     #[must_use]
     pub fn with_digests_of(&self, other: &Self) -> Self {
-        Self { has_record_digests: other.has_record_digests, ..self.clone() }
+        Self {
+            has_record_digests: other.has_record_digests,
+            ..self.clone()
+        }
     }
 
     /// The prefix of each digested record. It depends on the columns, so that digests in different
@@ -187,7 +194,9 @@ impl RowCodec {
             key: positions(&layout.key),
             digested: positions(&layout.digested),
             seed: xxh3_64_with_seed(&scratch, seed),
-            record: layout.has_record_digests.then(|| RecordHasher::new(&layout.salt(seed))),
+            record: layout
+                .has_record_digests
+                .then(|| RecordHasher::new(&layout.salt(seed))),
             scratch,
         }
     }

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
+mod buckets;
+
 use super::*;
 use crate::chunk::Chunk;
 use crate::text;
@@ -142,7 +144,8 @@ fn digests_survive_added_reordered_and_widened_columns() {
 fn a_page_has_a_stable_encoding_and_detects_damage() {
     let view = view(&[("k", ColumnType::Int32), ("a", ColumnType::Text)]);
     let (chunk, mut key) = (row(&view, &[Some("12"), Some("x")]), Vec::new());
-    let mut codec = RowCodec::new(&view, &Layout::of(&view, Envelope::Upsert), 1);
+    let released = r#"{"key":{"k":"number"},"digested":{"a":"text","k":"number"}}"#;
+    let mut codec = RowCodec::new(&view, &serde_json::from_str(released).unwrap(), 1);
     codec.key(&chunk, 0, &mut key);
     let (version, mut builder) = (codec.version(&chunk, 0), RunBuilder::default());
     builder.push(&key, version);

@@ -352,7 +352,10 @@ pub enum Notice {
     },
     /// The predicates for a large view were chosen. Internal.
     #[doc(hidden)]
-    ReadPlanned { object: String, plan: super::ReadPlan },
+    ReadPlanned {
+        object: String,
+        plan: super::ReadPlan,
+    },
     /// A gap was closed. Internal.
     #[doc(hidden)]
     GapClosed(Gap),

@@ -270,7 +270,9 @@ impl Connection {
                 event: event.name(),
                 state: match state {
                     State::Connecting => "connecting",
-                    State::Running(..) | State::Sizing(_) | State::Selecting => "running a statement",
+                    State::Running(..) | State::Sizing(_) | State::Selecting => {
+                        "running a statement"
+                    }
                     State::Fetching { .. } => "fetching",
                     State::Closed | State::Idle | State::Ended => "idle",
                 },

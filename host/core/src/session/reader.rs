@@ -322,7 +322,7 @@ impl Reader {
             ..Reload::default()
         };
         if let Some(load) = &self.loads.current {
- reload.selections.clone_from(&load.selections);
+            reload.selections.clone_from(&load.selections);
             taken.segments.extend(load.placeholders());
             taken.segments.sort_by_key(|segment| segment.view);
             self.loads.is_writing = load.placeholders().next().is_some();

@@ -49,7 +49,10 @@ impl RangeColumn {
         let (column, sql_type) = object.columns.first()?;
         // These have equal values with different texts, or no ordered statistics.
         let is_unordered = sql_type == "character"
-            || matches!(column.ty, T::Float32 | T::Float64 | T::Json | T::Interval | T::Other(_));
+            || matches!(
+                column.ty,
+                T::Float32 | T::Float64 | T::Json | T::Interval | T::Other(_)
+            );
         let is_eligible = config.envelope == Envelope::Upsert
             && config.guarantee != Guarantee::AtLeastOnce
             && object.index.is_none()
@@ -96,7 +99,9 @@ impl Ranges {
 
     /// The number of slices at the outset.
     pub fn slice_count(&self) -> u64 {
-        (0..self.spans.len()).map(|at| u64::from(self.parts(at))).sum()
+        (0..self.spans.len())
+            .map(|at| u64::from(self.parts(at)))
+            .sum()
     }
 
     /// The bytes that all slices together are expected to scan, in the unit of the object's size.
@@ -114,7 +119,11 @@ impl Ranges {
     pub(crate) fn slices(&self) -> impl Iterator<Item = Slice> {
         (0..self.spans.len()).flat_map(|at| {
             let (modulus, range) = (self.parts(at), Some(at));
-            (0..modulus).map(move |index| Slice { index, modulus, range })
+            (0..modulus).map(move |index| Slice {
+                index,
+                modulus,
+                range,
+            })
         })
     }
 
@@ -141,7 +150,8 @@ impl Ranges {
         let is_bound = |value: &String| value.len() <= MAX_BOUND_BYTES && !value.contains('\0');
         let span = &mut self.spans[at];
         let joined = span.bytes.saturating_add(group.bytes);
-        if span.bytes > 0 && joined > self.slice_bytes && group.lower.as_ref().is_some_and(is_bound) {
+        if span.bytes > 0 && joined > self.slice_bytes && group.lower.as_ref().is_some_and(is_bound)
+        {
             self.spans.push(group);
         } else {
             span.bytes = joined;
@@ -172,8 +182,16 @@ pub struct RangePlanner {
 
 impl RangePlanner {
     /// For a relation of `bytes` that would be read in `slices` by hash. `None` if ranges cannot help.
-    pub fn new(relation: &Relation, bytes: u64, slices: u64, as_of: Option<Timestamp>) -> Option<Self> {
-        let column = relation.range_column.clone().filter(|_| slices >= MIN_SLICES)?;
+    pub fn new(
+        relation: &Relation,
+        bytes: u64,
+        slices: u64,
+        as_of: Option<Timestamp>,
+    ) -> Option<Self> {
+        let column = relation
+            .range_column
+            .clone()
+            .filter(|_| slices >= MIN_SLICES)?;
         let step = (bytes / slices.saturating_mul(SAMPLES_PER_SLICE).min(MAX_SAMPLES)).max(1);
         Some(Self {
             relation: relation.sql.clone(),
@@ -209,7 +227,9 @@ impl RangePlanner {
         if let Some(at) = self.probes.last() {
             let parts = u64::from(ranges.parts(*at));
             ranges.stored = ranges.stored.checked_add(number(1)?.checked_mul(parts)?)?;
-            ranges.selected = ranges.selected.checked_add(number(2)?.checked_mul(parts)?)?;
+            ranges.selected = ranges
+                .selected
+                .checked_add(number(2)?.checked_mul(parts)?)?;
             return Some(());
         }
         let bytes = number(1)?.max(self.step);

@@ -2,7 +2,7 @@
 
 mod http;
 mod local;
-mod plan;
+pub(crate) mod plan;
 mod report;
 mod source;
 mod target;
@@ -49,8 +49,18 @@ pub async fn run(
     let seen = source::check(&mut source, &session, &spec, options.skip_data, report).await?;
     let (objects, views) = seen.unwrap_or_default();
     let mut forecast = Forecast::new(&spec, &session, &objects);
-    for found in &objects {
-        report.add(plan::check(&mut source, forecast, &found.object, options.skip_data).await)?;
+    for (found, view) in objects.iter().zip(&views) {
+        for finding in plan::check(
+            &mut source,
+            forecast,
+            &found.object,
+            view,
+            options.skip_data,
+        )
+        .await
+        {
+            report.add(finding)?;
+        }
     }
     let (of_target, unresolved) = (["target", "checkpoint"], "the views could not be resolved");
     let mut resumes = None;

@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use mz_sink_config::Config;
 use mz_sink_core::budget::{MemoryBudget, SnapshotPlan};
 use mz_sink_core::catalog::{CatalogError, Object};
 use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::plural::counted;
-use mz_sink_core::recovery::Forecast;
-use mz_sink_core::session::SessionError;
-use mz_sink_core::slice::{self, Size};
+use mz_sink_core::recovery::{Forecast, Resync};
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
+use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
-use mz_sink_driver::look_up;
+use mz_sink_core::types::{Envelope, Guarantee, View};
+use mz_sink_driver::{Source as _, look_up};
+use tokio::time::timeout;
 
 use crate::materialize::Materialize;
 
@@ -20,33 +24,105 @@ const CHECK: &str = "snapshot";
 /// The query for the size reads the whole object. This time is enough for most objects.
 const SIZE_LIMIT: Duration = Duration::from_secs(30);
 
-/// With more slices, the repeated scans are worth a warning.
-const MANY_SLICES: u64 = 64;
+/// More scans of an object than this are worth a warning.
+const MANY_SCANS: u64 = 64;
 
 pub(super) async fn check(
     source: &mut Materialize,
     forecast: Forecast<'_>,
     object: &Object,
+    view: &View,
     no_data: bool,
-) -> Finding {
-    let (name, session) = (object.name(), forecast.config);
+) -> Vec<Finding> {
+    let (name, session, spec) = (object.name(), forecast.config, forecast.spec);
     if no_data {
-        return Finding::skipped(CHECK, &name, "disabled by a command-line option");
+        return vec![Finding::skipped(
+            CHECK,
+            &name,
+            "disabled by a command-line option",
+        )];
     }
-    let budget = forecast.spec.settings().memory_budget.unwrap_or_default();
-    let unknown = match tokio::time::timeout(SIZE_LIMIT, measure(source, object)).await {
+    let (budget, cluster) = (
+        spec.settings().memory_budget.unwrap_or_default(),
+        session.cluster.as_deref(),
+    );
+    let unknown = |why| Finding::skipped(CHECK, &name, format!("its size is unknown: {why}"));
+    let (finding, is_large) = match timeout(SIZE_LIMIT, measure(source, object)).await {
         Ok(Ok((size, result_limit))) => {
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
-            return finding(&name, size, plan, budget, object.has_own_timeline);
+            let planner = RangePlanner::new(
+                &Relation::new(object, view, session),
+                size.bytes,
+                plan.slices,
+                None,
+            );
+            let planner = planner.filter(|_| !object.has_own_timeline);
+            let ranges = timeout(SIZE_LIMIT, plan_ranges(source, planner)).await;
+            if ranges.is_err() {
+                abandon_query(source, cluster).await;
+            }
+            let ranges = ranges.ok().flatten();
+            (
+                finding(&name, size, plan, ranges, budget, object.has_own_timeline),
+                plan.slices > 1,
+            )
         }
-        Ok(Err(error)) => error.cause(),
+        Ok(Err(error)) => (unknown(error.cause()), false),
         Err(_) => {
-            // This abandons the query. If it fails, so do the checks that follow.
-            let _ = look_up::connect(source, session.cluster.as_deref()).await;
-            format!("the query took longer than {SIZE_LIMIT:?}")
+            abandon_query(source, cluster).await;
+            (
+                unknown(format!("the query took longer than {SIZE_LIMIT:?}")),
+                true,
+            )
         }
     };
-    Finding::skipped(CHECK, &name, format!("its size is unknown: {unknown}"))
+    let mut findings = vec![finding];
+    let snapshots_by_default = spec.settings().resync == Resync::Auto && !spec.keeps_ledger();
+    if is_large
+        && snapshots_by_default
+        && session.envelope == Envelope::Upsert
+        && !object.has_own_timeline
+    {
+        let text = "lost history repeats this snapshot; set source.on_history_loss = \"resync\" to read \
+                    and write only what has changed";
+        findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
+    }
+    findings
+}
+
+/// Whether an object needs slices, or takes too long to measure. If so, a query may still be running.
+pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: &Config) -> bool {
+    let mut session =
+        SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
+    (session.guarantee, session.spill_bytes) = (Guarantee::Transactional, config.buffer.spill);
+    let budget = config.source_settings().memory_budget;
+    let is_sliced = |(size, limit)| SnapshotPlan::new(size, limit, budget, &session).slices > 1;
+    !object.has_own_timeline
+        && timeout(SIZE_LIMIT, measure(source, object))
+            .await
+            .map_or(true, |it| it.is_ok_and(is_sliced))
+}
+
+/// If this fails, so do the checks that follow.
+async fn abandon_query(source: &mut Materialize, cluster: Option<&str>) {
+    let _ = look_up::connect(source, cluster).await;
+}
+
+fn fields(row: &[Option<String>]) -> Vec<Option<&[u8]>> {
+    row.iter().map(|it| Some(it.as_ref()?.as_bytes())).collect()
+}
+
+/// `None` if a run would slice by hash.
+async fn plan_ranges(source: &mut Materialize, planner: Option<RangePlanner>) -> Option<Ranges> {
+    let mut planner = planner?;
+    loop {
+        for row in source.run(&planner.statement()).await.ok()?.rows {
+            planner.push(fields(&row).as_slice())?;
+        }
+        if !planner.advance() {
+            return planner.finish();
+        }
+    }
 }
 
 /// The size of the object, and `max_result_size`.
@@ -54,10 +130,10 @@ async fn measure(source: &mut Materialize, object: &Object) -> Result<(Size, u64
     let limit = slice::result_limit(&look_up::run(source, statements::RESULT_LIMIT).await?)?;
     let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
     let table = look_up::run(source, &sql).await?;
-    let size = table.rows.first().and_then(|row| {
-        let values: Vec<_> = row.iter().map(|it| Some(it.as_ref()?.as_bytes())).collect();
-        Size::parse(values.as_slice())
-    });
+    let size = table
+        .rows
+        .first()
+        .and_then(|row| Size::parse(fields(row).as_slice()));
     let size = size.ok_or(CatalogError::Shape("the size of the object"))?;
     Ok((size, limit))
 }
@@ -66,6 +142,7 @@ fn finding(
     name: &str,
     size: Size,
     plan: SnapshotPlan,
+    ranges: Option<Ranges>,
     budget: MemoryBudget,
     has_own_timeline: bool,
 ) -> Finding {
@@ -75,20 +152,29 @@ fn finding(
     } else {
         (plan.slices, plan.memory)
     };
-    let pieces = match slices {
-        1 => "read whole, which takes".into(),
+    let pieces = match (&ranges, slices) {
+        (Some(ranges), _) => format!(
+            "read in {} slices by range of {}, each of which takes",
+            ranges.slice_count(),
+            ranges.column()
+        ),
+        (None, 1) => "read whole, which takes".into(),
         _ => format!("read in {slices} slices, each of which scans the whole object and takes"),
     };
-    let text = format!(
+    let scanned = ranges.map_or(size.bytes.saturating_mul(slices), |it| it.scanned_bytes());
+    let mut text = format!(
         "{} in {}, {pieces} about {} of Materialize's memory (budget: {})",
         ByteSize(size.bytes),
         counted(size.rows as usize, "row", "rows"),
         ByteSize(memory),
         ByteSize(budget.bytes()),
     );
+    if slices > 1 {
+        text += &format!("; together they scan about {}", ByteSize(scanned));
+    }
     let remedy = if memory > budget.bytes() {
         "it cannot be divided further, so make sure that environmentd has this much to spare"
-    } else if slices > MANY_SLICES {
+    } else if scanned > size.bytes.saturating_mul(MANY_SCANS) {
         "raise materialize.memory_budget for fewer scans, if environmentd has memory to spare"
     } else {
         return Finding::ok(CHECK, name, text);

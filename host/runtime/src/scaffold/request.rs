@@ -95,6 +95,24 @@ impl Request<'_> {
                 .map_err(bad_flag)?;
             configured.config = draft.parse(&configured.document)?;
         }
+        // These take a snapshot after lost history, which a large view makes slow.
+        let setting = ["source", "on_history_loss"];
+        if self.is_saved
+            && self
+                .builtin()
+                .is_some_and(|it| matches!(it.name, "postgres" | "redis"))
+            && envelope != Some(Envelope::Diff)
+            && configured.document.get(&setting).is_none()
+            && SourceObject::is_any_large(&sources, &configured.config).await
+        {
+            configured
+                .document
+                .set(flag, &setting, "resync".into())
+                .map_err(bad_flag)?;
+            configured.config = draft.parse(&configured.document)?;
+            let note = "note     the source is large, so source.on_history_loss is \"resync\"";
+            configured.summary.push(note.into());
+        }
         configured.summary = self.summary(&scaffold, &configured);
         let privileges = SourceObject::privileges_of(&sources)
             + &target_privileges(&scaffold, &configured.config);

@@ -8,6 +8,7 @@ use mz_sink_core::statements::identifier;
 use mz_sink_driver::{Source as _, look_up};
 
 use super::{PASSWORD, URL, bad_flag, variable};
+use crate::check::plan;
 use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
@@ -110,6 +111,25 @@ impl SourceObject {
             connect_options(config)?
         };
         Self::find_all(options, settings.cluster.as_deref(), objects).await
+    }
+
+    /// Whether one of them needs slices. The check that follows reports errors.
+    pub(super) async fn is_any_large(sources: &[Self], config: &Config) -> bool {
+        let Ok(options) = connect_options(config) else {
+            return false;
+        };
+        let (mut source, mut is_large) = (Materialize::new(options, None), false);
+        if look_up::connect(&mut source, config.materialize.cluster.as_deref())
+            .await
+            .is_ok()
+        {
+            for found in sources {
+                is_large =
+                    is_large || plan::is_large(&mut source, &found.resolved.object, config).await;
+            }
+        }
+        source.disconnect().await;
+        is_large
     }
 
     async fn find_all(

@@ -23,16 +23,20 @@ impl Parser<'_> {
         self.word("where").then(|| self.disjunction(0)).transpose()
     }
 
-    fn disjunction(&mut self, depth: usize) -> Parsed<Filter> {
+    pub(super) fn disjunction(&mut self, depth: usize) -> Parsed<Filter> {
         let mut alternatives = Vec::new();
         while alternatives.is_empty() || self.word("or") {
-            let mut parts = Vec::new();
-            while parts.is_empty() || self.word("and") {
-                parts.push(self.predicate(depth)?);
-            }
-            alternatives.push(Filter::And(parts));
+            alternatives.push(self.conjunction(depth)?);
         }
         Ok(Filter::Or(alternatives))
+    }
+
+    pub(super) fn conjunction(&mut self, depth: usize) -> Parsed<Filter> {
+        let mut parts = Vec::new();
+        while parts.is_empty() || self.word("and") {
+            parts.push(self.predicate(depth)?);
+        }
+        Ok(Filter::And(parts))
     }
 
     fn predicate(&mut self, depth: usize) -> Parsed<Filter> {

@@ -256,7 +256,10 @@ impl Parser<'_> {
             "explain" => self.explain(),
             "select" | "(" => {
                 self.at -= 1;
-                self.attempt(Self::size).map_or_else(|| self.select(), Ok)
+                self.attempt(Self::size)
+                    .or_else(|| self.attempt(Self::sums))
+                    .or_else(|| self.attempt(Self::sample))
+                    .map_or_else(|| self.select(), Ok)
             }
             other => Err(SqlError::unsupported(format!(
                 "{} statements",

@@ -1,8 +1,9 @@
-//! Parses the queries of [`crate::slice`].
+//! Parses the queries of [`crate::slice`] and [`crate::digests`].
 
-use super::Parser;
+use super::{Parsed, Parser};
+use crate::digests::{Bitmap, HashOutput, HashQuery};
 use crate::slice::Slice;
-use crate::statement::{Relation, Statement};
+use crate::statement::{Relation, Statement, ViewQuery};
 
 impl Parser<'_> {
     /// Runs `parse`, and backtracks if it does not match.
@@ -24,19 +25,116 @@ impl Parser<'_> {
     }
 
     pub(super) fn size(&mut self) -> Option<Statement> {
-        self.phrase("select count ( * ) , sum ( mz_row_size (")?;
-        let alias = self.identifier().ok()?;
-        self.phrase(". * ) ) from")?;
+        self.phrase("select count ( * ) , sum (")?;
+        let alias = self.row_size()?;
+        self.phrase(") from")?;
         let from = self.relation().ok()?;
         self.phrase(&alias)?;
-        let as_of = self
-            .word("as of")
-            .then(|| self.timestamp())
-            .transpose()
-            .ok()?;
+        let as_of = self.read_time().ok()?;
         Some(Statement::Size { from, as_of })
     }
 
+    /// Returns the alias.
+    fn row_size(&mut self) -> Option<String> {
+        self.phrase("mz_row_size (")?;
+        let alias = self.identifier().ok()?;
+        self.phrase(". * )").map(|()| alias)
+    }
+
+    fn read_time(&mut self) -> Parsed<Option<u64>> {
+        self.word("as of").then(|| self.timestamp()).transpose()
+    }
+
+    pub(super) fn sums(&mut self) -> Option<Statement> {
+        self.phrase("select")?;
+        let (key, modulus) = self.bucket()?;
+        self.phrase(", count ( * ) , sum ( seahash (")?;
+        let salt = self.string().ok()?;
+        self.phrase("|| row (")?;
+        let columns = self.list(Self::identifier).ok()?;
+        self.phrase(":: text ) ) from")?;
+        let from = self.relation().ok()?;
+        self.phrase("group by")?;
+        self.integer().ok().filter(|it| *it == 1)?;
+        let (output, as_of) = (HashOutput::Sums { salt, columns }, self.read_time().ok()?);
+        Some(Statement::Hash(HashQuery {
+            from,
+            key,
+            modulus,
+            output,
+            as_of,
+        }))
+    }
+
+    pub(super) fn sample(&mut self) -> Option<Statement> {
+        self.phrase("select")?;
+        let column = self.identifier().ok()?;
+        let by_size = self.symbol(",");
+        let alias = if by_size {
+            Some(self.row_size()?)
+        } else {
+            None
+        };
+        self.phrase("from")?;
+        let from = self.relation().ok()?;
+        alias.iter().try_for_each(|alias| self.phrase(alias))?;
+        self.phrase("where")?;
+        let (key, modulus) = self.seahash_modulo()?;
+        let is_known = if by_size {
+            self.symbol("<") && self.row_size() == alias
+        } else {
+            self.symbol("=") && self.integer().ok()? == 0
+        };
+        self.phrase("order by")?;
+        self.identifier()
+            .ok()
+            .filter(|it| is_known && *it == column)?;
+        let (output, as_of) = (
+            HashOutput::Sample { column, by_size },
+            self.read_time().ok()?,
+        );
+        Some(Statement::Hash(HashQuery {
+            from,
+            key,
+            modulus,
+            output,
+            as_of,
+        }))
+    }
+
+    fn seahash_modulo(&mut self) -> Option<(Vec<String>, u64)> {
+        self.phrase("seahash ( row (")?;
+        let columns = self.list(Self::identifier).ok()?;
+        self.phrase(":: text ) %")?;
+        Some((
+            columns,
+            self.next()?.text.parse().ok().filter(|it| *it > 0)?,
+        ))
+    }
+
+    fn bucket(&mut self) -> Option<(Vec<String>, u64)> {
+        self.phrase("(")?;
+        let bucket = self.seahash_modulo()?;
+        self.phrase(") :: int").map(|()| bucket)
+    }
+
+    fn bitmap(&mut self) -> Option<Bitmap<String>> {
+        self.phrase("get_bit (")?;
+        let literal = self.string().ok()?;
+        let hex = literal.strip_prefix("\\x")?;
+        let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        let bits = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        self.phrase(":: bytea ,")?;
+        let (columns, modulus) = self.bucket()?;
+        self.phrase(") =")?;
+        (self.integer().ok()? == 1).then_some(Bitmap {
+            bits,
+            columns,
+            modulus,
+        })
+    }
+
+    /// A hash, a bitmap or both, and then any other conditions.
     pub(super) fn slice(&mut self) -> Option<(Relation, Slice<String>)> {
         self.phrase("( select *")?;
         let (mut output, mut output_columns) = (None, None);
@@ -47,9 +145,28 @@ impl Parser<'_> {
             output_columns = Some(columns);
         }
         self.phrase("from")?;
-        let from = self.relation().ok()?;
+        let mut from = self.relation().ok()?;
         self.phrase("where")?;
-        let slice = self.slice_condition()?;
+        let slice = match self.attempt(Self::slice_condition) {
+            Some(slice) => Slice {
+                bitmap: self.attempt(|it| it.phrase("and").and_then(|()| it.bitmap())),
+                ..slice
+            },
+            None => Slice {
+                bitmap: Some(self.bitmap()?),
+                modulus: 1,
+                ..Slice::default()
+            },
+        };
+        if self.word("and") {
+            let filter = Some(self.conjunction(0).ok()?);
+            from = Relation::Query(Box::new(ViewQuery::Object {
+                columns: None,
+                from,
+                filter,
+                grouping: None,
+            }));
+        }
         self.phrase(")")?;
         let has_one_hash = output_columns.is_none_or(|other| other == slice.columns);
         has_one_hash.then_some((from, Slice { output, ..slice }))
@@ -62,7 +179,7 @@ impl Parser<'_> {
             columns,
             modulus,
             index: self.uint4()?,
-            output: None,
+            ..Slice::default()
         })
     }
 

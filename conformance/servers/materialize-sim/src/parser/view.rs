@@ -100,6 +100,17 @@ impl Parser<'_> {
             self.literal()?;
             return Ok(Statement::Explain(Explain::ConstantView { name, options }));
         }
+        if self
+            .attempt(|it| it.phrase("filter pushdown for select * from"))
+            .is_some()
+        {
+            let from = self.relation()?;
+            self.need("where")?;
+            return Ok(Statement::Explain(Explain::Pushdown(
+                from,
+                self.disjunction(0)?,
+            )));
+        }
         if self.word("raw plan as json for") {
             return Ok(Statement::Explain(Explain::RawPlan(self.query()?)));
         }

@@ -78,3 +78,27 @@ async fn a_cheap_hold_does_not_load_a_generated_table() {
     assert_eq!(rows(&client, sql).await.unwrap().len(), 1);
     assert_eq!(server.control().holds(), 1);
 }
+
+#[tokio::test]
+async fn a_filter_selects_the_parts_that_it_did_in_the_recording_key_ranges() {
+    let server = server().await;
+    let statements = [
+        "CREATE TABLE t (id int NOT NULL, v text)",
+        "INSERT INTO t VALUES (1, 'a'), (2, 'b')",
+        "INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1000, 2999) g",
+        "CREATE VIEW v AS SELECT * FROM t",
+    ];
+    let client = prepared(&server, &statements).await;
+    for (query, selected) in [
+        ("t WHERE id < 10", "1"),
+        ("t WHERE id >= 1500 AND id < 1600", "2"),
+        ("v WHERE id < 10", "1"),
+    ] {
+        let sql = format!("EXPLAIN FILTER PUSHDOWN FOR SELECT * FROM {query}");
+        let row = rows(&client, &sql).await.unwrap().remove(0);
+        assert_eq!(
+            [0, 3, 4].map(|at| row[at].clone().unwrap()),
+            ["materialize.public.t", "2", selected]
+        );
+    }
+}

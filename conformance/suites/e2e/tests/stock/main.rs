@@ -17,6 +17,7 @@ mod history;
 mod keys;
 mod large;
 mod names;
+mod predicates;
 mod relay;
 mod scenario;
 mod simulated;

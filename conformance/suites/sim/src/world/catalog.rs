@@ -5,6 +5,7 @@ use mz_sink_core::server_error::ServerError;
 
 use super::cursor::Cursor;
 use super::errors::server_error;
+use super::predicates;
 use super::row::value_of;
 use super::server::{ConnectionId, DEFAULT_HISTORY, Object, World};
 use super::statement::{Subscribe, literal_ids, number_after, object_ids, read_object};
@@ -64,6 +65,16 @@ impl World {
                 || "1GB".into(),
                 |rows| format!("{}B", rows * ROW_BYTES),
             )])]
+        } else if sql.contains("seahash") {
+            self.hash_query(sql)?
+        } else if sql.starts_with("EXPLAIN FILTER PUSHDOWN") {
+            // The parts of every third object are not sorted.
+            let selected = if object_ids(sql)[0].is_multiple_of(3) {
+                "8"
+            } else {
+                "1"
+            };
+            vec![row(["v", "8", selected, "8", selected].map(String::from))]
         } else if sql.contains("mz_row_size") {
             vec![self.size(sql)?]
         } else if sql == "SHOW cluster" {
@@ -89,8 +100,8 @@ impl World {
         Ok(Table { rows })
     }
 
-    /// Runs [`mz_sink_core::statements::size`].
-    fn size(&mut self, sql: &str) -> Result<Vec<Option<String>>, ServerError> {
+    /// The shard and the time that a SELECT reads.
+    fn readable(&self, sql: &str) -> Result<(usize, u64), ServerError> {
         let object = object_ids(sql).first().and_then(|id| self.by_id(*id));
         let object = object.ok_or_else(|| server_error("XX000", "invalid id"))?;
         let as_of = number_after(sql, "AS OF ");
@@ -105,12 +116,36 @@ impl World {
         let code = ["XX000", "22012"][time as usize % 2];
         let health = self.shards[shard].check_healthy(time..time + 1);
         health.map_err(|error| server_error(code, &error.message))?;
+        Ok((shard, time))
+    }
+
+    fn hash_query(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
+        let (shard, time) = self.readable(sql)?;
+        if time.is_multiple_of(11) {
+            return Err(server_error("42883", "function seahash does not exist"));
+        }
+        if sql.contains("sum(") {
+            // If no bucket differs, nothing else is read.
+            self.snapshots.insert((shard, time));
+        }
+        let rows = predicates::select(sql, &self.shards[shard].at(time), ROW_BYTES);
+        let rows =
+            rows.ok_or_else(|| server_error("42601", &format!("the model cannot read: {sql}")))?;
+        Ok(rows
+            .into_iter()
+            .map(|row| row.into_iter().map(Some).collect())
+            .collect())
+    }
+
+    /// Runs [`mz_sink_core::statements::size`].
+    fn size(&mut self, sql: &str) -> Result<Vec<Option<String>>, ServerError> {
+        let (shard, time) = self.readable(sql)?;
         let rows = self.shards[shard]
             .at(time)
             .values()
             .sum::<i64>()
             .unsigned_abs();
-        if rows == 0 && as_of.is_some() {
+        if rows == 0 && sql.contains("AS OF ") {
             // This is all there is to read of an empty snapshot.
             self.snapshots.insert((shard, time));
         }

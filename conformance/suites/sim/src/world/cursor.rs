@@ -7,6 +7,7 @@ use std::sync::Arc;
 use mz_sink_core::server_error::ServerError;
 
 use super::errors::server_error;
+use super::predicates;
 use super::row::{Bag, Row, Text, TextRow, Upsert, upserts, value_of};
 use super::server::{Object, World};
 use super::shard::add;
@@ -206,6 +207,11 @@ impl Cursor {
                 .subscribe
                 .slice
                 .is_some_and(|(index, modulus)| hash() % modulus != index)
+                || self
+                    .subscribe
+                    .filter
+                    .as_ref()
+                    .is_some_and(|it| !predicates::matches(it, row))
             {
                 return;
             }

@@ -10,6 +10,7 @@
 mod catalog;
 mod cursor;
 mod errors;
+mod predicates;
 mod row;
 mod server;
 mod shard;

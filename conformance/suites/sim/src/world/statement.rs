@@ -18,6 +18,8 @@ pub(crate) struct Subscribe {
     pub(crate) hashes_value: bool,
     /// The modulus of the extra bucket column.
     pub(crate) buckets: Option<u64>,
+    /// What follows WHERE.
+    pub(crate) filter: Option<String>,
 }
 
 impl Subscribe {
@@ -44,6 +46,7 @@ impl Subscribe {
             }),
             hashes_value: after.contains("\"value\""),
             buckets: number_after(after, " % ").filter(|_| after.contains(BUCKET)),
+            filter: after.split_once(" WHERE ").map(|(_, it)| it.into()),
             duplicates: after.contains("HAVING count(*) > 1"),
         })
     }
@@ -122,6 +125,7 @@ mod tests {
             slice: None,
             hashes_value: false,
             buckets: None,
+            filter: None,
         };
         assert_eq!(
             parsed(Envelope::Upsert, Start::Snapshot),

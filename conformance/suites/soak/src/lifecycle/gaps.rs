@@ -1,6 +1,7 @@
 //! The steps that can make the ledger differ from what was delivered, and the resync that exposes it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
 use e2e::Random;
@@ -8,8 +9,11 @@ use serde_json::Value;
 
 use super::row::{Row, VALUE, subtract};
 use super::scenario::Scenario;
-use super::source::{Extra, Shape};
+use super::source::{Extra, Shape, Source};
 use super::targets::Target;
+
+/// Enough rows that most buckets are equal, whatever happens to the others.
+const STABLE_KEYS: Range<i64> = 100..116;
 
 impl<T: Target> Scenario<T> {
     /// Leaves a worker that has caught up with a live view.
@@ -86,16 +90,47 @@ impl<T: Target> Scenario<T> {
         self.source.swap().await
     }
 
+    /// Closes a gap as for a large view, and then one as for a small view.
     pub async fn resync(&mut self, random: &mut Random) -> Result<()> {
+        if self.target.traits().has_ledger {
+            self.resync_from_buckets(random).await?;
+        }
+        self.close_gap(|source| {
+            // Most rows leave, because a row that the ledger lacks shows only as a missed delete.
+            source.retain(|_| random.below(4) == 0);
+            source.mutate(random);
+        })
+        .await
+    }
+
+    async fn resync_from_buckets(&mut self, random: &mut Random) -> Result<()> {
+        self.settle_on_live_view().await?;
+        STABLE_KEYS.for_each(|key| self.source.put(key, false));
+        self.source.update_input()?;
+        self.settle().await?;
+        self.source.control.overstate_sizes(32 << 20);
+        self.close_gap(|source| {
+            source.retain(|row| STABLE_KEYS.contains(&row.key) || random.below(4) == 0);
+            source.mutate(random);
+        })
+        .await?;
+        self.source.control.overstate_sizes(0);
+        let statements = self.source.control.statements();
+        ensure!(
+            statements.iter().any(|sql| sql.contains("get_bit")),
+            "the resync read the whole view"
+        );
+        self.check().await
+    }
+
+    async fn close_gap(&mut self, change: impl FnOnce(&mut Source)) -> Result<()> {
         self.settle_on_live_view().await?;
         self.stop().await?;
         let (before, sent) = (
             self.source.rows(),
             self.target.events(&self.sink).await?.len(),
         );
-        // Most rows leave, because a row that the ledger lacks shows only as a missed delete.
-        self.source.retain(|_| random.below(4) == 0);
-        self.source.mutate(random);
+        change(&mut self.source);
         self.source.publish_without_history().await?;
         self.settle().await?;
 

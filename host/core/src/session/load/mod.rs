@@ -130,7 +130,10 @@ impl Load {
         first_id: SegmentId,
         config: &SessionConfig,
     ) -> Self {
-        let mut load = Self { id: first_id, planning: None, selections: BTreeMap::new(),
+        let mut load = Self {
+            id: first_id,
+            planning: None,
+            selections: BTreeMap::new(),
             connection: Connection::new(connection),
             reservation: Reservation::new(connection),
             has_started: false,
@@ -142,7 +145,8 @@ impl Load {
             tally: Tally::default(),
             buckets: BucketOrdinals::default(),
             rows: plan.relations.iter().map(|(_, size)| size.rows).collect(),
-            is_counting: false, caches_count: false,
+            is_counting: false,
+            caches_count: false,
             open: None,
             cache: Cache::new(first_id),
             furthest: 0,
@@ -173,7 +177,10 @@ impl Load {
 
     /// The view and slice to read; `None` during the planning and at the end.
     fn current(&self) -> Option<(usize, Slice)> {
-        self.slices.get(self.finished.len()).copied().filter(|_| self.planning.is_none())
+        self.slices
+            .get(self.finished.len())
+            .copied()
+            .filter(|_| self.planning.is_none())
     }
 
     /// Whether the write must wait. It would time out in a long queue for the first slice.
@@ -371,15 +378,21 @@ impl Load {
         let class = classify(phase, error.code.as_deref(), &error.message);
         let is_transient = matches!(class, Transient | FellBehind | CredentialsExpired)
             || (class == ErrorClass::Fatal && !is_permanent(&error));
-        let is_gone = matches!(class, ErrorClass::HistoryLost | ErrorClass::ObjectDropped) || is_dropped_id(&error);
+        let is_gone = matches!(class, ErrorClass::HistoryLost | ErrorClass::ObjectDropped)
+            || is_dropped_id(&error);
         let has_bounds = matches!(self.planning, Some(Planning::Ranges(_)))
-            || self.current().is_some_and(|(_, slice)| slice.range.is_some());
+            || self
+                .current()
+                .is_some_and(|(_, slice)| slice.range.is_some());
         if has_bounds && class == ErrorClass::Fatal && !is_gone {
             ranges::redact(&mut error);
         }
         let is_optional = !is_gone && self.planning.as_ref().is_some_and(Planning::is_optional);
-        let may_retry = is_transient && (!is_optional || self.retries.failures() < PLANNING_RETRIES);
-        let wait = may_retry.then(|| self.retries.next_wait(&config.retry, now, None, jitter)).flatten();
+        let may_retry =
+            is_transient && (!is_optional || self.retries.failures() < PLANNING_RETRIES);
+        let wait = may_retry
+            .then(|| self.retries.next_wait(&config.retry, now, None, jitter))
+            .flatten();
         if is_optional && wait.is_none() {
             self.fall_back(format!("a query failed: {error}"), config, out);
             return Ok(());

@@ -39,7 +39,10 @@ pub enum ReadPlan {
 #[derive(Debug)]
 pub(super) enum Planning {
     Ledger,
-    Sums { ledger: BucketSums, server: BucketSums },
+    Sums {
+        ledger: BucketSums,
+        server: BucketSums,
+    },
     Size(Option<Size>),
     Ranges(Box<RangePlanner>),
 }
@@ -173,7 +176,12 @@ impl Load {
     }
 
     /// Continues without the sums or the ranges.
-    pub(super) fn fall_back(&mut self, reason: String, config: &SessionConfig, out: &mut VecDeque<Command>) {
+    pub(super) fn fall_back(
+        &mut self,
+        reason: String,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
         self.end_slice(out);
         self.retries.reset();
         if let Some(Planning::Ranges(_)) = self.planning.take() {
@@ -186,7 +194,13 @@ impl Load {
         }
     }
 
-    fn select(&mut self, ledger: &BucketSums, server: &BucketSums, config: &SessionConfig, out: &mut VecDeque<Command>) {
+    fn select(
+        &mut self,
+        ledger: &BucketSums,
+        server: &BucketSums,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) {
         let (view, mut rows) = (self.planned_view(), server.rows());
         let (relation, size) = &mut self.plan.relations[view];
         let whole_bytes = scale(size.bytes, rows, size.rows);
@@ -199,7 +213,10 @@ impl Load {
         } else {
             ReadPlan::Whole("most of its buckets differ".into())
         };
-        *size = Size { rows, bytes: scale(size.bytes, rows, size.rows) };
+        *size = Size {
+            rows,
+            bytes: scale(size.bytes, rows, size.rows),
+        };
         self.report(plan, config, out);
         self.divide(whole_bytes, config);
     }
@@ -227,10 +244,12 @@ impl Load {
         self.rows[view] = size.rows;
         self.parts.push(plan.parts);
         if let Some(ranges) = &relation.ranges {
-            self.slices.extend(ranges.slices().map(|slice| (view, slice)));
+            self.slices
+                .extend(ranges.slices().map(|slice| (view, slice)));
         } else if size.rows > 0 {
             let slices = self.split(view, Slice::WHOLE).filter(|_| plan.slices > 1);
-            self.slices.extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
+            self.slices
+                .extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
         }
     }
 

@@ -83,7 +83,9 @@ impl Load {
                     continue;
                 }
             }
-            if (self.is_counting && !self.caches_count) || tally.position < self.cache.end + at as u64 {
+            if (self.is_counting && !self.caches_count)
+                || tally.position < self.cache.end + at as u64
+            {
                 open.pop();
             } else {
                 self.furthest = self.furthest.max(tally.position + 1);
@@ -136,7 +138,9 @@ impl Load {
         self.finished.push(self.tally);
         if self.is_counting && self.current().is_none() {
             self.is_counting = false;
-if !self.caches_count { self.finished.clear(); }
+            if !self.caches_count {
+                self.finished.clear();
+            }
         }
         Ok(())
     }

@@ -67,7 +67,9 @@ impl Reader {
             resyncs.clear();
         }
         let sizes = &mut plan.sizes;
-        sizes.of_views.retain(|view, size| resyncs.contains_key(view) && size.is_some_and(|it| it.rows > 0));
+        sizes
+            .of_views
+            .retain(|view, size| resyncs.contains_key(view) && size.is_some_and(|it| it.rows > 0));
         sizes.compared = sizes.of_views.keys().copied().collect();
         if sizes.compared == plan.snapshots {
             return self.start(now, &plan, as_of, out);
@@ -125,7 +127,9 @@ impl Reader {
         if plan.sizes.of_views.len() < plan.snapshots.len() {
             return Ok(());
         }
-        if plan.sizes.compared.is_empty() { self.estimates.scan_time = now.saturating_sub(plan.sizes.asked); }
+        if plan.sizes.compared.is_empty() {
+            self.estimates.scan_time = now.saturating_sub(plan.sizes.asked);
+        }
         let (mut plan, as_of) = (std::mem::take(plan), *as_of);
         if as_of.is_some() {
             self.start(now, &plan, as_of, out);
@@ -152,7 +156,7 @@ impl Reader {
     }
 
     pub(super) fn start_load(&mut self, plan: &Plan, read_at: Timestamp, as_of: Timestamp) {
-let sizes = &plan.sizes;
+        let sizes = &plan.sizes;
         let relation = |view| {
             let size = sizes.of(view).unwrap_or_default();
             (
@@ -166,7 +170,9 @@ let sizes = &plan.sizes;
             omitted: (0..self.views.len()).map(omitted).collect(),
             views: self.views.clone(),
             relations: (0..self.views.len()).map(relation).collect(),
-compared: sizes.compared.clone(), tries_ranges: !self.loads.was_refused, committed: plan.from.unwrap_or_default(),
+            compared: sizes.compared.clone(),
+            tries_ranges: !self.loads.was_refused,
+            committed: plan.from.unwrap_or_default(),
             read_at,
             as_of,
             result_limit: sizes.result_limit,
@@ -220,7 +226,12 @@ compared: sizes.compared.clone(), tries_ranges: !self.loads.was_refused, committ
         }
     }
 
-    pub(in crate::session) fn handle_sums(&mut self, id: u64, sums: Result<BucketSums, String>, out: &mut VecDeque<Command>) {
+    pub(in crate::session) fn handle_sums(
+        &mut self,
+        id: u64,
+        sums: Result<BucketSums, String>,
+        out: &mut VecDeque<Command>,
+    ) {
         if let Some(load) = &mut self.loads.current {
             load.handle_sums(id, sums, &self.config, out);
         }
@@ -229,7 +240,11 @@ compared: sizes.compared.clone(), tries_ranges: !self.loads.was_refused, committ
     /// Whether the load has only some buckets of a view that has come to need a snapshot. The lookup
     /// that is under way then starts another.
     pub(super) fn is_load_outdated(&self) -> bool {
-        let mut partial = self.loads.current.iter().flat_map(|it| it.selections.keys());
+        let mut partial = self
+            .loads
+            .current
+            .iter()
+            .flat_map(|it| it.selections.keys());
         partial.any(|view| !self.expired.resyncs().contains_key(&(*view as usize)))
     }
 
@@ -245,7 +260,11 @@ compared: sizes.compared.clone(), tries_ranges: !self.loads.was_refused, committ
             SourceError::Temporary(error) => error,
             other => return self.failed(now, 0, other, out),
         };
-        if let SessionError::Server { class: ErrorClass::Fatal, error } = &error {
+        if let SessionError::Server {
+            class: ErrorClass::Fatal,
+            error,
+        } = &error
+        {
             self.loads.was_refused |= !classify::is_dropped_id(error);
         }
         if matches!(error, SessionError::Recount(_)) {

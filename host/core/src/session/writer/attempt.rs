@@ -25,7 +25,9 @@ impl Writer {
     ) -> Result<(), SessionError> {
         // Without the ledger, the sink would take some buckets for the whole view.
         if !reload.selections.is_empty() && self.ledger_latest().is_none() {
-            return Err(SessionError::Ledger("the ledger became invalid during a resync".into()));
+            return Err(SessionError::Ledger(
+                "the ledger became invalid during a resync".into(),
+            ));
         }
         let info = BatchInfo {
             rows: taken.segments.iter().map(|s| s.rows as u64).sum(),

@@ -37,7 +37,7 @@ answers_as_recorded! {
     timedomain known_keys error_in_history temporary_errors refresh_every leap_second more_slices
     sliced_snapshot windowed_catch_up
     watch_names environment_identity cheap_hold float_zero_keys row_digests plain_views
-    constant_plain_view stale_catalog view_error_texts
+    bucket_digests key_ranges constant_plain_view stale_catalog view_error_texts
 }
 
 async fn check(name: &str) {

@@ -92,6 +92,8 @@ pub enum Act {
     Contents { table: &'static str },
 }
 
+const PART_SIZES: &str = "parts have other sizes; a test in `views` compares their numbers";
+
 const PLAIN: Scenario = Scenario {
     name: "",
     stock: false,
@@ -449,6 +451,28 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "plain_views",
         first_id: 1033,
         ..V26_39
+    },
+    Scenario {
+        name: "bucket_digests",
+        differs: &[
+            all(
+                "SELECT id, ROW(id, v)",
+                "only the sums of these hashes are simulated",
+            ),
+            all("EXPLAIN SELECT", "the simulator has no planner"),
+        ],
+        ..V26_40
+    },
+    Scenario {
+        name: "key_ranges",
+        differs: &[
+            all("CREATE ROLE", "the role remained from an earlier scenario"),
+            nth(1, "EXPLAIN FILTER", PART_SIZES),
+            nth(2, "EXPLAIN FILTER", PART_SIZES),
+            nth(3, "EXPLAIN FILTER", "the hash of a single value is refused"),
+            nth(4, "EXPLAIN FILTER", PART_SIZES),
+        ],
+        ..V26_40
     },
     Scenario {
         name: "constant_plain_view",

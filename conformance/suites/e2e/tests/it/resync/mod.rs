@@ -1,6 +1,7 @@
 //! Restarts and deployments on a Materialize with default flags: only the difference is sent.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod buckets;
 mod dead_letters;
 mod diff_events;
 mod duplicates;

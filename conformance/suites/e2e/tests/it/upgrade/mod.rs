@@ -88,6 +88,8 @@ cases! {
     explicit_ledger_of_71a3aa4_resyncs: state::keyed_ledger("71a3aa4", "opensearch-views");
     tenant_ledger_of_71a3aa4_resyncs: state::keyed_ledger("71a3aa4", "turbopuffer-serve");
     ledger_beside_checkpoint_of_71a3aa4_resyncs: state::plain_events("71a3aa4");
+    file_ledger_of_71a3aa4_gains_digests: state::gains_digests("71a3aa4", false);
+    postgres_ledger_of_71a3aa4_gains_digests: state::gains_digests("71a3aa4", true);
     before_after_ledger_of_71a3aa4_resyncs: state::before_after("71a3aa4");
     debezium_ledger_in_postgres_of_71a3aa4_resyncs: state::envelope("71a3aa4", "debezium", "");
     cloudevents_ledger_of_71a3aa4_resyncs: state::envelope("71a3aa4", "cloudevents", "/data");

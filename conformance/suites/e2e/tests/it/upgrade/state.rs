@@ -96,6 +96,86 @@ pub async fn plain_events(commit: &str) {
     assert_eq!(replay_event(&deployment).await["row"]["item"], REFUSED);
 }
 
+/// Moves the ledger of `webhook-file` into the release's tables. Both stores hold the same bytes.
+async fn move_ledger_to_postgres(commit: &str, deployment: &Deployment) {
+    let dump = fs::read_to_string(fixtures(commit).join("webhook-debezium/postgres.sql")).unwrap();
+    let mut sql = dump
+        .lines()
+        .filter(|it| !it.starts_with("INSERT"))
+        .collect::<Vec<_>>()
+        .join("\n");
+    let file = deployment.path("events.checkpoint.ledger");
+    let sqlite = rusqlite::Connection::open(&file).unwrap();
+    for (table, query) in [
+        (
+            "ledgers",
+            "SELECT quote(version) || ',' || quote(json) FROM manifest",
+        ),
+        (
+            "ledger_pages",
+            r"SELECT id || ',' || quote('\x' || hex(page)) FROM pages",
+        ),
+    ] {
+        let mut query = sqlite.prepare(query).unwrap();
+        for values in query.query_map([], |row| row.get::<_, String>(0)).unwrap() {
+            sql += &format!(
+                "\nINSERT INTO public.mz_wasm_sink_{table} VALUES ('auction-search', {});",
+                values.unwrap()
+            );
+        }
+    }
+    drop(sqlite);
+    fs::remove_file(file).unwrap();
+    deployment
+        .database
+        .connect()
+        .await
+        .unwrap()
+        .batch_execute(&sql)
+        .await
+        .unwrap();
+    let (path, url) = (
+        deployment.path("mz-wasm-sink.toml"),
+        deployment.database.url(),
+    );
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(
+        path,
+        format!("{config}\n[ledger]\nstore = 'postgres:main'\n[postgres.main]\nurl = '{url}'\n"),
+    )
+    .unwrap();
+}
+
+/// Ordinary changes keep the release's digests, the first resync replaces them, and the next uses them.
+pub async fn gains_digests(commit: &str, is_in_postgres: bool) {
+    let mut deployment = restore_case(commit, "webhook-file").await;
+    if is_in_postgres {
+        move_ledger_to_postgres(commit, &deployment).await;
+    }
+    super::resume(&mut deployment, &fixtures(commit)).await;
+    take_events(&deployment);
+    deployment.control.overstate_sizes(32 << 20);
+    for (item, read, expected) in [
+        // The key of the dead letter is in doubt.
+        (
+            "first",
+            "its ledger is from an earlier release",
+            &[REFUSED, "first"][..],
+        ),
+        ("second", "only the buckets that differ", &["second"]),
+    ] {
+        let update = format!("UPDATE {AUCTIONS} SET item = '{item}' WHERE auction_id = 2");
+        deployment.execute(&[&update, "SELECT 1"]).await.unwrap();
+        deployment.control.compact(AUCTIONS, u64::MAX).unwrap();
+        assert_contains(&run_until(&mut deployment, "resynced").await, read);
+        let events = take_events(&deployment).into_iter();
+        assert_eq!(
+            sorted(events.map(|it| it["row"]["item"].as_str().unwrap().into())),
+            expected
+        );
+    }
+}
+
 /// `pointer` leads to the object with `before` and `after` in an event of this format.
 pub async fn envelope(commit: &str, format: &str, pointer: &str) {
     let mut deployment = restore_case(commit, &format!("webhook-{format}")).await;
