@@ -214,7 +214,7 @@ async fn a_failed_digest_query_or_filter_falls_back_to_a_full_read() {
 async fn init_selects_a_resync_for_a_view_that_needs_slices() {
     let site = Site::new().await;
     let database = postgres_server::database().await.unwrap();
-    let redis = REDIS_START;
+    let redis = redis_server::Server::start(&[]).await.unwrap();
     let postgres = format!("postgres --to {}", database.url());
     for (sink, size, is_selected) in [
         (postgres.clone(), LARGE, false),
