@@ -227,7 +227,7 @@ impl KeyWatch {
                     self.store_survivors(table)?;
                 }
             }
-            Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) => {}
+            Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) | Step::Selected => {}
         }
         if !self.is_blocked() && self.frontier.saturating_sub(self.queried_at) > LOOKUP_IDLE_MS {
             self.lookup.disconnect(out);
