@@ -9,7 +9,7 @@ use serde_json::{Number, Value};
 use crate::json;
 
 /// The largest integer that every JSON reader keeps exact: 2^53.
-const EXACT: u64 = 1 << 53;
+pub(crate) const EXACT: u64 = 1 << 53;
 
 /// How the values of a column are written and read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,7 +205,10 @@ fn read_scalar(ty: &ColumnType, text: &str, json: &mut Vec<u8>) -> Option<()> {
             Ok(number) if number.unsigned_abs() <= EXACT => serde_json::to_writer(json, &number),
             _ => serde_json::to_writer(json, text.parse::<i128>().ok().map(|_| &text)?),
         },
-        _ => serde_json::to_writer(json, &text),
+        _ => {
+            mz_sink_guest::json::push_text(text.as_bytes(), json);
+            Ok(())
+        }
     }
     .ok()
 }

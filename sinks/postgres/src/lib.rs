@@ -43,6 +43,7 @@ mod names;
 mod ownership;
 mod prepare;
 mod read_back;
+mod record;
 mod refusal;
 mod rejected;
 mod relation;

@@ -282,7 +282,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let no_jit = Statement::new("SET LOCAL jit = off");
             let mut outcomes =
                 transaction.run_all(vec![no_jit, catalog::look(&self.config.schema, name)])?;
-            transaction.rollback()?;
+            // Dropping the transaction rolls it back without a round trip.
             Ok(outcomes.pop().unwrap_or_default())
         };
         catalog::found(&look().map_err(of_repeatable)?)

@@ -1,11 +1,14 @@
 //! Reads a table back as rows of its view, so that they can be compared.
 
+use mz_sink_guest::json::{PlainText, push_bool, push_text};
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Transaction, Value};
-use mz_sink_guest::{Error, Log, Page, ReadBack};
+use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, ValueRef, text};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::conversion::Conversion;
+use crate::form::{EXACT, Form};
+use crate::record::{self, Field};
 use crate::sink::TableSink;
 use crate::table::{Column, Source, Table};
 
@@ -19,9 +22,6 @@ pub(crate) const FORMATS: &str = "SELECT set_config(name, value, true) FROM (VAL
 
 /// The member of a page's first row that tells `verify` how values were changed; see `wit/README.md`.
 const NORMALIZE: &str = "mz:normalize";
-
-/// The dimensions, flags, element type, length and lower bound of a one-dimensional binary array.
-const ARRAY_HEADER: usize = 20;
 
 /// Where a page begins.
 #[derive(Default, Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl<H: Postgres + Log> TableSink<H> {
         let (columns, from) = (columns.join(", "), &table.own_rows);
         // One value per row, because each value costs a call into the sandbox.
         let mut select = Statement::new(format!(
-            "SELECT array_send(ARRAY[{columns}]) FROM {from} AS t"
+            "SELECT record_send(ROW({columns})) FROM {from} AS t"
         ));
         let null_keys = after.and_then(|after| after.null_keys);
         select.sql += &format!(" WHERE ({is_set}) = {}", null_keys.is_none());
@@ -99,7 +99,6 @@ impl<H: Postgres + Log> TableSink<H> {
         };
         let transaction = self.host.begin(&self.config.connection)?;
         let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), select])?;
-        transaction.rollback()?;
         Ok(outcomes.pop().unwrap_or_default())
     }
 
@@ -118,10 +117,10 @@ impl<H: Postgres + Log> TableSink<H> {
             .iter()
             .position(|column| column.source == Source::Count)
             .filter(|_| null_keys.is_none());
-        let key = |row: &[Option<&str>]| -> Vec<String> {
+        let key = |row: &[Field<'_>]| -> Vec<String> {
             row.iter()
                 .skip(table.columns.len())
-                .map(|value| value.unwrap_or_default().to_owned())
+                .map(|value| value.text().unwrap_or_default().to_owned())
                 .collect()
         };
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
@@ -132,7 +131,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 .filter(|()| values.len() == table.columns.len() + table.key.len())
                 .ok_or_else(|| Error::permanent("unreadable-value", "a row is malformed"))?;
             let row = values.as_slice();
-            let count = counter.map_or(Some(1), |at| row[at]?.parse().ok());
+            let count = counter.map_or(Some(1), |at| row[at].text()?.parse().ok());
             let count: u64 = count.unwrap_or_default();
             let known = after.filter(|after| after.returned > 0 && after.key == key(row));
             let known = known.map_or(0, |after| after.returned.min(count));
@@ -146,7 +145,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 }
                 for (at, name) in &members {
                     json.extend_from_slice(name.as_bytes());
-                    push_value(&table.columns[*at], row[*at], &mut json)?;
+                    push_value(&table.columns[*at], row[*at], &mut json);
                     json.push(b',');
                 }
                 json.pop_if(|last| *last == b',');
@@ -208,40 +207,58 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 }
 
-/// Replaces `values` by the elements of a row that is one `text[]` in PostgreSQL's binary format.
-fn unpack<'a>(row: &'a [Value], values: &mut Vec<Option<&'a str>>) -> Option<()> {
-    let [Value::Bytes(array)] = row else {
+/// Replaces `values` by the fields of a row that is one binary record.
+fn unpack<'a>(row: &'a [Value], values: &mut Vec<Field<'a>>) -> Option<()> {
+    let [Value::Bytes(record)] = row else {
         return None;
     };
-    values.clear();
-    let mut rest = array.get(ARRAY_HEADER..)?;
-    while let Some((len, after)) = rest.split_first_chunk() {
-        rest = after;
-        // NULL has the length -1.
-        let Ok(len) = usize::try_from(i32::from_be_bytes(*len)) else {
-            values.push(None);
-            continue;
-        };
-        let value;
-        (value, rest) = rest.split_at_checked(len)?;
-        values.push(Some(std::str::from_utf8(value).ok()?));
-    }
-    Some(())
+    record::decode(record, values)
 }
 
 /// A value that the view's type cannot have is returned as it is, so that its row is different.
-fn push_value(column: &Column, text: Option<&str>, json: &mut Vec<u8>) -> Result<(), Error> {
-    if text.and_then(|text| column.form.read(text, json)).is_none() {
-        serde_json::to_writer(json, &text)?;
+fn push_value(column: &Column, field: Field<'_>, json: &mut Vec<u8>) {
+    match field {
+        Field::Null => json.extend_from_slice(b"null"),
+        Field::Bool(value) => push_bool(value, json),
+        Field::Int(number) => {
+            let quote = (number.unsigned_abs() > EXACT).then_some(b'"');
+            json.extend(quote);
+            PlainText::Integer.push(ValueRef::Int(number), json);
+            json.extend(quote);
+        }
+        Field::Timestamp(micros, is_utc) => {
+            json.push(b'"');
+            text::write_timestamp(micros, is_utc, json);
+            json.push(b'"');
+        }
+        Field::Text(text) => {
+            if column.form.read(text, json).is_none() {
+                push_text(text.as_bytes(), json);
+            }
+        }
     }
-    Ok(())
 }
 
-/// The SQL that reads a column of a row `t` as text. `None` if it cannot be compared with the view.
+/// The SQL that reads a column of a row `t` as a [`Field`]. `None` if it cannot be compared with the view.
 fn expression(column: &Column) -> Option<String> {
     match &column.conversion {
         _ if column.is_derived => None,
-        Some(conversion) => conversion.read(&column.operand()),
-        None => Some(format!("t.{}::text", column.sql)),
+        Some(conversion) => Some(format!("({})::text", conversion.read(&column.operand())?)),
+        None => Some(format!("t.{}::{}", column.sql, field_type(column))),
+    }
+}
+
+fn field_type(column: &Column) -> &'static str {
+    let (Source::View(_), Form::Scalar(ty)) = (column.source, &column.form) else {
+        return "text";
+    };
+    match ty {
+        // A wider type can hold values that the cast would round or refuse.
+        _ if column.sql_type != column.form.sql_type() => "text",
+        ColumnType::Boolean => "boolean",
+        ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64 => "bigint",
+        ColumnType::Timestamp => "timestamp",
+        ColumnType::TimestampTz => "timestamptz",
+        _ => "text",
     }
 }

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use mz_sink_guest::Result;
 use mz_sink_guest::redis::Redis;
-use redis_fence::{Action, Cursor, Operation, Pattern, SCAN_COUNT, Store, Write};
+use redis_fence::{Action, Cursor, FULL_SCAN_COUNT, Operation, Pattern, Store, Write};
 
 /// The digests of this many keys take 64 MiB. A larger snapshot is swept in several passes.
 const KEYS_PER_PASS: u64 = 8 << 20;
@@ -34,7 +34,7 @@ pub(crate) fn any_key(
     mut is_wanted: impl FnMut(&[u8]) -> bool,
 ) -> Result<bool> {
     let mut cursor = start();
-    while let Some(keys) = scan(store, pattern, &mut cursor, SCAN_COUNT)? {
+    while let Some(keys) = scan(store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
         if keys.iter().any(|key| is_wanted(key)) {
             return Ok(true);
         }
@@ -51,7 +51,7 @@ pub(crate) fn sweep(
     write.flush()?;
     for pattern in patterns {
         let mut cursor = start();
-        while let Some(keys) = scan(write.store, pattern, &mut cursor, SCAN_COUNT)? {
+        while let Some(keys) = scan(write.store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
             for key in keys.into_iter().filter(|key| !is_live(key)) {
                 write.push(Operation::new(key, Action::Delete))?;
             }

@@ -56,3 +56,23 @@ fn a_value_that_the_view_cannot_have_is_returned_as_text() {
         [json!({ "id": 1, "v": "[0:1]={1,2}" })]
     );
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn binary_integers_and_timestamps_keep_their_extremes() {
+    let columns = "id integer, n bigint, at timestamp with time zone";
+    let mut world = World::open(vec![view("t", columns, &["id"])], defaults(), "");
+    world.snapshot(&["0 + 1|0|2026-01-01 00:00:00+00"]).unwrap();
+    for (n, at) in [
+        (json!(-1), "0044-03-15 12:00:00.25+00 BC"),
+        (json!(1_u64 << 53), "262142-12-31 23:59:59.999999+00"),
+        (json!(i64::MAX.to_string()), "infinity"),
+        (json!(i64::MIN.to_string()), "-infinity"),
+    ] {
+        world.run(&format!("UPDATE t SET n = {n}, at = '{at}'").replace('"', "'"));
+        assert_eq!(
+            world.read_back(0, 10),
+            [json!({ "id": 1, "n": n, "at": at })]
+        );
+    }
+}

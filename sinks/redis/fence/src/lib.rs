@@ -37,5 +37,5 @@ pub use ownership::{ExpiryRule, Owner};
 pub use pattern::{Pattern, split_template};
 pub use receipt::Receipt;
 pub use shape::Shape;
-pub use store::{Cursor, KEY_PREFIX, SCAN_COUNT, Store};
+pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, SCAN_COUNT, Store};
 pub use write::Write;

@@ -7,7 +7,7 @@ use mz_sink_guest::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::pattern::Pattern;
-use crate::store::{Cursor, KEY_PREFIX, READ_PEERS, SCAN_COUNT, SLOTS_PER_CALL, State, Store};
+use crate::store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, READ_PEERS, SLOTS_PER_CALL, State, Store};
 
 /// SCAN without the markers of retired sinks, of which the test kit leaves hundreds.
 const PEERS: &str = include_str!("lua/peers.lua");
@@ -175,7 +175,13 @@ impl<H: Redis> Store<H> {
         } else {
             Command::eval(PEERS, Vec::new())
         };
-        self.scan_peers(&scan, &mut Some("0".into()), usize::MAX, &BTreeSet::new())
+        self.scan_peers(
+            &scan,
+            &mut Some("0".into()),
+            usize::MAX,
+            FULL_SCAN_COUNT,
+            &BTreeSet::new(),
+        )
     }
 
     /// The sinks on the next pages of a SCAN.
@@ -184,6 +190,7 @@ impl<H: Redis> Store<H> {
         scan: &Command,
         cursor: &mut Cursor,
         pages: usize,
+        count: usize,
         ignored: &BTreeSet<String>,
     ) -> Result<Peers> {
         let (mut peers, mut ids) = (Peers::default(), BTreeSet::new());
@@ -192,7 +199,7 @@ impl<H: Redis> Store<H> {
             if cursor.is_none() {
                 break;
             }
-            let page = unless_denied(self.scan_with(scan.clone(), &glob, cursor, SCAN_COUNT))?;
+            let page = unless_denied(self.scan_with(scan.clone(), &glob, cursor, count))?;
             peers.is_incomplete |= page.is_none();
             for key in page.flatten().unwrap_or_default() {
                 let key = String::from_utf8_lossy(&key);

@@ -38,6 +38,10 @@ pub(crate) const READ_PEERS: &str = "%R~mz-wasm-sink:*";
 /// How many keys the server examines in one SCAN.
 pub const SCAN_COUNT: usize = 1000;
 
+/// The same in a scan of the whole database, which takes a round trip for each page. A page blocks the server
+/// for about as long as a piece.
+pub const FULL_SCAN_COUNT: usize = 5000;
+
 /// The position of a SCAN; `None` at its end.
 pub type Cursor = Option<String>;
 

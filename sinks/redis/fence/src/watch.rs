@@ -6,7 +6,7 @@ use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{Error, Level, Log, Result};
 
 use crate::ownership::UNREADABLE;
-use crate::store::{Cursor, Store};
+use crate::store::{Cursor, SCAN_COUNT, Store};
 
 /// Together, these bound the load on a large database.
 const INTERVAL_MS: u64 = 5000;
@@ -35,6 +35,7 @@ impl<H: Redis + Log> Store<H> {
             &Command::new("SCAN"),
             &mut cursor,
             PAGES,
+            SCAN_COUNT,
             &self.watch.ignored,
         );
         self.watch.cursor = cursor;
