@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::maybe_done;
-use futures::{SinkExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, SinkExt as _, TryStreamExt as _};
 use mz_sink_connect::{
     ConnectOptions, Connected, Lost, READ_ONLY, SessionInfo, connect, not_connected,
 };
@@ -24,6 +24,9 @@ const CANCEL: Duration = Duration::from_secs(5);
 /// How long a read-only connection is reused. After a switchover, only a new one finds the primary.
 const READ_ONLY_LIFETIME: Duration = Duration::from_secs(1);
 
+/// A connection that has responded this recently needs no liveness probe, whose result would be no newer.
+const JUST_USED: Duration = Duration::from_millis(2);
+
 /// A running `COPY FROM STDIN`.
 pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
 
@@ -38,6 +41,9 @@ pub(super) struct Connection {
     is_busy: bool,
     pub(super) session: SessionInfo,
     connected_at: Instant,
+    /// When the session was last found writable, or else opened.
+    probed_at: Instant,
+    responded_at: Instant,
     has_refused_write: bool,
 }
 
@@ -75,6 +81,8 @@ impl Connection {
             is_busy: false,
             session: SessionInfo::default(),
             connected_at: Instant::now(),
+            probed_at: Instant::now(),
+            responded_at: Instant::now(),
             has_refused_write: false,
         };
         connection.session = connection.answered(session.ok())?;
@@ -86,6 +94,11 @@ impl Connection {
         let (false, Ok(client)) = (self.has_refused_write, self.client()) else {
             return false;
         };
+        let is_fresh = self.responded_at.elapsed() < JUST_USED
+            && self.probed_at.elapsed() < READ_ONLY_LIFETIME;
+        if sql.is_empty() && is_fresh && !client.is_closed() {
+            return true;
+        }
         // Behind a pooler, or after a reload, a session can turn read-only without being closed. Unlike
         // a query, SHOW lets the sink still set the isolation level.
         let sql = format!("{sql}; SHOW transaction_read_only");
@@ -96,6 +109,9 @@ impl Connection {
         let is_read_only = messages.iter().any(|message| {
             matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))))
         });
+        if !is_read_only {
+            self.probed_at = Instant::now();
+        }
         !is_read_only || self.connected_at.elapsed() < READ_ONLY_LIFETIME
     }
 
@@ -117,6 +133,14 @@ impl Connection {
         self.answered(done.ok())
     }
 
+    /// Sends ROLLBACK without waiting for the response. Should it fail, the server refuses the next statement.
+    pub(super) fn start_rollback(&self) {
+        if let Ok(client) = self.client() {
+            // The first poll sends it.
+            let _ = client.batch_execute("ROLLBACK").now_or_never();
+        }
+    }
+
     /// Runs statements one after another. All are sent before the first response is awaited.
     pub(super) async fn run(
         &mut self,
@@ -136,10 +160,7 @@ impl Connection {
             result_bytes,
         );
         match running.await {
-            Ok(outcomes) => {
-                self.is_busy = false;
-                Ok(outcomes)
-            }
+            Ok(outcomes) => self.answered(Some(Ok(outcomes))),
             Err(Failed::Postgres(error)) => self.answered(Some(Err(error))),
             Err(Failed::NoAnswer) => self.answered(None),
             // The rest of the result is still on its way, so the connection stays busy.
@@ -190,7 +211,7 @@ impl Connection {
                  raise postgres.{name}.statement_timeout"
             )));
         };
-        self.is_busy = false;
+        (self.is_busy, self.responded_at) = (false, Instant::now());
         answer.map_err(|error| {
             if let Some(refusal) = error::refused(&error) {
                 self.has_refused_write |= refusal.code == READ_ONLY;

@@ -93,7 +93,10 @@ impl Pool {
         let connected = Connection::new(name, options, *statement_timeout, &self.runtime).await;
         let mut connection = connected.map_err(|error| self.judge(error))?;
         self.has_worked.store(true, Relaxed);
-        connection.execute(&first(&connection.session)).await?;
+        let first = first(&connection.session);
+        if !first.is_empty() {
+            connection.execute(&first).await?;
+        }
         Ok((connection, slot))
     }
 

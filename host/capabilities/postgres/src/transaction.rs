@@ -181,11 +181,9 @@ impl Drop for Transaction {
         if open.connection.is_busy() {
             return;
         }
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let pool = self.pool.clone();
-            // If this fails, the connection is closed.
-            runtime.spawn(async move { open.roll_back(&pool).await });
-        }
+        drop(open.copying);
+        open.connection.start_rollback();
+        self.pool.put(open.connection);
     }
 }
 
