@@ -7,6 +7,7 @@
 //! ```
 
 mod parts;
+mod record;
 mod retry;
 mod target;
 mod view;

@@ -1,7 +1,8 @@
 //! Rows of one side, split into parts by their keys, so that one part of both sides fits into memory.
 
+use std::collections::HashMap;
 use std::hash::BuildHasher;
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -10,6 +11,7 @@ use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
 use tempfile::SpooledTempFile;
 
+use super::record::{self, Kind, Record};
 use crate::spill_total::{Charge, SpillTotal};
 
 /// Parts of each side. Each has a buffer of [`BUFFER`] bytes.
@@ -18,6 +20,9 @@ const BUFFER: usize = 16 << 10;
 
 /// A row in memory takes about so many times its bytes on disk.
 const OVERHEAD: u64 = 4;
+
+/// The bytes of a row in the index of [`remove_equal`], with the free slots of the hash table.
+const INDEX_ENTRY: u64 = 96;
 
 /// Parts that are too large are split again, at most so often. Then they are of one key.
 const DEEPEST: u64 = 4;
@@ -56,24 +61,18 @@ pub(super) struct Parts {
     depth: u64,
 }
 
-/// What is kept of a row.
-#[derive(Clone, Copy)]
-enum Kind {
-    Change(Change, Timestamp),
-    Found,
-    /// The row of the change at the timestamp may be missing from this Unix time in milliseconds on.
-    Expires(u64, Timestamp),
-}
-
 /// The rows of one part. Those still in memory count too, because they may move to disk at any time.
 struct PartFile {
     file: SpooledTempFile,
     charge: Charge,
+    rows: u64,
+    bytes: u64,
 }
 
 impl Write for PartFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.charge.add(bytes.len() as u64)?;
+        self.bytes += bytes.len() as u64;
         self.file.write_all(bytes).map(|()| bytes.len())
     }
 
@@ -100,7 +99,15 @@ impl Parts {
         let file = |_| {
             let file = tempfile::spooled_tempfile_in(memory / parts, folder);
             let charge = SpillTotal::of_process().charge();
-            BufWriter::with_capacity(BUFFER, PartFile { file, charge })
+            BufWriter::with_capacity(
+                BUFFER,
+                PartFile {
+                    file,
+                    charge,
+                    rows: 0,
+                    bytes: 0,
+                },
+            )
         };
         Self {
             files: (0..parts).map(file).collect(),
@@ -123,78 +130,93 @@ impl Parts {
 
     /// Keeps a row of the view.
     pub(super) fn change(&mut self, row: &Row, change: Change, time: Timestamp) -> io::Result<()> {
-        self.put(row, Kind::Change(change, time))
+        self.put(Record::new(row, Kind::Change(change, time)))
     }
 
     /// Keeps the time at which a row of the view expires.
     pub(super) fn expires(&mut self, row: &Row, time_ms: u64, time: Timestamp) -> io::Result<()> {
-        let row = Row {
-            key: row.key.clone(),
-            rest: Vec::new(),
-        };
-        self.put(&row, Kind::Expires(time_ms, time))
+        self.put(Record {
+            key: &row.key,
+            rest: &[],
+            kind: Kind::Expires(time_ms, time),
+        })
     }
 
     /// Keeps a row of the target.
     pub(super) fn found(&mut self, row: &Row) -> io::Result<()> {
-        self.put(row, Kind::Found)
+        self.put(Record::new(row, Kind::Found))
     }
 
-    fn put(&mut self, row: &Row, kind: Kind) -> io::Result<()> {
-        if !self.sample.has(&row.key) {
+    fn put(&mut self, record: Record<'_>) -> io::Result<()> {
+        if !self.sample.has(record.key) {
             return Ok(());
         }
-        let part = self.sample.hash.hash_one((self.depth, &row.key)) % self.files.len() as u64;
+        let part = self.sample.hash.hash_one((self.depth, record.key)) % self.files.len() as u64;
         let file = &mut self.files[part as usize];
-        let (kind, count, time) = match kind {
-            Kind::Found => (0, 1, 0),
-            Kind::Change(Change::Before(count), time) => (1, count, time),
-            Kind::Change(Change::Put(count), time) => (2, count, time),
-            Kind::Change(Change::Delete(count), time) => (3, count, time),
-            Kind::Change(Change::Violation, time) => (4, 1, time),
-            Kind::Change(Change::Replace, time) => (5, 1, time),
-            Kind::Expires(time_ms, time) => (6, time_ms, time),
-        };
-        file.write_all(&[kind])?;
-        file.write_all(&u64::to_le_bytes(count))?;
-        file.write_all(&u64::to_le_bytes(time))?;
-        for bytes in [&row.key, &row.rest] {
-            file.write_all(&(bytes.len() as u32).to_le_bytes())?;
-            file.write_all(bytes)?;
-        }
-        Ok(())
+        file.get_mut().rows += 1;
+        record.write(file)
     }
 }
 
 /// Calls `each` with all rows of a part, in their order.
-fn read(mut part: PartFile, mut each: impl FnMut(&Row, Kind) -> io::Result<()>) -> io::Result<()> {
-    let mut part = BufReader::with_capacity(BUFFER, &mut part.file);
-    let mut number = [0; 8];
-    let (mut kind, mut row) = ([0], Row::default());
-    while part.read(&mut kind)? > 0 {
-        let mut next = || {
-            part.read_exact(&mut number)?;
-            Ok::<_, io::Error>(u64::from_le_bytes(number))
+fn read(mut part: PartFile, each: impl FnMut(Record<'_>) -> io::Result<()>) -> io::Result<()> {
+    record::read_all(&mut part.file, each)
+}
+
+/// What [`remove_equal`] knows about a key, with the other values of the view's only row.
+#[derive(Clone, Copy)]
+enum Match<'a> {
+    Expected(&'a [u8]),
+    Equal(&'a [u8]),
+    Undecided,
+}
+
+/// Counts the keys that have one unchanged row in the view, and only that row in the target. Nearly all do, and
+/// this needs no allocation for them. The rows of other keys go to `of_view` and `of_target`.
+fn remove_equal(
+    (mut view, target): (PartFile, PartFile),
+    end: Frontier,
+    of_view: &mut Parts,
+    of_target: &mut Parts,
+) -> io::Result<u64> {
+    let mut bytes = Vec::with_capacity(view.bytes as usize);
+    view.file.read_to_end(&mut bytes)?;
+    let mut keys = HashMap::with_capacity_and_hasher(view.rows as usize, RandomState::default());
+    drop(view);
+    for record in record::parse_all(&bytes) {
+        let first = match record.kind {
+            Kind::Change(Change::Before(1), time) if time < end => Match::Expected(record.rest),
+            _ => Match::Undecided,
         };
-        let (count, time) = (next()?, next()?);
-        for bytes in [&mut row.key, &mut row.rest] {
-            let mut length = [0; 4];
-            part.read_exact(&mut length)?;
-            bytes.resize(u32::from_le_bytes(length) as usize, 0);
-            part.read_exact(bytes)?;
-        }
-        let kind = match kind[0] {
-            0 => Kind::Found,
-            1 => Kind::Change(Change::Before(count), time),
-            2 => Kind::Change(Change::Put(count), time),
-            3 => Kind::Change(Change::Delete(count), time),
-            5 => Kind::Change(Change::Replace, time),
-            6 => Kind::Expires(count, time),
-            _ => Kind::Change(Change::Violation, time),
-        };
-        each(&row, kind)?;
+        let entry = keys.entry(record.key);
+        entry
+            .and_modify(|state| *state = Match::Undecided)
+            .or_insert(first);
     }
-    Ok(())
+    let mut equal = 0;
+    read(target, |record| {
+        if let Some(state) = keys.get_mut(record.key) {
+            match std::mem::replace(state, Match::Undecided) {
+                Match::Expected(rest) if rest == record.rest => {
+                    *state = Match::Equal(rest);
+                    equal += 1;
+                    return Ok(());
+                }
+                Match::Equal(rest) => {
+                    equal -= 1;
+                    of_target.put(Record { rest, ..record })?;
+                }
+                Match::Expected(_) | Match::Undecided => {}
+            }
+        }
+        of_target.put(record)
+    })?;
+    if equal < keys.len() {
+        record::parse_all(&bytes)
+            .filter(|record| !matches!(keys[record.key], Match::Equal(_)))
+            .try_for_each(|record| of_view.put(record))?;
+    }
+    Ok(equal as u64)
 }
 
 /// Compares both sides on two threads. The target has no change of `end` or later.
@@ -241,29 +263,39 @@ fn compare_serially(
 
     let pairs: Vec<_> = files.into_iter().zip(of_target.files).collect();
     for (view, target) in pairs {
-        let (view, view_bytes) = finished(view)?;
-        let (target, target_bytes) = finished(target)?;
+        let (mut view, mut target) = (finished(view)?, finished(target)?);
+        if view.bytes + view.rows * INDEX_ENTRY <= memory as u64 {
+            let remainder = || Parts::at_depth(depth, 1, memory / PARTS, &folder, &sample);
+            let (mut of_view, mut of_target) = (remainder(), remainder());
+            counts.equal += remove_equal((view, target), end, &mut of_view, &mut of_target)?;
+            view = finished(of_view.files.remove(0))?;
+            target = finished(of_target.files.remove(0))?;
+        }
         let left = most - differences.len();
 
-        let size = (view_bytes + target_bytes) * OVERHEAD;
+        let size = (view.bytes + target.bytes) * OVERHEAD;
         let (these, found) = if size > memory as u64 && depth < DEEPEST {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let (mut of_view, mut of_target) = (deeper(), deeper());
-            read(view, |row, kind| of_view.put(row, kind))?;
-            read(target, |row, kind| of_target.put(row, kind))?;
+            read(view, |record| of_view.put(record))?;
+            read(target, |record| of_target.put(record))?;
             compare_serially(of_view, of_target, end, rejected, expired, left)?
         } else {
             let mut comparison = Comparison::default();
-            let mut take = |row: &Row, kind| {
+            let mut take = |Record { key, rest, kind }: Record<'_>| {
+                let row = Row {
+                    key: key.into(),
+                    rest: rest.into(),
+                };
                 match kind {
-                    Kind::Found => comparison.found_ref(row),
+                    Kind::Found => comparison.found(row),
                     Kind::Expires(time_ms, time) if time < end && time_ms <= expired.by_ms => {
-                        comparison.expire(row.key.clone())
+                        comparison.expire(row.key)
                     }
                     Kind::Expires(..) => {}
                     Kind::Change(_, time) if time >= end => {}
-                    Kind::Change(change, _) => comparison.change(row.clone(), change),
+                    Kind::Change(change, _) => comparison.change(row, change),
                 }
                 Ok(())
             };
@@ -280,10 +312,73 @@ fn compare_serially(
     Ok((counts, differences))
 }
 
-/// A part from its beginning, and its size in bytes.
-fn finished(part: BufWriter<PartFile>) -> io::Result<(PartFile, u64)> {
+/// A part from its beginning.
+fn finished(part: BufWriter<PartFile>) -> io::Result<PartFile> {
     let mut part = part.into_inner().map_err(io::IntoInnerError::into_error)?;
-    let size = part.file.stream_position()?;
     part.file.rewind()?;
-    Ok((part, size))
+    Ok(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_core::types::{Envelope, View};
+    use mz_sink_core::verify::Form;
+
+    use super::*;
+
+    /// Every sequence of up to two items.
+    fn sequences<T: Copy>(items: &[T]) -> Vec<Vec<T>> {
+        let optional = || items.iter().copied().map(Some).chain([None]);
+        let pairs = optional().flat_map(|a| optional().map(move |b| [a, b]));
+        pairs
+            .map(|pair| pair.into_iter().flatten().collect())
+            .collect()
+    }
+
+    #[test]
+    fn the_result_is_that_of_one_comparison_with_any_amount_of_memory() -> io::Result<()> {
+        use Change::{Before, Delete, Put, Replace, Violation};
+        let histories = sequences(&[Before(1), Before(2), Put(1), Replace, Delete(1), Violation]);
+        let view = View {
+            name: "v".into(),
+            columns: Vec::new(),
+            key: Vec::new(),
+        };
+        let form = Form::new(&view, Envelope::Diff, "[]").map_err(io::Error::other)?;
+        let (rejected, folder) = (Rejections::new(&form, []), tempfile::tempdir()?);
+        for memory in [2 << 10, 1 << 20] {
+            let sample = Sample::new(1.0);
+            let parts = || Parts::new(memory, folder.path(), &sample);
+            let (mut of_view, mut of_target, mut model) = (parts(), parts(), Comparison::default());
+            for (history, a) in histories.iter().zip(0..) {
+                for (found, b) in sequences(&[0, 1, 2]).into_iter().zip(0..) {
+                    // The last value is larger than a read buffer.
+                    let row = |value: usize| Row {
+                        key: vec![a, b],
+                        rest: vec![7; [0, 1, 70_000][value]],
+                    };
+                    for (value, change) in history.iter().enumerate() {
+                        of_view.change(&row(value), *change, 0)?;
+                        model.change(row(value), *change);
+                    }
+                    for value in found {
+                        of_target.found(&row(value))?;
+                        model.found(row(value));
+                    }
+                }
+            }
+            let expired = Expired {
+                by_ms: 0,
+                rows: AtomicU64::new(0),
+            };
+            let mut actual = compare(of_view, of_target, 1, &rejected, &expired, usize::MAX)?;
+            let mut expected = model.finish_with(&rejected, usize::MAX);
+            for (_, differences) in [&mut actual, &mut expected] {
+                differences.sort_by(|a, b| a.key.cmp(&b.key));
+            }
+            assert_eq!(actual.0, expected.0);
+            assert!(actual.1 == expected.1, "the differences are not the same");
+        }
+        Ok(())
+    }
 }
