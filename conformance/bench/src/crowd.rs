@@ -1,12 +1,14 @@
 //! The time from a closed timestamp to its commit, for one sink among many busy ones in a process.
 //!
 //! The measured sink has a simulated Materialize of its own, because every write to a simulator wakes all
-//! of its subscriptions.
+//! of its subscriptions. Its servers also have their own thread, so that a sample does not include their wait
+//! behind the simulators of the other sinks.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use e2e::{Directory, Kv, World};
+use tokio::runtime::Builder;
 
 use crate::process;
 
@@ -43,7 +45,10 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let directory = Directory::with(kv, arguments.sinks.div_ceil(2), TABLES).await?;
     directory.commit_every("1s")?;
 
-    let probe = Kv::with(world().await?, "kv-rust").await?;
+    let servers = Builder::new_current_thread().enable_all().build()?;
+    let probe = servers.spawn(async move { Kv::with(world().await?, "kv-rust").await });
+    std::thread::spawn(move || servers.block_on(std::future::pending::<()>()));
+    let probe = probe.await??;
     let table = probe.world.table(&[("k", "int"), ("v", "text")]).await?;
     let (url, store) = (probe.world.url(), probe.server.url());
     let tenant = format!(
