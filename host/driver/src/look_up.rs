@@ -58,8 +58,9 @@ pub(crate) async fn log_in(
     cluster: Option<&str>,
 ) -> Result<(), ServerError> {
     source.connect().await?;
-    for statement in statements::session_settings(cluster) {
-        source.run(&statement).await?;
+    let settings = statements::session_settings(cluster);
+    for (at, statement) in settings.iter().enumerate() {
+        source.run_pipelined(statement, &settings[at + 1..]).await?;
     }
     Ok(())
 }
@@ -119,7 +120,8 @@ pub(crate) async fn run_batch(
     }
     let mut look_up = BatchLookUp::new(names);
     loop {
-        let response = match source.run(&look_up.query()).await {
+        let (query, next) = (look_up.query(), look_up.next_queries());
+        let response = match source.run_pipelined(&query, &next).await {
             Err(error) if look_up.handle_error(&error) => Table::default(),
             response => response?,
         };

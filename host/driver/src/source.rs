@@ -49,6 +49,17 @@ pub trait Source: Send + 'static {
     /// Runs one statement and collects its rows.
     fn run(&mut self, sql: &str) -> impl Future<Output = Result<Table, ServerError>> + Send;
 
+    /// [`Self::run`] for a caller that expects to pass the `next` statements to this method afterwards. The
+    /// source may send them at once, so they must be harmless if this one fails. Internal.
+    #[doc(hidden)]
+    fn run_pipelined(
+        &mut self,
+        sql: &str,
+        _next: &[String],
+    ) -> impl Future<Output = Result<Table, ServerError>> + Send {
+        self.run(sql)
+    }
+
     /// Starts a FETCH.
     fn fetch(&mut self, sql: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
 
@@ -97,7 +108,7 @@ pub(crate) enum What<B> {
 
 /// The two ends of a running source task.
 pub(crate) struct SourceTask<B> {
-    commands: mpsc::UnboundedSender<SourceCommand>,
+    commands: mpsc::UnboundedSender<Box<(SourceCommand, Vec<String>)>>,
     /// Boxed, because a channel allocates room for 32 messages at once.
     reports: mpsc::Receiver<Box<Report<B>>>,
     /// How many connections were closed.
@@ -107,11 +118,16 @@ pub(crate) struct SourceTask<B> {
 
 impl<B> SourceTask<B> {
     pub(crate) fn send(&mut self, command: SourceCommand) {
+        self.send_pipelined(command, Vec::new());
+    }
+
+    /// `next` is for [`Source::run_pipelined`].
+    pub(crate) fn send_pipelined(&mut self, command: SourceCommand, next: Vec<String>) {
         if matches!(command, SourceCommand::Disconnect) {
             self.connection += 1;
         }
         // If the task has ended, `poll` notices it.
-        let _ = self.commands.send(command);
+        let _ = self.commands.send(Box::new((command, next)));
     }
 
     /// The next report of the current connection; ready with `None` when the task has ended.
@@ -155,7 +171,7 @@ impl<B> Drop for SourceTask<B> {
 }
 
 pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::Block> {
-    let (commands, mut inbox) = mpsc::unbounded_channel::<SourceCommand>();
+    let (commands, mut inbox) = mpsc::unbounded_channel::<Box<(SourceCommand, Vec<String>)>>();
     let (outbox, reports) = mpsc::channel(BLOCKS_AHEAD);
     let task = tokio::spawn(async move {
         let mut connection = 0;
@@ -168,12 +184,13 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                     None => break,
                 },
             };
+            let (command, next) = *command;
             let what = match command {
                 SourceCommand::Connect => {
                     let span = tracing::info_span!("connect", sink_id);
                     What::Connected(source.connect().instrument(span).await)
                 }
-                SourceCommand::Run { sql } => What::Ran(source.run(&sql).await),
+                SourceCommand::Run { sql } => What::Ran(source.run_pipelined(&sql, &next).await),
                 SourceCommand::Disconnect => {
                     source.disconnect().await;
                     connection += 1;

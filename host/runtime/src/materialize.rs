@@ -106,7 +106,13 @@ impl mz_sink_driver::Source for Materialize {
     }
 
     async fn run(&mut self, sql: &str) -> Result<Table, ServerError> {
-        self.session()?.query(sql).await
+        let session = self.session()?;
+        session.discard_pipelined();
+        session.query(sql).await
+    }
+
+    async fn run_pipelined(&mut self, sql: &str, next: &[String]) -> Result<Table, ServerError> {
+        self.session()?.query_pipelined(sql, next).await
     }
 
     async fn fetch(&mut self, sql: &str) -> Result<(), ServerError> {

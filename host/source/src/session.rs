@@ -1,14 +1,17 @@
 //! One connection to Materialize.
 
 use std::borrow::Borrow;
+use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use mz_sink_connect::{ConnectOptions, Connected, connect, not_connected};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
-use tokio_postgres::{Error, SimpleQueryMessage};
+use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryStream};
 
 use crate::block::RowBlock;
 use crate::fetch::Fetch;
@@ -20,6 +23,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// How long closing waits until the server is told that the session ends.
 const GOODBYE_LIMIT: Duration = Duration::from_millis(250);
 
+type Response = Pin<Box<SimpleQueryStream>>;
+
 /// A connection to Materialize that runs one statement at a time. Dropping it closes the socket.
 pub struct Session {
     target: String,
@@ -27,6 +32,8 @@ pub struct Session {
     fetch: Option<Fetch>,
     /// The tap's number for the next request. Earlier ones may have been given up and still be running.
     next_request: AtomicU64,
+    /// Statements that were sent ahead of their turn, and their responses.
+    pipelined: VecDeque<(String, Response)>,
 }
 
 impl Session {
@@ -43,6 +50,7 @@ impl Session {
             next_request: connection.tap.next_request().into(),
             connection,
             fetch: None,
+            pipelined: VecDeque::new(),
         })
     }
 
@@ -63,11 +71,56 @@ impl Session {
     /// What the server reported, a lost connection, no answer within 60 s, or a FETCH that is
     /// running: the answer would have to wait for its end.
     pub async fn query(&self, sql: &str) -> Result<Table, ServerError> {
+        self.collect(self.send(sql).await?).await
+    }
+
+    /// [`Self::query`] that also sends the statements of the `next` calls, so that they share its round trip.
+    /// They run even if this one fails. Internal.
+    #[doc(hidden)]
+    pub async fn query_pipelined(
+        &mut self,
+        sql: &str,
+        next: &[String],
+    ) -> Result<Table, ServerError> {
+        let response = match self.pipelined.pop_front() {
+            Some((sent, response)) if sent == sql => response,
+            _ => {
+                self.pipelined.clear();
+                self.send(sql).await?
+            }
+        };
+        let pairs = self.pipelined.iter().zip(next);
+        let sent = pairs.take_while(|((sent, _), sql)| sent == *sql).count();
+        self.pipelined.truncate(sent);
+        for sql in &next[sent..] {
+            // If the connection has ended, the earlier responses say why.
+            let Ok(response) = self.send(sql).await else {
+                break;
+            };
+            self.pipelined.push_back((sql.clone(), response));
+        }
+        self.collect(response).await
+    }
+
+    /// Drops the responses of statements that were sent ahead. Call this before [`Self::query`]. Internal.
+    #[doc(hidden)]
+    pub fn discard_pipelined(&mut self) {
+        self.pipelined.clear();
+    }
+
+    async fn send(&self, sql: &str) -> Result<Response, ServerError> {
         if self.fetch.is_some() {
             return Err(not_connected("a FETCH is running".into()));
         }
         self.next_request.fetch_add(1, Relaxed);
-        let messages = tokio::time::timeout(ANSWER_LIMIT, self.connection.client.simple_query(sql))
+        let response = self.connection.client.simple_query_raw(sql).await;
+        response
+            .map(Box::pin)
+            .map_err(|error| self.reported(&error))
+    }
+
+    async fn collect(&self, response: Response) -> Result<Table, ServerError> {
+        let messages: Vec<_> = tokio::time::timeout(ANSWER_LIMIT, response.try_collect())
             .await
             .map_err(|_| {
                 not_connected(format!(
@@ -98,6 +151,7 @@ impl Session {
     /// A lost connection. Errors of the server come from `next_block`.
     pub async fn fetch(&mut self, sql: &str) -> Result<(), ServerError> {
         self.fetch = None;
+        self.pipelined.clear();
         let tap = self.connection.tap.clone();
         tap.select(Some(self.next_request.fetch_add(1, Relaxed)));
         let stream = self.connection.client.simple_query_raw(sql).await;
@@ -144,7 +198,7 @@ impl Session {
     /// told, because that would have to wait for the end of the FETCH.
     pub async fn close(self) {
         let Connected { client, task, .. } = self.connection;
-        drop(client);
+        drop((client, self.pipelined));
         let limit = match self.fetch {
             None => GOODBYE_LIMIT,
             Some(_) => Duration::ZERO,

@@ -91,13 +91,25 @@ impl BatchLookUp {
             Step::Names => ObjectName::query(&self.names),
             Step::SearchPath => SearchPath::QUERY.into(),
             Step::Inputs => self.inputs.query(),
-            Step::Details(at) => {
-                let all = self.results.iter().chain(self.inputs.objects.values());
-                let objects = all.flatten().map(|found| &found.object);
-                let listed = objects.filter(|object| !object.is_query());
-                DETAILS[*at].query(&listed.map(|object| object.id.as_str()).collect())
-            }
+            Step::Details(at) => DETAILS[*at].query(&self.ids()),
         }
+    }
+
+    /// The queries that follow [`Self::query`] unless an object fails, as far as they are known. Internal.
+    #[doc(hidden)]
+    pub fn next_queries(&self) -> Vec<String> {
+        let Step::Details(at) = self.step else {
+            return Vec::new();
+        };
+        let (ids, details) = (self.ids(), &DETAILS[at + 1..]);
+        details.iter().map(|detail| detail.query(&ids)).collect()
+    }
+
+    fn ids(&self) -> BTreeSet<&str> {
+        let all = self.results.iter().chain(self.inputs.objects.values());
+        let objects = all.flatten().map(|found| &found.object);
+        let listed = objects.filter(|object| !object.is_query());
+        listed.map(|object| object.id.as_str()).collect()
     }
 
     /// Returns whether an error of [`Self::query`] concerns only one configured query. If so, continue
