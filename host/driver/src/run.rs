@@ -212,7 +212,7 @@ impl<B: RowBlock> Run<B> {
                     self.reporter.progress.connects();
                 }
                 if let Some(source) = self.sources.get_mut(connection) {
-                    source.send(command);
+                    source.send_pipelined(command, session.next_statements(connection));
                 }
             }
             command => {

@@ -109,6 +109,13 @@ impl Connection {
         matches!(self.state, State::Ended)
     }
 
+    /// The queued statements that will follow the running one as [`SourceCommand::Run`].
+    pub(super) fn next_statements(&self) -> Vec<String> {
+        let queued = self.queue.iter();
+        let run = queued.take_while(|(_, _, then)| !matches!(then, Then::Stream));
+        run.map(|(sql, ..)| sql.clone()).collect()
+    }
+
     fn send(&self, command: SourceCommand, out: &mut VecDeque<Command>) {
         out.push_back(Command::Source {
             connection: self.index,

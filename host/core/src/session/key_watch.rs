@@ -83,8 +83,8 @@ pub(super) struct KeyWatch {
     object: Object,
     key: Vec<String>,
     mode: WatchMode,
-    subscription: Connection,
-    lookup: Connection,
+    pub(super) subscription: Connection,
+    pub(super) lookup: Connection,
     queried_at: Timestamp,
     as_of: Timestamp,
     /// Duplicates are known for all times below this.

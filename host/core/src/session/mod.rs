@@ -182,6 +182,12 @@ impl Session {
         Some(command)
     }
 
+    /// The statements that are expected after a connection's [`SourceCommand::Run`], for pipelining. Internal.
+    #[doc(hidden)]
+    pub fn next_statements(&self, connection: usize) -> Vec<String> {
+        self.reader.next_statements(connection)
+    }
+
     /// When to call [`Self::handle`] with [`Event::Timeout`], if nothing else comes first.
     pub fn poll_timeout(&self) -> Option<Now> {
         let commit = self.next_commit().filter(|at| *at > self.now);

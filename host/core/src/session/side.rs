@@ -37,7 +37,7 @@ pub(super) enum SideResponse {
 
 #[derive(Debug)]
 pub(super) struct Side {
-    connection: Connection,
+    pub(super) connection: Connection,
     state: State,
     isolation: Isolation,
 }

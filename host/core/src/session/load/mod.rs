@@ -91,7 +91,7 @@ pub(super) struct Load {
     planning: Option<Planning>,
     /// The views of which only some buckets are read.
     pub(super) selections: BTreeMap<u32, Selection>,
-    connection: Connection,
+    pub(super) connection: Connection,
     reservation: Reservation,
     /// Whether any slice was opened.
     has_started: bool,

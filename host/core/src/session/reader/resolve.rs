@@ -15,7 +15,7 @@ use crate::catalog::{
 use crate::classify::{self, ErrorClass, classify};
 use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
-use crate::session::connection::{SourceError, Step};
+use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::{KeyCheck, Now, OnHistoryLoss};
 use crate::types::{Frontier, Timestamp};
 
@@ -56,6 +56,21 @@ pub(super) struct Lookups {
 }
 
 impl Reader {
+    /// See `Session::next_statements`.
+    pub(in crate::session) fn next_statements(&self, index: usize) -> Vec<String> {
+        if let (0, Phase::Resolving(Resolving::Objects { look_up, .. })) = (index, &self.phase) {
+            return look_up.next_queries();
+        }
+        let watches = self.streams.iter().flat_map(|stream| &stream.watch);
+        let streams = self.streams.iter().map(|stream| &stream.connection);
+        streams
+            .chain([&self.side.connection])
+            .chain(self.loads.current.iter().map(|load| &load.connection))
+            .chain(watches.flat_map(|watch| [&watch.subscription, &watch.lookup]))
+            .find(|connection| connection.index() == index)
+            .map_or_else(Vec::new, Connection::next_statements)
+    }
+
     /// Takes a step of a view's connection while the objects are resolved.
     pub(super) fn resolve(
         &mut self,
