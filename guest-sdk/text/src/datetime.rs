@@ -68,10 +68,13 @@ fn three_numbers(text: &[u8], separator: u8) -> Option<(i64, i64, i64)> {
 
 fn days(date: &[u8], bc: bool) -> Option<i64> {
     let (year, month, day) = three_numbers(date, b'-')?;
-    if year > 300_000 || !(1..=12).contains(&month) {
+    checked_days(if bc { 1 - year } else { year }, month, day)
+}
+
+fn checked_days(year: i64, month: i64, day: i64) -> Option<i64> {
+    if year.abs() > 300_000 || !(1..=12).contains(&month) {
         return None;
     }
-    let year = if bc { 1 - year } else { year };
     let days = days_from_civil(year, month, day);
     ((1..=28).contains(&day) || civil_from_days(days) == (year, month, day)).then_some(days)
 }
@@ -138,6 +141,16 @@ pub fn parse_timestamp(text: &[u8], utc: bool) -> Option<i64> {
 }
 
 fn write_padded(out: &mut Vec<u8>, n: i64, width: usize) {
+    // A copy of variable length is a call into the host in WebAssembly.
+    let pair = |n: i64| [b'0' + (n / 10) as u8, b'0' + (n % 10) as u8];
+    match (width, n) {
+        (2, 0..100) => return out.extend(pair(n)),
+        (4, 0..10_000) => {
+            out.extend(pair(n / 100));
+            return out.extend(pair(n % 100));
+        }
+        _ => {}
+    }
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(n).as_bytes();
     out.extend(std::iter::repeat_n(
@@ -151,11 +164,15 @@ fn write_civil(days: i64, out: &mut Vec<u8>) -> bool {
     let (year, month, day) = civil_from_days(days);
     let bc = year <= 0;
     write_padded(out, if bc { 1 - year } else { year }, 4);
+    write_month_and_day(month, day, out);
+    bc
+}
+
+fn write_month_and_day(month: i64, day: i64, out: &mut Vec<u8>) {
     out.push(b'-');
     write_padded(out, month, 2);
     out.push(b'-');
     write_padded(out, day, 2);
-    bc
 }
 
 /// Writes a `date` as Materialize would.
@@ -196,6 +213,54 @@ pub fn write_timestamp(micros: i64, utc: bool, out: &mut Vec<u8>) {
     if bc {
         out.extend_from_slice(b" BC");
     }
+}
+
+/// Writes an RFC 3339 date. Other years than 0 to 9999 get a sign and six digits, which is the expanded
+/// form of ISO 8601 that both JavaScript and Java parse.
+#[doc(hidden)]
+pub fn write_iso_date(days: i64, out: &mut Vec<u8>) {
+    let (year, month, day) = civil_from_days(days);
+    if (0..10_000).contains(&year) {
+        write_padded(out, year, 4);
+    } else {
+        out.push(if year < 0 { b'-' } else { b'+' });
+        write_padded(out, year.abs(), 6);
+    }
+    write_month_and_day(month, day, out);
+}
+
+/// Writes a date as [`write_iso_date`] does, the time, and with `utc` a `Z`.
+#[doc(hidden)]
+pub fn write_iso_timestamp(micros: i64, utc: bool, out: &mut Vec<u8>) {
+    write_iso_date(micros.div_euclid(MICROS_PER_DAY), out);
+    out.push(b'T');
+    write_time(micros.rem_euclid(MICROS_PER_DAY), out);
+    out.extend(utc.then_some(b'Z'));
+}
+
+/// Parses the output of [`write_iso_date`].
+#[doc(hidden)]
+pub fn parse_iso_date(text: &[u8]) -> Option<i64> {
+    let (sign, date) = match text {
+        [b'-', date @ ..] => (-1, date),
+        [b'+', date @ ..] | date => (1, date),
+    };
+    let (year, month, day) = three_numbers(date, b'-')?;
+    checked_days(sign * year, month, day)
+}
+
+/// Parses the output of [`write_iso_timestamp`], also with `+00:00` or trailing zeros.
+#[doc(hidden)]
+pub fn parse_iso_timestamp(text: &[u8]) -> Option<i64> {
+    let local = text.strip_suffix(b"Z").or(text.strip_suffix(b"+00:00"));
+    let mut parts = local.unwrap_or(text).splitn(2, |byte| *byte == b'T');
+    let (date, mut time) = (parts.next()?, parts.next()?);
+    while time.len() > "00:00:00.000000".len() {
+        time = time.strip_suffix(b"0")?;
+    }
+    parse_iso_date(date)?
+        .checked_mul(MICROS_PER_DAY)?
+        .checked_add(time_of_day(time)?)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Floats and bytes.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 /// Writes the shortest text that is parsed as the same double.
 pub fn write_float64(x: f64, out: &mut Vec<u8>) {
     write_float(x, out, |x, out| {
@@ -55,6 +58,18 @@ pub fn parse_bytes(text: &[u8], out: &mut Vec<u8>) -> Option<()> {
             .map(|d| nibble(d[0]) << 4 | nibble(d[1])),
     );
     Some(())
+}
+
+/// Writes standard base64 with padding.
+#[doc(hidden)]
+pub fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
+}
+
+/// Parses the output of [`write_base64`].
+#[doc(hidden)]
+pub fn parse_base64(text: &[u8]) -> Option<Vec<u8>> {
+    STANDARD.decode(text).ok()
 }
 
 #[cfg(test)]

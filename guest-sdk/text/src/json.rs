@@ -1,0 +1,146 @@
+//! Converts a value from Materialize's text form to typed JSON. Pinned by
+//! `conformance/fixtures/vectors/typed_values.json`.
+
+use crate::container::Decoder;
+use crate::datetime::{
+    parse_date, parse_time, parse_timestamp, write_iso_date, write_iso_timestamp, write_time,
+};
+use crate::scalar::{parse_bytes, write_base64};
+use crate::types::Type;
+
+/// The largest integer that every JSON parser keeps exact.
+const MAX_EXACT: u64 = 1 << 53;
+
+impl Type {
+    /// Appends the typed JSON of a value in text form. A value that is not of this type becomes a
+    /// string, except that `jsonb` is copied unchecked.
+    pub fn write_json(&self, text: &str, out: &mut Vec<u8>) {
+        if self.write_json_with(text, out, &mut write_scalar).is_none() {
+            write_json_string(text.as_bytes(), out);
+        }
+    }
+
+    /// Like [`Self::write_json`], but `scalar` writes each value that is neither NULL nor a container.
+    /// Appends nothing and returns `None` if `scalar` does, or if the text is malformed.
+    #[doc(hidden)]
+    pub fn write_json_with(
+        &self,
+        text: &str,
+        out: &mut Vec<u8>,
+        scalar: &mut impl FnMut(&Type, &str, &mut Vec<u8>) -> Option<()>,
+    ) -> Option<()> {
+        let start = out.len();
+        let written = Decoder { out, scalar }.value(self, text);
+        if written.is_none() {
+            out.truncate(start);
+        }
+        written
+    }
+}
+
+fn write_scalar(ty: &Type, text: &str, out: &mut Vec<u8>) -> Option<()> {
+    let bytes = text.as_bytes();
+    match ty {
+        Type::Boolean => out.extend_from_slice(match text {
+            "t" => b"true",
+            "f" => b"false",
+            _ => return None,
+        }),
+        Type::Int16
+        | Type::Int32
+        | Type::Int64
+        | Type::Uint16
+        | Type::Uint32
+        | Type::Uint64
+        | Type::MzTimestamp
+            if is_number(bytes)
+                && text
+                    .parse::<i64>()
+                    .is_ok_and(|n| n.unsigned_abs() <= MAX_EXACT) =>
+        {
+            out.extend_from_slice(bytes);
+        }
+        // JSON parsers drop the sign of the integer -0.
+        Type::Float32 | Type::Float64 if text == "-0" => out.extend_from_slice(b"-0.0"),
+        Type::Float32 | Type::Float64 if is_number(bytes) => out.extend_from_slice(bytes),
+        Type::Json => out.extend_from_slice(bytes),
+        Type::Bytes => {
+            let mut decoded = Vec::new();
+            parse_bytes(bytes, &mut decoded)?;
+            quoted(decoded.as_slice(), write_base64, out);
+        }
+        Type::Date => quoted(parse_date(bytes)?, write_iso_date, out),
+        Type::Time => quoted(parse_time(bytes)?, write_time, out),
+        Type::Timestamp | Type::TimestampTz => {
+            let utc = *ty == Type::TimestampTz;
+            quoted(
+                parse_timestamp(bytes, utc)?,
+                |micros, out| write_iso_timestamp(micros, utc, out),
+                out,
+            );
+        }
+        _ => write_json_string(bytes, out),
+    }
+    Some(())
+}
+
+fn quoted<T>(value: T, write: impl FnOnce(T, &mut Vec<u8>), out: &mut Vec<u8>) {
+    out.push(b'"');
+    write(value, out);
+    out.push(b'"');
+}
+
+/// Whether the text is a JSON number. This is much faster than parsing and printing a float.
+fn is_number(text: &[u8]) -> bool {
+    fn after_digits(text: &[u8]) -> Option<&[u8]> {
+        let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        (digits > 0).then(|| &text[digits..])
+    }
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    let mut rest = text.strip_prefix(b"0").or_else(|| after_digits(text));
+    if let Some([b'.', fraction @ ..]) = rest {
+        rest = after_digits(fraction);
+    }
+    if let Some([b'e' | b'E', b'+' | b'-', exponent @ ..] | [b'e' | b'E', exponent @ ..]) = rest {
+        rest = after_digits(exponent);
+    }
+    rest.is_some_and(<[u8]>::is_empty)
+}
+
+/// Appends UTF-8 text as a JSON string.
+#[doc(hidden)]
+pub fn write_json_string(text: &[u8], out: &mut Vec<u8>) {
+    const HEX: &[u8; 16] = b"0123456789abcdef";
+    out.push(b'"');
+    // This loop has no branch, so that the compiler can use vector instructions.
+    let escapes = text.iter().fold(false, |any, &byte| {
+        any | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+    });
+    if !escapes {
+        out.extend_from_slice(text);
+        out.push(b'"');
+        return;
+    }
+    let mut copied = 0;
+    for (index, &byte) in text.iter().enumerate() {
+        if byte >= b' ' && byte != b'"' && byte != b'\\' {
+            continue;
+        }
+        out.extend_from_slice(&text[copied..index]);
+        copied = index + 1;
+        match byte {
+            b'"' => out.extend_from_slice(b"\\\""),
+            b'\\' => out.extend_from_slice(b"\\\\"),
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            b'\t' => out.extend_from_slice(b"\\t"),
+            control => {
+                out.extend_from_slice(b"\\u00");
+                out.push(HEX[usize::from(control >> 4)]);
+                out.push(HEX[usize::from(control & 15)]);
+            }
+        }
+    }
+    out.extend_from_slice(&text[copied..]);
+    out.push(b'"');
+}
