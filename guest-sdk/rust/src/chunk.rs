@@ -134,10 +134,9 @@ impl PackedTexts {
     pub fn new(offsets: Vec<u32>, data: Vec<u8>) -> Result<Self, PullError> {
         check_offsets(&offsets, data.len())?;
         let data = String::from_utf8(data).map_err(|_| malformed("text is not UTF-8"))?;
-        if !data.is_ascii()
-            && !offsets
-                .iter()
-                .all(|&offset| data.is_char_boundary(offset as usize))
+        if !offsets
+            .iter()
+            .all(|&offset| data.is_char_boundary(offset as usize))
         {
             return Err(malformed("a text offset is inside a character"));
         }

@@ -112,12 +112,8 @@ fn is_number(text: &[u8]) -> bool {
 pub fn write_json_string(text: &[u8], out: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     out.push(b'"');
-    // This loop has no branch, so that the compiler can use vector instructions.
-    let escapes = text.iter().fold(false, |any, &byte| {
-        any | (byte < b' ') | (byte == b'"') | (byte == b'\\')
-    });
-    if !escapes {
-        out.extend_from_slice(text);
+    if !needs_escapes(text) {
+        append(text, out);
         out.push(b'"');
         return;
     }
@@ -143,4 +139,66 @@ pub fn write_json_string(text: &[u8], out: &mut Vec<u8>) {
     }
     out.extend_from_slice(&text[copied..]);
     out.push(b'"');
+}
+
+/// Checks overlapping blocks, because vector instructions need a fixed length and no branch.
+fn needs_escapes(text: &[u8]) -> bool {
+    #[inline(always)]
+    fn any(block: &[u8]) -> bool {
+        block.iter().fold(false, |any, &byte| {
+            any | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+        })
+    }
+    match text.last_chunk::<16>() {
+        Some(last) => any(last) | any(&text[..text.len() & !15]),
+        None => any(text),
+    }
+}
+
+/// Like `extend_from_slice`, but faster for short slices in WebAssembly, where a copy of variable length is
+/// a call into the host.
+#[doc(hidden)]
+#[inline]
+pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
+    #[inline(always)]
+    fn both_ends<const N: usize>(bytes: &[u8], out: &mut Vec<u8>) {
+        if let (Some(first), Some(last)) = (bytes.first_chunk::<N>(), bytes.last_chunk::<N>()) {
+            let end = out.len() + bytes.len();
+            out.extend_from_slice(first);
+            out.truncate(end - N);
+            out.extend_from_slice(last);
+        }
+    }
+    match bytes.len() {
+        1 => out.push(bytes[0]),
+        2..4 => both_ends::<2>(bytes, out),
+        4..8 => both_ends::<4>(bytes, out),
+        8..16 => both_ends::<8>(bytes, out),
+        16..=32 => both_ends::<16>(bytes, out),
+        _ => out.extend_from_slice(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_of_any_length_are_copied_and_escaped_at_any_position() {
+        for len in 0..50 {
+            for quote_at in 0..=len {
+                let letter = |at| {
+                    if at == quote_at {
+                        '"'
+                    } else {
+                        char::from(b'(' + at)
+                    }
+                };
+                let text: String = (0..len).map(letter).collect();
+                let mut out = b"[".to_vec();
+                write_json_string(text.as_bytes(), &mut out);
+                assert_eq!(out, format!("[{text:?}").as_bytes());
+            }
+        }
+    }
 }

@@ -54,14 +54,18 @@ impl TextKey {
             }
         } else {
             for &(column, plain) in &self.parts {
-                // The length is known only when the text is complete.
+                // The length is known only when the text is complete. It usually has one digit.
                 let start = scratch.len();
+                scratch.extend_from_slice(b"0:");
                 if !push_part(value(column), plain, scratch) {
                     return false;
                 }
-                let mut length = itoa::Buffer::new();
-                let length = length.format(scratch.len() - start).bytes();
-                scratch.splice(start..start, length.chain([b':']));
+                let length = scratch.len() - start - 2;
+                if length < 10 {
+                    scratch[start] += length as u8;
+                } else {
+                    scratch.splice(start..=start, itoa::Buffer::new().format(length).bytes());
+                }
             }
         }
         if fits(scratch, self.max_len) {
