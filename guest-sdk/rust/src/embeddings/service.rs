@@ -21,7 +21,7 @@ const SIZE_PARAMETERS: [&str; 2] = ["dimensions", "output_dimension"];
 const TEST_TEXT: &str = "probe";
 const CHECK_TIMEOUT_MS: u32 = 30_000;
 
-/// How often a text must get an unexplained 500, while the test text gets none, to be rejected.
+/// How often a text must get a 403 or an unexplained 500, while the test text gets none, to be rejected.
 const FAILURES_TO_REJECT: u32 = 5;
 
 /// Embeds a test text as a run would, but without retries.
@@ -68,11 +68,16 @@ impl Refusal {
         position: u64,
         batch: &mut impl Batch,
     ) -> Result<(), Error> {
+        let (category, attribute) = ("embedding-refused", &embedder.settings.attribute);
+        if self.status == 200 {
+            let message =
+                format!("the embeddings service returned NaN or an infinity for `{attribute}`");
+            return Ok(batch.reject(position, category, &message)?);
+        }
         let message = format!(
-            "the embeddings service returned {} for `{}`: `mz-wasm-sink dlq show` prints its message",
-            self.status, embedder.settings.attribute
+            "the embeddings service returned {} for `{attribute}`: `mz-wasm-sink dlq show` prints its message",
+            self.status
         );
-        let category = "embedding-refused";
         Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
     }
 
@@ -118,6 +123,20 @@ struct Answer {
 struct Item {
     index: Option<usize>,
     embedding: Vec<f32>,
+}
+
+/// Whether a response has a vector with NaN or an infinity. JSON has neither, so services write `null`,
+/// a string, or a bare word.
+fn has_non_finite(body: &[u8]) -> bool {
+    let words = ["-Infinity", "Infinity", "NaN"].iter();
+    let body = String::from_utf8_lossy(body).into_owned();
+    let body = words.fold(body, |body, word| body.replace(word, "null"));
+    let body: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
+    let items = body["data"].as_array().into_iter().flatten();
+    let mut numbers = items.filter_map(|it| it["embedding"].as_array()).flatten();
+    numbers.any(|it| {
+        it.is_null() || it == "null" || it.as_f64().is_some_and(|n| (n as f32).is_infinite())
+    })
 }
 
 impl<H: Http + Clock + Log> Service<'_, H> {
@@ -167,8 +186,13 @@ impl<H: Http + Clock + Log> Service<'_, H> {
     ) -> Result<(), Error> {
         let (texts, size_parameter) = (request.texts, request.size_parameter);
         let response = self.wait_for_rows(request)?;
-        match response.status {
-            200 => embedded.extend(match self.vectors(texts.len(), &response.body) {
+        let vectors = (response.status == 200).then(|| self.vectors(texts.len(), &response.body));
+        let is_invalid = |it: &Response| it.status == 200 && has_non_finite(&it.body);
+        let is_rejected = matches!(vectors, Some(Err(Error::Retryable(_))))
+            && is_invalid(&response)
+            && self.is_caused_by(texts, size_parameter, is_invalid);
+        match vectors {
+            Some(vectors) if !is_rejected => embedded.extend(match vectors {
                 Err(wrong_size @ Error::Permanent(_)) => self
                     .negotiate_size(texts, size_parameter)?
                     .ok_or(wrong_size)?,
@@ -268,7 +292,26 @@ impl<H: Http + Clock + Log> Service<'_, H> {
 
     fn accepts_test_text(&self) -> bool {
         let response = self.host.send(self.request(&[TEST_TEXT.into()], None));
-        response.is_ok_and(|response| response.status == 200)
+        response.is_ok_and(|response| response.status == 200 && !has_non_finite(&response.body))
+    }
+
+    /// Whether `texts` caused the failure that they just had, rather than the key or the service. A single
+    /// text must fail repeatedly, each time followed by a growing number of successful tests.
+    fn is_caused_by(
+        &self,
+        texts: &[String],
+        size_parameter: Option<&'static str>,
+        is_failure: impl Fn(&Response) -> bool,
+    ) -> bool {
+        let fails_again = || {
+            let response = self.host.send(self.request(texts, size_parameter));
+            response.is_ok_and(|response| is_failure(&response))
+        };
+        let rounds = if texts.len() > 1 { 1 } else { FAILURES_TO_REJECT };
+        !self.embedder.is_check()
+            && (0..rounds).all(|round| {
+                (round == 0 || fails_again()) && (0..=round).all(|_| self.accepts_test_text())
+            })
     }
 
     /// Retries a request until the service accepts or rejects its content. `is_rejection` sees each
@@ -279,9 +322,17 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         mut is_rejection: impl FnMut(&Response) -> bool,
     ) -> Result<Response, Error> {
         let mut backoff = Backoff::default();
+        let is_forbidden = |response: &Response| response.status == 403;
         loop {
             let (error, response) = match request.exchange.and_then(Exchange::wait) {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
+                    return Ok(response);
+                }
+                // A content filter has the same status as a wrong key.
+                Ok(response)
+                    if is_forbidden(&response)
+                        && self.is_caused_by(request.texts, request.size_parameter, is_forbidden) =>
+                {
                     return Ok(response);
                 }
                 Ok(response) => (self.failed(response.status, &response), Some(response)),

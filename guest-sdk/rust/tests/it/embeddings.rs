@@ -25,7 +25,8 @@ fn host(service: impl Fn(&Value) -> Reply) -> impl Fn(Request) -> Result<Respons
         Ok(Response {
             status,
             headers: Vec::new(),
-            body: body.to_string().into(),
+            // Python writes NaN without quotes.
+            body: body.to_string().replace(r#""bare NaN""#, "NaN").into(),
         })
     }
 }
@@ -114,6 +115,47 @@ fn a_text_that_always_gets_500_is_isolated_but_a_gateway_error_rejects_none() {
     }
     for status in [502, 503, 504] {
         assert!(matches!(failing(status, ""), Err(Error::Retryable(_))));
+    }
+}
+
+#[test]
+fn a_vector_that_is_not_finite_rejects_its_text_unless_every_text_gets_one() {
+    for number in [json!(null), json!("bare NaN"), json!("-Infinity"), json!(1e39)] {
+        let broken_by = |text: &str| {
+            embed(|request| {
+                let (status, mut body) = vectors(request, 2);
+                if request.to_string().contains(text) {
+                    body["data"][0]["embedding"][1] = number.clone();
+                }
+                (status, body)
+            })
+        };
+        assert_eq!(broken_by("overlong").unwrap(), [1, 2, 3, 0, 4, 1]);
+        assert!(matches!(broken_by(""), Err(Error::Retryable(_))));
+    }
+}
+
+#[test]
+fn a_content_filter_rejects_its_text_but_a_wrong_key_rejects_none() {
+    let forbidding = |forbids: &dyn Fn(u32, bool) -> bool| {
+        let requests = Cell::new(0);
+        embed(|request| {
+            let is_filtered = request.to_string().contains("overlong");
+            if forbids(requests.replace(requests.get() + 1), is_filtered) {
+                (403, json!({}))
+            } else {
+                vectors(request, 2)
+            }
+        })
+    };
+    assert_eq!(forbidding(&|_, is_filtered| is_filtered).unwrap(), [1, 2, 3, 0, 4, 1]);
+    let is_unauthorized =
+        |error| matches!(error, Error::Permanent(it) if it.code == "embeddings-unauthorized");
+    for n in 0..12 {
+        let revoked = forbidding(&|request, is_filtered| is_filtered || request >= n);
+        assert!(revoked.is_err_and(is_unauthorized), "{n}");
+        let on_one_backend = forbidding(&|request, _| request % (n + 2) == 1);
+        assert!(on_one_backend.map_or_else(is_unauthorized, |it| it == LENGTHS), "{n}");
     }
 }
 
