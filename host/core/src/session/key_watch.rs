@@ -83,8 +83,8 @@ pub(super) struct KeyWatch {
     object: Object,
     key: Vec<String>,
     mode: WatchMode,
-    subscription: Connection,
-    lookup: Connection,
+    pub(super) subscription: Connection,
+    pub(super) lookup: Connection,
     queried_at: Timestamp,
     as_of: Timestamp,
     /// Duplicates are known for all times below this.
@@ -227,7 +227,7 @@ impl KeyWatch {
                     self.store_survivors(table)?;
                 }
             }
-            Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) => {}
+            Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) | Step::Selected => {}
         }
         if !self.is_blocked() && self.frontier.saturating_sub(self.queried_at) > LOOKUP_IDLE_MS {
             self.lookup.disconnect(out);

@@ -55,6 +55,8 @@ pub use config::{
     KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
 };
 pub use error::{FailedCall, SessionError};
+#[doc(hidden)]
+pub use load::ReadPlan;
 pub use policy::SourcePolicy;
 
 use crate::batch::SinkError;
@@ -180,6 +182,12 @@ impl Session {
         Some(command)
     }
 
+    /// The statements that are expected after a connection's [`SourceCommand::Run`], for pipelining. Internal.
+    #[doc(hidden)]
+    pub fn next_statements(&self, connection: usize) -> Vec<String> {
+        self.reader.next_statements(connection)
+    }
+
     /// When to call [`Self::handle`] with [`Event::Timeout`], if nothing else comes first.
     pub fn poll_timeout(&self) -> Option<Now> {
         let commit = self.next_commit().filter(|at| *at > self.now);
@@ -276,6 +284,7 @@ impl Session {
                 let outcome = self.writer.handle_ledger(now, report, out);
                 self.after_writing(outcome);
             }
+            Event::LedgerSummed(id, sums) => self.reader.handle_sums(id, sums, out),
             Event::State(Ok(owner)) => self.writer.owner = Some(owner),
             Event::State(Err(error)) => self.after_writing(writer::Outcome::Failed(error)),
             Event::Names(names) => self.reader.set_names(names),
