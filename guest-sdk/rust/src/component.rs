@@ -15,7 +15,7 @@ mod redis;
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "wit/v0.1.2",
+        path: "wit/v0.1.3",
         world: "plugin",
         pub_export_macro: true,
         export_macro_name: "export_component",
@@ -27,13 +27,13 @@ pub mod bindings {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod maintained {
     wit_bindgen::generate!({
-        path: "wit/v0.1.2",
+        path: "wit/v0.1.3",
         world: "maintained",
         pub_export_macro: true,
         export_macro_name: "export_maintenance",
         default_bindings_module: "mz_sink_guest::component::maintained",
         with: {
-            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.3": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -42,13 +42,13 @@ pub mod maintained {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod readable {
     wit_bindgen::generate!({
-        path: "wit/v0.1.2",
+        path: "wit/v0.1.3",
         world: "readable",
         pub_export_macro: true,
         export_macro_name: "export_read_back",
         default_bindings_module: "mz_sink_guest::component::readable",
         with: {
-            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.3": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -57,13 +57,13 @@ pub mod readable {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod retirable {
     wit_bindgen::generate!({
-        path: "wit/v0.1.2",
+        path: "wit/v0.1.3",
         world: "retirable",
         pub_export_macro: true,
         export_macro_name: "export_retirement",
         default_bindings_module: "mz_sink_guest::component::retirable",
         with: {
-            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.3": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -72,13 +72,13 @@ pub mod retirable {
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod diagnosable {
     wit_bindgen::generate!({
-        path: "wit/v0.1.2",
+        path: "wit/v0.1.3",
         world: "diagnosable",
         pub_export_macro: true,
         export_macro_name: "export_diagnostics",
         default_bindings_module: "mz_sink_guest::component::diagnosable",
         with: {
-            "materialize:sink/types@0.1.2": crate::component::bindings::materialize::sink::types,
+            "materialize:sink/types@0.1.3": crate::component::bindings::materialize::sink::types,
         },
     });
 }
@@ -136,6 +136,10 @@ pub fn open<S: Sink<Host = Imports>>(
         config,
         views: context.views.into_iter().map(View::from).collect(),
     };
+    for (index, view) in (0..).zip(&context.views) {
+        let types = changes::value_types(index).unwrap_or_default();
+        view.set_value_types(types.iter().map(|ty| ty.name.as_str()));
+    }
     let (sink, checkpoint) = S::open(Imports, context)?;
     *opened = Some(sink);
     Ok(checkpoint)

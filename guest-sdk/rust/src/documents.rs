@@ -17,8 +17,8 @@ use crate::convergent::digest;
 use crate::guard::{Rejected, guarded, unknown_row};
 use crate::panics::report_panics;
 use crate::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, JsonRow, Log, Op, Page, ReadBack,
-    Result, Retire, Sink, View, json_rows,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, TypedRow, Log, Op, Page, ReadBack,
+    Result, Retire, Sink, View, typed_rows,
 };
 
 /// The approximate size of the rows of one call.
@@ -32,10 +32,10 @@ const NEEDS_CLEAR: &str = "snapshot-needs-clear";
 /// Divides a batch into calls, each with some rows of one view. A call returns the rows that it rejects.
 pub(crate) fn for_each_call(
     batch: &mut impl Batch,
-    mut call: impl FnMut(&[JsonRow]) -> Result<Vec<Rejected>>,
+    mut call: impl FnMut(&[TypedRow]) -> Result<Vec<Rejected>>,
 ) -> Result {
     while let Some(chunk) = batch.next_json(BATCH_BYTES)? {
-        let rows = json_rows(&chunk)?;
+        let rows = typed_rows(&chunk)?;
         let of_views = rows.chunk_by(|a, b| a.view == b.view);
         for rows in of_views.flat_map(|rows| rows.chunks(BATCH_ROWS)) {
             for (position, rejection) in call(rows)? {

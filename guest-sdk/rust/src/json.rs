@@ -1,8 +1,5 @@
 //! Writes values into JSON, for sinks that encode many rows.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use crate::chunk::ValueRef;
 use crate::text;
 use crate::view::ColumnType;
@@ -80,9 +77,7 @@ impl PlainText {
             (PlainText::TimestampTz, ValueRef::Int(value)) => {
                 text::write_timestamp(value, true, out);
             }
-            (PlainText::Base64, ValueRef::Bytes(value)) => {
-                out.extend_from_slice(STANDARD.encode(value).as_bytes());
-            }
+            (PlainText::Base64, ValueRef::Bytes(value)) => text::write_base64(value, out),
             _ => return false,
         }
         true
@@ -114,37 +109,5 @@ pub fn push_bool(value: bool, out: &mut Vec<u8>) {
 
 /// Appends UTF-8 text as a JSON string.
 pub fn push_text(text: &[u8], out: &mut Vec<u8>) {
-    const HEX: &[u8; 16] = b"0123456789abcdef";
-    out.push(b'"');
-    // This loop has no branch, so that the compiler can use vector instructions.
-    let escapes = text.iter().fold(false, |any, &byte| {
-        any | (byte < b' ') | (byte == b'"') | (byte == b'\\')
-    });
-    if !escapes {
-        out.extend_from_slice(text);
-        out.push(b'"');
-        return;
-    }
-    let mut copied = 0;
-    for (index, &byte) in text.iter().enumerate() {
-        if byte >= b' ' && byte != b'"' && byte != b'\\' {
-            continue;
-        }
-        out.extend_from_slice(&text[copied..index]);
-        copied = index + 1;
-        match byte {
-            b'"' => out.extend_from_slice(b"\\\""),
-            b'\\' => out.extend_from_slice(b"\\\\"),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            control => {
-                out.extend_from_slice(b"\\u00");
-                out.push(HEX[usize::from(control >> 4)]);
-                out.push(HEX[usize::from(control & 15)]);
-            }
-        }
-    }
-    out.extend_from_slice(&text[copied..]);
-    out.push(b'"');
+    text::write_json_string(text, out);
 }

@@ -1,6 +1,7 @@
 //! Rows as JSON text, as the host writes them.
 
 use std::fmt;
+use std::ops::Deref;
 
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, de};
@@ -13,33 +14,90 @@ use crate::view::View;
 /// One row of [`Batch::next_json`](crate::Batch::next_json). Its values keep the exact text that
 /// the host wrote.
 #[derive(Clone, Copy, Deserialize)]
+#[serde(from = "WireRow<'a>")]
 pub struct JsonRow<'a> {
     /// Its position in the batch, for [`Batch::reject`](crate::Batch::reject).
-    #[serde(rename = "i")]
     pub position: u64,
     /// Index of its view.
     pub view: usize,
     /// Its Materialize time, in milliseconds.
-    #[serde(rename = "ts", deserialize_with = "exact")]
     pub timestamp: u64,
     /// Its position within its timestamp.
-    #[serde(rename = "ord")]
     pub ordinal: u32,
     /// What happened to it.
     pub op: Op,
     /// Its multiplicity; always 1 with the upsert envelope.
-    #[serde(rename = "n", deserialize_with = "exact")]
     pub count: u64,
     /// Its columns, as a JSON object.
     #[serde(borrow)]
     pub row: &'a RawValue,
 }
 
-/// Parses a text of [`Batch::next_json`](crate::Batch::next_json) into its rows.
+/// A [`JsonRow`] whose values may be typed. Its key is always in the text form.
+#[derive(Clone, Copy)]
+pub struct TypedRow<'a> {
+    inner: JsonRow<'a>,
+    /// Present if the values do not show it.
+    text_key: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct WireRow<'a> {
+    i: u64,
+    view: usize,
+    #[serde(deserialize_with = "exact")]
+    ts: u64,
+    ord: u32,
+    op: Op,
+    #[serde(deserialize_with = "exact")]
+    n: u64,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow)]
+    row: &'a RawValue,
+}
+
+impl<'a> From<WireRow<'a>> for JsonRow<'a> {
+    fn from(wire: WireRow<'a>) -> Self {
+        Self {
+            position: wire.i,
+            view: wire.view,
+            timestamp: wire.ts,
+            ordinal: wire.ord,
+            op: wire.op,
+            count: wire.n,
+            row: wire.row,
+        }
+    }
+}
+
+/// Parses a text of [`Batch::next_json`](crate::Batch::next_json) into its rows. A sink that declares
+/// `mz:typed-values` uses [`typed_rows`] instead.
 ///
 /// # Errors
-/// [`PullError::Malformed`] when the text is not such an array.
+/// [`PullError::Malformed`] when the text is not such an array, or has typed keys.
 pub fn json_rows(text: &str) -> Result<Vec<JsonRow<'_>>, PullError> {
+    let rows = wire_rows(text)?;
+    if rows.iter().any(|row| row.key.is_some()) {
+        let message = "the sink declares mz:typed-values: replace json_rows with typed_rows";
+        return Err(PullError::Malformed(message.into()));
+    }
+    Ok(rows.into_iter().map(JsonRow::from).collect())
+}
+
+/// Like [`json_rows`], for rows in the typed form as well as the text form.
+///
+/// # Errors
+/// [`PullError::Malformed`] when the text is not an array of rows.
+pub fn typed_rows(text: &str) -> Result<Vec<TypedRow<'_>>, PullError> {
+    let rows = wire_rows(text)?.into_iter().map(|wire| TypedRow {
+        text_key: wire.key,
+        inner: wire.into(),
+    });
+    Ok(rows.collect())
+}
+
+fn wire_rows(text: &str) -> Result<Vec<WireRow<'_>>, PullError> {
     // The JSON error would quote the text, and with it row values.
     serde_json::from_str(text)
         .map_err(|_| PullError::Malformed("the rows are not in the contract's JSON format".into()))
@@ -69,6 +127,38 @@ impl JsonRow<'_> {
         view: &View,
         is_snapshot: bool,
     ) -> Result<String, PullError> {
+        TypedRow::from(*self).idempotency_key(sink_id, view, is_snapshot)
+    }
+}
+
+impl<'a> From<JsonRow<'a>> for TypedRow<'a> {
+    fn from(inner: JsonRow<'a>) -> Self {
+        Self { inner, text_key: None }
+    }
+}
+
+impl<'a> Deref for TypedRow<'a> {
+    type Target = JsonRow<'a>;
+
+    fn deref(&self) -> &JsonRow<'a> {
+        &self.inner
+    }
+}
+
+impl TypedRow<'_> {
+    /// As [`JsonRow::key`], and the same in both forms.
+    ///
+    /// # Errors
+    /// [`PullError::Malformed`] when the row does not have the key columns.
+    pub fn key(&self, view: &View) -> Result<String, PullError> {
+        self.text_key.map_or_else(|| self.inner.key(view), |key| Ok(key.get().into()))
+    }
+
+    /// As [`JsonRow::idempotency_key`], and the same in both forms.
+    ///
+    /// # Errors
+    /// As [`Self::key`].
+    pub fn idempotency_key(&self, sink_id: &str, view: &View, is_snapshot: bool) -> Result<String, PullError> {
         let kind = if is_snapshot { "snapshot" } else { "change" };
         let quoted = |text| serde_json::to_string::<str>(text).unwrap_or_default();
         let (sink, name) = (quoted(sink_id), quoted(&view.name));

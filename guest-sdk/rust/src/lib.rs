@@ -116,7 +116,7 @@ pub use chunk::{
 #[cfg(target_arch = "wasm32")]
 pub use component::Imports;
 pub use error::{Error, Failure, PullError, Result};
-pub use json_rows::{JsonRow, json_rows};
+pub use json_rows::{JsonRow, TypedRow, json_rows, typed_rows};
 /// Materialize's own text form of values.
 pub use mz_sink_text as text;
 pub use panics::log_panics;

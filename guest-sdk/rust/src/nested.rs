@@ -1,4 +1,7 @@
 //! Materialize's text form of arrays, lists and maps: `{a,"b,c",NULL}` and `{a=>1,"b c"=>NULL}`.
+//!
+//! This module guesses the structure, because the text form has no element types. With
+//! [`View::value_type`](crate::View::value_type), use [`Type::write_json`](crate::text::Type::write_json).
 
 use std::borrow::Cow;
 
@@ -49,8 +52,7 @@ pub fn parse(text: &str, shape: Shape) -> Option<Node<'_>> {
 pub fn write(node: &Node<'_>, in_map: bool, out: &mut String) {
     match node {
         Node::Null => out.push_str("NULL"),
-        Node::Text(text) if needs_quotes(text, in_map) => write_quoted(text, out),
-        Node::Text(text) => out.push_str(text),
+        Node::Text(text) => crate::text::write_element(text, in_map, out),
         Node::List(nodes) => {
             out.push('{');
             for (at, node) in nodes.iter().enumerate() {
@@ -275,15 +277,6 @@ fn scalar(text: &str) -> Node<'_> {
         "NULL" => Node::Null,
         text => Node::Text(text.into()),
     }
-}
-
-fn needs_quotes(text: &str, in_map: bool) -> bool {
-    let special = |byte: u8| match byte {
-        b'{' | b'}' | b',' | b'"' | b'\\' => true,
-        b'=' | b'>' => in_map,
-        _ => byte.is_ascii_whitespace(),
-    };
-    text.is_empty() || text == "NULL" || text.bytes().any(special)
 }
 
 fn write_quoted(text: &str, out: &mut String) {

@@ -132,7 +132,7 @@ impl StoredView {
             "interval" => ColumnType::Interval,
             "mz_timestamp" => ColumnType::MzTimestamp,
             "numeric" => ColumnType::Numeric(None),
-            other => ColumnType::Other(other.into()),
+            other => ColumnType::Other(crate::text::catalog_name(other)),
         })
     }
 }

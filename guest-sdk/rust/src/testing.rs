@@ -25,6 +25,13 @@ use crate::capability::{Clock, Level, Log, Random};
 use crate::chunk::Chunk;
 use crate::error::PullError;
 use crate::http::{Exchange, Http, HttpError, Request, Response};
+use crate::view::View;
+
+/// Sets the results of [`View::value_type`] on this thread, from the SQL type of each column, such as
+/// `integer list`. An empty list selects the text form.
+pub fn set_value_types(view: &View, sql_types: &[&str]) {
+    view.set_value_types(sql_types.iter().copied());
+}
 
 impl<F: Fn(Request) -> Result<Response, HttpError>> Http for F {
     type Exchange = Result<Response, HttpError>;

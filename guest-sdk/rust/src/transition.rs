@@ -1,6 +1,7 @@
 //! A change with its previous row, for sinks that declare `mz:previous-rows`.
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::error::PullError;
 use crate::view::View;
@@ -76,24 +77,35 @@ impl Transition {
 
     fn split(row: &str) -> Option<Self> {
         #[derive(Deserialize)]
-        struct Appended {
-            #[serde(rename = "mz_kind")]
-            kind: Kind,
-            #[serde(rename = "mz_before")]
-            before: Option<String>,
-            #[serde(rename = "mz_changed")]
-            changed: Option<String>,
+        struct Appended<'a> {
+            #[serde(borrow, rename = "mz_kind")]
+            kind: &'a RawValue,
+            #[serde(borrow, rename = "mz_before")]
+            before: Option<&'a RawValue>,
+            #[serde(borrow, rename = "mz_changed")]
+            changed: Option<&'a RawValue>,
         }
-        // The values that follow are strings, in which every quote is escaped.
-        let (own, appended) = row.split_at(row.rfind(r#""mz_kind":"#)?);
-        let appended: Appended = serde_json::from_str(&format!("{{{appended}")).ok()?;
-        let changed = appended.changed.as_deref().map(serde_json::from_str);
+        let appended: Appended = serde_json::from_str(row).ok()?;
+        // Nested values can have members with the same names, so only the parser can find the position.
+        let kind = appended.kind.get();
+        let head = row.get(..kind.as_ptr().addr() - row.as_ptr().addr())?;
+        let (own, _) = head.rsplit_once(r#""mz_kind":"#)?;
+        let changed = appended.changed.map(|it| serde_json::from_str(&unquoted(it)?));
         Some(Self {
-            kind: appended.kind,
+            kind: serde_json::from_str(kind).ok()?,
             row: format!("{}}}", own.trim_end_matches(',')),
-            before: appended.before,
+            before: appended.before.map(unquoted).transpose().ok()?,
             changed: changed.transpose().ok()?,
         })
+    }
+}
+
+/// JSON that is nested in the typed form, and inside a string in the text form.
+fn unquoted(json: &RawValue) -> serde_json::Result<String> {
+    if json.get().starts_with('"') {
+        serde_json::from_str(json.get())
+    } else {
+        Ok(json.get().into())
     }
 }
 

@@ -1,5 +1,15 @@
 //! The subscribed views and their columns.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::text::Type;
+
+thread_local! {
+    /// By view and column. Sinks construct [`View`] and [`Column`], so these cannot gain a field.
+    static VALUE_TYPES: RefCell<BTreeMap<String, BTreeMap<String, Type>>> = RefCell::default();
+}
+
 /// One subscribed object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
@@ -12,6 +22,19 @@ pub struct View {
 }
 
 impl View {
+    /// The full type of a column, with its element types. `None` unless the sink declares
+    /// `mz:typed-values` and the operator has set `source.typed_values`.
+    #[must_use]
+    pub fn value_type(&self, column: &Column) -> Option<Type> {
+        VALUE_TYPES.with_borrow(|views| views.get(&self.name)?.get(&column.name).cloned())
+    }
+
+    pub(crate) fn set_value_types<'a>(&self, sql_types: impl Iterator<Item = &'a str>) {
+        let names = self.columns.iter().map(|column| column.name.clone());
+        let types = names.zip(sql_types.map(Type::parse)).collect();
+        VALUE_TYPES.with_borrow_mut(|views| views.insert(self.name.clone(), types));
+    }
+
     /// Finds a setting for a column: that for `view.column`, or else that for `column`.
     pub fn setting<'c, T: ?Sized>(
         &self,

@@ -4,6 +4,7 @@ use mz_sink_guest::convergent::TextKey;
 use mz_sink_guest::embeddings::{Embedder, Transform, with_columns};
 use mz_sink_guest::json::{PlainText, push_text};
 use mz_sink_guest::nested::Shape;
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
@@ -36,6 +37,8 @@ pub(crate) enum Encoding {
     Json,
     /// The text form of an array, list or map, as JSON.
     Nested(Shape, Elements),
+    /// An array, list, map or record as typed JSON.
+    Typed,
 }
 
 /// How the elements of an array or list are written.
@@ -69,6 +72,8 @@ pub(crate) struct Field {
     /// The name as a JSON string with a colon.
     pub(crate) label: Vec<u8>,
     pub(crate) encoding: Encoding,
+    /// `None` in the text form.
+    pub(crate) value_type: Option<Type>,
     /// Whether the column's value can be restored from the document.
     pub(crate) is_exact: bool,
     /// Whether it has a default mapping for numbers. Indices of earlier versions have `keyword` there,
@@ -190,6 +195,8 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
             )));
         }
         let given = view.setting(column, |name| config.fields.get(name));
+        let value_type = view.value_type(column);
+        let container = value_type.as_ref().filter(|ty| ty.is_container());
         let definition = match given {
             Some(given) if given.contains_key("type") => Value::Object(given.clone()),
             Some(_) => {
@@ -199,14 +206,15 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
                 )));
             }
             None if index >= of_view => json!({ "type": "keyword", "index": false }),
-            None => usual(&column.ty),
+            None => container.map_or_else(|| usual(&column.ty), element_definition),
         };
         let mut label = Vec::new();
         push_text(name.as_bytes(), &mut label);
         label.push(b':');
         let kind = definition["type"].as_str().unwrap_or_default();
         let was_keyword = given.is_none() && number_in_string(&column.ty).is_some();
-        let encoding = encoding(&column.ty, if was_keyword { "keyword" } else { kind });
+        let encoding = if container.is_some() && (given.is_none() || takes_typed_json(kind)) {
+Encoding::Typed } else { encoding(&column.ty, if was_keyword { "keyword" } else { kind }) };
         // Servers may round vectors or leave them out of `_source`. A list does not name the type of its
         // elements, so a timestamp in it cannot be told from a string in ISO 8601.
         let is_exact = index < of_view
@@ -217,6 +225,7 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
             name: name.clone(),
             label,
             encoding,
+value_type,
             is_exact: is_exact || view.key.contains(&index),
             was_keyword,
         });
@@ -290,14 +299,39 @@ fn number_in_string(ty: &ColumnType) -> Option<&'static str> {
     }
 }
 
+/// `ignore_malformed` keeps rows with NaN or a distant year. The subfield matches digits that the type
+/// does not have.
+fn with_keyword(name: &str) -> Value {
+    json!({
+        "type": name, "ignore_malformed": true,
+        "fields": { "keyword": { "type": "keyword" } },
+    })
+}
+
+/// The default definition for the typed JSON of a container. Any field can hold arrays of its type.
+fn element_definition(ty: &Type) -> Value {
+    match ty {
+        Type::Array(element) | Type::List(element) => element_definition(element),
+        Type::Map(_) | Type::Record(_) | Type::Json => usual(&ColumnType::Json),
+        Type::Boolean => usual(&ColumnType::Boolean),
+        Type::Bytes => usual(&ColumnType::Bytes),
+        Type::Int16 | Type::Int32 | Type::Int64 | Type::Uint16 | Type::Uint32 => with_keyword("long"),
+        Type::Uint64 | Type::MzTimestamp => with_keyword("unsigned_long"),
+        Type::Float32 | Type::Float64 | Type::Numeric => with_keyword("double"),
+        Type::Date | Type::Timestamp | Type::TimestampTz => with_keyword("date"),
+        _ => json!({ "type": "keyword", "ignore_above": MAX_EXACT_CHARS }),
+    }
+}
+
+/// Other fields that an operator chooses need only strings or only numbers, whatever the element type.
+fn takes_typed_json(field: &str) -> bool {
+    matches!(field, "object" | "nested" | "flat_object" | "flattened" | "date" | "date_nanos" | "binary")
+}
+
 /// The default definition for a type. It keeps every value exactly.
 fn usual(ty: &ColumnType) -> Value {
     if let Some(name) = number_in_string(ty) {
-        // `ignore_malformed` keeps rows with NaN. The subfield matches digits that a double does not have.
-        return json!({
-            "type": name, "ignore_malformed": true,
-            "fields": { "keyword": { "type": "keyword" } },
-        });
+        return with_keyword(name);
     }
     match shape(ty) {
         Some(Shape::Array | Shape::List) => {

@@ -94,15 +94,15 @@ fn push_fields<'a>(
     for field in fields {
         if let Some(value) = chunk.columns()[field.column].get(row) {
             out.extend_from_slice(&field.label);
-            is_sound &= push_value(field.encoding, value, out);
+            is_sound &= push_value(field, value, out);
             out.push(b',');
         }
     }
     is_sound
 }
 
-fn push_value(encoding: Encoding, value: ValueRef<'_>, out: &mut Vec<u8>) -> bool {
-    match (encoding, value) {
+fn push_value(field: &Field, value: ValueRef<'_>, out: &mut Vec<u8>) -> bool {
+    match (field.encoding, value) {
         (Encoding::Bool, ValueRef::Bool(value)) => push_bool(value, out),
         (Encoding::Text(None), ValueRef::Text(value)) => push_text(value.as_bytes(), out),
         (Encoding::Text(Some(plain)), value) => return push_quoted(plain, value, out),
@@ -128,6 +128,10 @@ fn push_value(encoding: Encoding, value: ValueRef<'_>, out: &mut Vec<u8>) -> boo
             return is_sound;
         }
         (Encoding::Json, ValueRef::Text(value)) => out.extend_from_slice(value.as_bytes()),
+        (Encoding::Typed, ValueRef::Text(value)) => match &field.value_type {
+            Some(ty) => ty.write_json(value, out),
+            None => return false,
+        },
         (Encoding::Nested(shape, elements), ValueRef::Text(value)) => {
             match nested::parse(value, shape) {
                 Some(node) => push_node(&node, elements, out),

@@ -10,9 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_guest::json::PlainText;
 use mz_sink_guest::nested::{self, Node};
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Clock, ColumnType, Error, Http, Log, Page, ReadBack, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Refusal, Trouble, of_all_shards};
@@ -117,16 +118,16 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
         if next.is_none() {
             self.end(&position);
         }
-        let mut rows: Vec<Value> = hits
+        let mut rows: Vec<_> = hits
             .iter()
             .map(|hit| row(&self.tables[view], &hit.source, &source))
-            .collect();
+            .collect::<Result<_, _>>()?;
         let normalizations = normalizations(&self.tables[view]);
         if let Some(first) = rows.first_mut().filter(|_| !normalizations.is_empty()) {
-            first["mz:normalize"] = normalizations.into();
+            first.insert("mz:normalize", to_raw_value(&normalizations)?);
         }
         Ok(Page {
-            rows: Value::Array(rows).to_string(),
+            rows: serde_json::to_string(&rows)?,
             next: next.map(|next| serde_json::to_vec(&next)).transpose()?,
         })
     }
@@ -239,12 +240,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 /// serializes them again, which reorders keys and respells numbers.
 fn normalizations(table: &Table) -> Map<String, Value> {
     let of_field = |field: &Field| {
-        let name = match field.encoding {
-            Encoding::Json => "json",
-            Encoding::Nested(_, Elements::Numbers) => "decimal",
-            _ => return None,
+        let of_encoding = match field.encoding {
+            Encoding::Json => Some("json"),
+            Encoding::Nested(_, Elements::Numbers) => Some("decimal"),
+            _ => None,
         };
-        Some((table.columns[field.column].name.clone(), json!([name])))
+        let text = (field.value_type == Some(Type::Json)).then_some("text");
+        let names: Vec<_> = text.into_iter().chain(of_encoding).collect();
+        (!names.is_empty()).then(|| (table.columns[field.column].name.clone(), json!(names)))
     };
     table
         .fields
@@ -254,19 +257,22 @@ fn normalizations(table: &Table) -> Map<String, Value> {
         .collect()
 }
 
-fn row(table: &Table, source: &BTreeMap<String, &RawValue>, filter: &SourceFilter) -> Value {
-    let mut row = Map::new();
+fn row<'t>(table: &'t Table, source: &BTreeMap<String, &RawValue>, filter: &SourceFilter) -> serde_json::Result<BTreeMap<&'t str, Box<RawValue>>> {
+    let mut row = BTreeMap::new();
     for field in table
         .fields
         .iter()
         .filter(|f| f.is_exact && filter.keeps(&f.name))
     {
         let column = &table.columns[field.column];
-        let stored = source.get(&field.name);
-        let value = stored.map_or(Value::Null, |stored| of_column(table, field, stored));
-        row.insert(column.name.clone(), value);
+        let value = match source.get(&field.name).copied() {
+            // Parsing would round the numbers in `jsonb` elements.
+            Some(stored) if field.encoding == Encoding::Typed => stored.to_owned(),
+            stored => to_raw_value(&stored.map(|stored| of_column(table, field, stored)))?,
+        };
+        row.insert(column.name.as_str(), value);
     }
-    Value::Object(row)
+    Ok(row)
 }
 
 /// The value in the form of the contract's JSON rows.

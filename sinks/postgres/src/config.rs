@@ -14,6 +14,7 @@ const TYPES: &str = "tables/{view}/types/{column}";
 /// Configuration of the PostgreSQL sink.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
 #[schemars(extend("mz:optional-capabilities" = ["http"]))]

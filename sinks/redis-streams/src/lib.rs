@@ -10,7 +10,7 @@ use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Envelope, Error, Guarantee, Log, Result, Retire, Sink,
-    View, json_rows,
+    View, typed_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -27,6 +27,7 @@ const PULL_BYTES: u32 = 1 << 20;
 /// Settings of the Redis Streams sink.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 #[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
 pub struct Settings {
@@ -228,7 +229,7 @@ fn append<'a>(
         .max_length
         .map(|length| ["MAXLEN".into(), "~".into(), length.to_string().into_bytes()]);
     while let Some(chunk) = batch.next_json(PULL_BYTES)? {
-        for row in json_rows(&chunk)? {
+        for row in typed_rows(&chunk)? {
             let (view, state) = reader.view(&row)?;
             if state.is_ignored {
                 continue;

@@ -133,7 +133,7 @@ impl Layout {
             ),
             (None, format) => Format::Row(format.unwrap_or(default)),
         };
-        let codecs = view.columns.iter().map(Codec::new).collect();
+        let codecs = view.columns.iter().map(|it| Codec::new(&view, it)).collect();
         Ok(Self {
             view,
             pattern,

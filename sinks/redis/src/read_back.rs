@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mz_sink_guest::json::push_text;
 use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result};
 use redis_fence::{Cursor, SCAN_COUNT};
 use serde::{Deserialize, Serialize};
@@ -82,6 +83,7 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
         if after.is_none() && layout.expiry.is_set() {
             serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
         }
+        let mut normalizations = normalizations(layout);
         for (key, reply) in position.keys.drain(..count).zip(replies) {
             let (reply, expiry) = if layout.expiry.is_set() {
                 split_expiry(reply)?
@@ -97,6 +99,10 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
             };
             rows.extend((rows.len() > 1).then_some(b','));
             push_row(layout, &key, reply, expiry, &mut rows);
+            if let Some(all) = normalizations.take() {
+                rows.pop();
+                rows.extend(format!(r#","mz:normalize":{all}}}"#).bytes());
+            }
         }
         rows.push(b']');
         let is_last = position.cursor.is_none() && position.keys.is_empty();
@@ -123,6 +129,16 @@ impl<H: Redis> RedisSink<H> {
             "default_ms": layout.expiry.ttl_ms.map(|ttl| since_ms + ttl),
         } }))
     }
+}
+
+/// Declares that `jsonb` is read back as text also in the typed form, so that `null` differs from NULL.
+fn normalizations(layout: &Layout) -> Option<serde_json::Value> {
+    let columns = layout.view.columns.iter().zip(&layout.codecs);
+    let all: serde_json::Map<_, _> = columns
+        .filter(|(_, codec)| codec.value_type == Some(Type::Json))
+        .map(|(column, _)| (column.name.clone(), ["text"].into()))
+        .collect();
+    (!all.is_empty()).then(|| all.into())
 }
 
 /// Splits a reply to [`READ_WITH_EXPIRY`].
@@ -155,12 +171,13 @@ fn push_row(
     let mut from_key = BTreeMap::new();
     for (&column, value) in layout.key_columns.iter().zip(key_values) {
         let mut json = Vec::new();
-        layout.codecs[column].push_read_back(&value, &mut json);
+        layout.codecs[column].push_key_read_back(&value, &mut json);
         let copy = stored.as_ref().and_then(|values| values.get(&column));
         match copy.map(|copy| (unquoted(copy), copy)) {
             // JSON has another spelling for it.
             Some((b"-0" | b"-0.0", copy)) if value == b"-0" => json.clone_from(copy),
             Some((copy, _)) if copy == unquoted(&json) => {}
+            Some((_, copy)) if layout.codecs[column].is_typed_copy(&value, copy) => {}
             None if matches!(layout.format, Format::Column(_)) => {}
             _ => stored = None,
         }

@@ -7,7 +7,8 @@ use mz_sink_guest::convergent::digest;
 use mz_sink_guest::delivery::{EventReader, RowId};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::events::{Kind, Transition};
-use mz_sink_guest::{Column, ColumnType, Context, JsonRow, Op, Result, View};
+use mz_sink_guest::text::Type;
+use mz_sink_guest::{Column, ColumnType, Context, TypedRow, Op, Result, View};
 use serde_json::value::RawValue;
 
 use crate::config::Config;
@@ -44,7 +45,7 @@ struct Previous<'a> {
 impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
     pub fn new(
-        row: &JsonRow,
+        row: &TypedRow,
         id: RowId,
         context: &'a Context<Config>,
         reader: &EventReader<'a>,
@@ -208,7 +209,7 @@ impl<'a> Change<'a> {
         variables.into_iter().chain(of_previous)
     }
 
-    /// `None` if the JSON does not have a scalar for each column.
+    /// `None` if the JSON does not have a value for each column.
     pub fn row(&self) -> Option<Rc<Object>> {
         self.object(&self.json)
     }
@@ -216,13 +217,7 @@ impl<'a> Change<'a> {
     fn object(&self, json: &str) -> Option<Rc<Object>> {
         let values: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
         let fields = self.view.columns.iter().map(|column| {
-            let value = match values.get(&column.name)?.get() {
-                "null" => Value::Null,
-                "true" => Value::Bool(true),
-                "false" => Value::Bool(false),
-                text if text.starts_with('"') => serde_json::from_str::<String>(text).ok()?.into(),
-                number => Value::Number(number.parse().ok()?),
-            };
+            let value = Value::from_json(values.get(&column.name)?)?;
             Some((column.name.as_str(), value))
         });
         Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
@@ -258,14 +253,24 @@ pub(crate) fn example_row(view: &View, key_only: bool) -> Rc<Object> {
             if is_null {
                 Value::Null
             } else {
-                example_value(column)
+                example_value(view, column)
             },
         )
     });
     Object::new(fields).into()
 }
 
-fn example_value(column: &Column) -> Value {
+fn example_value(view: &View, column: &Column) -> Value {
+    match view.value_type(column) {
+        Some(Type::Bytes) => "AA==".into(),
+        Some(Type::Timestamp) => "2026-01-31T12:00:00".into(),
+        Some(Type::TimestampTz) => "2026-01-31T12:00:00Z".into(),
+        Some(ty) if ty.is_container() || ty == Type::Json => Value::Placeholder,
+        _ => text_example(column),
+    }
+}
+
+fn text_example(column: &Column) -> Value {
     match column.ty {
         ColumnType::Boolean => Value::Bool(true),
         ColumnType::Numeric(_) => "1.5".into(),

@@ -3,7 +3,7 @@
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink, json_rows,
+    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink, typed_rows,
 };
 
 use crate::change::Change;
@@ -92,7 +92,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let mut grouper = Grouper::default();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
             let mut changes = Vec::new();
-            for row in json_rows(&rows)? {
+            for row in typed_rows(&rows)? {
                 let id = reader.next_id(&row)?;
                 // Settled events still determine which others share a request.
                 if config.request_per == RequestPer::Batch || !delivery.progress.is_settled(id) {

@@ -7,7 +7,7 @@ use super::RowId;
 use crate::convergent::digest;
 use crate::event_format::{EventFormat, PairedChange};
 use crate::events::{Event, Transition};
-use crate::{Batch, Context, Info, JsonRow, Op, PullError, Result, View};
+use crate::{Batch, Context, Info, JsonRow, Op, PullError, Result, TypedRow, View};
 
 /// What to do with the rows of the first snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -98,10 +98,11 @@ impl<'a> EventReader<'a> {
     ///
     /// # Errors
     /// Returns an error if the row does not match its view.
-    pub fn change<'r>(&self, row: JsonRow<'r>) -> Result<Change<'r>>
+    pub fn change<'r>(&self, row: impl Into<TypedRow<'r>>) -> Result<Change<'r>>
     where
         'a: 'r,
     {
+        let row: TypedRow = row.into();
         let (view, state) = self.view(&row)?;
         let key = row.key(view)?;
         // Receivers store these keys, so the derivation must never change.
@@ -116,7 +117,7 @@ impl<'a> EventReader<'a> {
         );
         Ok(Change {
             view,
-            row,
+            row: *row,
             is_resync: state.is_resync,
             idempotency_key: digest(&serde_json::to_string(&identity)?),
             key,

@@ -4,7 +4,7 @@ use super::backlog::{Backlog, Pending};
 use super::{Options, Outcome, Outcomes, Queue};
 use crate::delivery::{Delivery, EventReader, Progress, RetryMode, RowId, Transport, Verdict};
 use crate::documents::Host;
-use crate::{Batch, Failure, JsonRow, Request, Response, Result, json_rows};
+use crate::{Batch, Failure, JsonRow, Request, Response, Result, typed_rows};
 
 /// Small, so that encoding overlaps with the open requests.
 const PULL_BYTES: u32 = 64 << 10;
@@ -108,7 +108,7 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         let Some(chunk) = self.delivery.batch.next_json(PULL_BYTES)? else {
             return Ok(false);
         };
-        for row in json_rows(&chunk)? {
+        for row in typed_rows(&chunk)? {
             let id = self.reader.next_id(&row)?;
             if self.delivery.progress.is_settled(id) || self.reader.view(&row)?.1.is_ignored {
                 self.delivery.batch.acknowledge(row.position, 1);

@@ -7,6 +7,7 @@
 
 mod expression;
 mod filters;
+mod json;
 mod parse;
 mod render;
 mod value;

@@ -19,6 +19,10 @@ pub(crate) enum Value {
     Json(Rc<str>),
     /// The result of `raw`, which is not escaped.
     Raw(Rc<str>),
+    /// JSON from a row that is written unchanged, such as a number with more digits than a double.
+    Verbatim(Rc<str>),
+    /// Stands for a nested value in an example row. It has every member, and is written as `1`.
+    Placeholder,
     /// The literals `nil`, `empty` and `blank`, which each equal a class of values.
     Nil,
     Empty,
@@ -97,7 +101,8 @@ impl Value {
             Self::Undefined | Self::Null | Self::Nil | Self::Empty | Self::Blank => "".into(),
             Self::Bool(value) => value.to_string().into(),
             Self::Number(number) => ryu_js::Buffer::new().format(*number).to_owned().into(),
-            Self::String(text) | Self::Json(text) | Self::Raw(text) => Cow::Borrowed(text),
+            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => Cow::Borrowed(text),
+Self::Placeholder => "1".into(),
             Self::Array(items) => {
                 let texts: Vec<_> = items.iter().map(|item| item.joined(separator)).collect();
                 texts.join(separator).into()
@@ -138,6 +143,7 @@ impl Value {
             Self::Array(items) => items.clone(),
             Self::String(text) if !text.is_empty() => [self.clone()].into(),
             Self::Object(object) => object.iter().map(pair).collect(),
+Self::Placeholder => [Self::Placeholder].into(),
             _ => [].into(),
         }
     }
@@ -154,7 +160,7 @@ impl Value {
     pub fn field(&self, name: &str) -> Value {
         let index = || index_of(name).map(|index| index as usize);
         let found = match (self, name) {
-            (Self::Null, _) => Some(Self::Null),
+            (Self::Null | Self::Placeholder, _) => Some(self.clone()),
             (Self::Array(items), "size" | "length") => Some(items.len().into()),
             (Self::Array(items), "first") => items.first().cloned(),
             (Self::Array(items), "last") => items.last().cloned(),
@@ -181,17 +187,20 @@ impl Value {
             (Self::Blank, value) | (value, Self::Blank) => match value {
                 Self::String(text) => text.chars().all(is_space),
                 Self::Array(items) => items.is_empty(),
+Self::Object(object) => object.0.is_empty(),
                 _ => !value.is_truthy(),
             },
             (Self::Empty, value) | (value, Self::Empty) => match value {
                 Self::String(text) => text.is_empty(),
                 Self::Array(items) => items.is_empty(),
+Self::Object(object) => object.0.is_empty(),
                 _ => false,
             },
             (Self::Undefined, Self::Undefined) | (Self::Null, Self::Null) => true,
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Number(a), Self::Number(b)) => a == b,
-            (Self::String(a), Self::String(b)) => a == b,
+            (Self::String(a), Self::String(b)) | (Self::Verbatim(a), Self::Verbatim(b)) => a == b,
+(Self::Verbatim(_), Self::Number(_)) | (Self::Number(_), Self::Verbatim(_)) => self.number() == other.number(),
             (Self::Array(a), Self::Array(b)) => {
                 a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| a.equals(b))
             }
@@ -202,11 +211,11 @@ impl Value {
 
     /// Two strings compare by UTF-16 code units, and everything else as numbers.
     pub fn compare(&self, other: &Value) -> Option<Ordering> {
-        use Value::{Blank, Bool, Empty, Nil, Null, Number, Undefined};
+        use Value::{Blank, Bool, Empty, Nil, Null, Number, Undefined, Verbatim};
         match (self, other) {
             (Nil | Empty | Blank, _) | (_, Nil | Empty | Blank) => None,
-            (Undefined | Null | Bool(_) | Number(_), _)
-            | (_, Undefined | Null | Bool(_) | Number(_)) => {
+            (Undefined | Null | Bool(_) | Number(_) | Verbatim(_), _)
+            | (_, Undefined | Null | Bool(_) | Number(_) | Verbatim(_)) => {
                 self.number().partial_cmp(&other.number())
             }
             _ => Some(
@@ -229,7 +238,7 @@ impl Value {
         match self {
             Self::Undefined | Self::Null => "null".into(),
             Self::Number(number) if !number.is_finite() => "null".into(),
-            Self::Bool(_) | Self::Number(_) => self.text().into(),
+            Self::Bool(_) | Self::Number(_) | Self::Verbatim(_) | Self::Placeholder => self.text().into(),
             Self::String(text) => quoted(text),
             Self::Array(items) => enclose(
                 '[',
@@ -253,7 +262,7 @@ impl Value {
     pub(super) fn weight(&self, depth: usize) -> super::Result<usize> {
         let nested = |value: &Value| Ok(1 + value.weight(super::deeper(depth)?)?);
         match self {
-            Self::String(text) | Self::Json(text) | Self::Raw(text) => Ok(text.len()),
+            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => Ok(text.len()),
             Self::Array(items) => items.iter().map(nested).sum(),
             Self::Object(object) => object.0.iter().map(|(_, value, _)| nested(value)).sum(),
             _ => Ok(1),

@@ -8,6 +8,7 @@ export!(EventSink<Imports, Receiver>);
 
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
+#[schemars(extend("mz:typed-values" = true))]
 pub struct Receiver {
     url: String,
 }

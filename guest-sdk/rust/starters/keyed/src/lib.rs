@@ -10,6 +10,7 @@ export!(DocumentSink<Imports, Store>, Retire);
 
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
+#[schemars(extend("mz:typed-values" = true))]
 pub struct Store {
     url: String,
 }

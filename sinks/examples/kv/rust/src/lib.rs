@@ -18,7 +18,7 @@ const CHUNK: u32 = 256 << 10;
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("mz:schema-changes" = true))]
+#[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true))]
 pub struct Config {
     /// Where the server is, such as `http://127.0.0.1:7070`.
     url: String,
@@ -69,7 +69,7 @@ impl<H: Http> Sink for Kv<H> {
         while let Some(chunk) = batch.next_json(CHUNK)? {
             // A key without a value is deleted.
             let mut set = BTreeMap::new();
-            for row in json_rows(&chunk)? {
+            for row in typed_rows(&chunk)? {
                 let view = &self.views[row.view];
                 let key = format!("{}/{}", view.name, row.key(view)?);
                 let fits = row.row.get().len() <= CHUNK as usize;

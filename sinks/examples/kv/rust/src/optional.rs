@@ -12,7 +12,8 @@ struct Found {
 
 #[derive(serde::Deserialize)]
 struct Item {
-    value: serde_json::Value,
+    /// Unparsed, so that the numbers in `jsonb` keep their digits.
+    value: Box<serde_json::value::RawValue>,
 }
 
 /// A text as part of a URL.
@@ -35,7 +36,7 @@ impl<H: Http> ReadBack for Kv<H> {
         });
         let rows: Vec<_> = items.into_iter().map(|item| item.value).collect();
         Ok(Page {
-            rows: json!(rows).to_string(),
+            rows: serde_json::to_string(&rows)?,
             next: next.map(String::into_bytes),
         })
     }
