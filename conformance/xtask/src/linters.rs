@@ -65,7 +65,7 @@ fn python(root: &Path, files: &[&str]) -> Result<()> {
             "--ignore-missing-imports",
             file,
         ]);
-        mypy.env("MYPYPATH", "guest-sdk/python/src")
+        mypy.env("MYPYPATH", "guest-sdk/python/src:host/packages/python")
             .env("MYPY_CACHE_DIR", process::target()?.join("mypy"));
         process::run(mypy.current_dir(root))?;
     }

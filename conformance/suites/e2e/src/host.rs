@@ -84,7 +84,10 @@ impl Host {
     }
 
     /// Starts another build of the program, such as a release.
-    pub(crate) fn start_program(
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be started.
+    pub fn start_program(
         program: &Path,
         arguments: &[&std::ffi::OsStr],
         folder: &Path,

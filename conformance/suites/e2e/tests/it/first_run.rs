@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod flags;
+mod packages;
 
 use std::ffi::OsStr;
 use std::fs;

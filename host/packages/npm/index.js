@@ -1,0 +1,1 @@
+export { SubscribeError, findProgram, subscribe } from './subscription.js';

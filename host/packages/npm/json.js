@@ -1,0 +1,47 @@
+// Parses JSON without rounding. Node 20 does not give a reviver the source text of a number.
+
+import { randomUUID } from 'node:crypto';
+
+/** Marks a quoted number. It is random so that no string in the data starts with it. */
+const MARKER = randomUUID();
+
+/** A number as it was written. */
+export class NumberLiteral {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+
+  toString() {
+    return this.text;
+  }
+
+  /** Returns a `number` if that keeps every digit, and otherwise a `bigint` or the decimal string. */
+  exact() {
+    const number = Number(this.text);
+    if (/^-?\d+$/.test(this.text)) return Number.isSafeInteger(number) ? number : BigInt(this.text);
+    return significantDigits(String(number)) === significantDigits(this.text) ? number : this.text;
+  }
+}
+
+/** @param {string} number */
+function significantDigits(number) {
+  return number.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
+}
+
+/**
+ * Like `JSON.parse`, but every number is a {@link NumberLiteral}.
+ *
+ * @param {string} text
+ * @returns {unknown}
+ */
+export function parseWithLiterals(text) {
+  let inString = false;
+  const quoted = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') inString = !inString;
+    return inString || token === '"' ? token : `"${MARKER}${token}"`;
+  });
+  return JSON.parse(quoted, (_, value) =>
+    typeof value === 'string' && value.startsWith(MARKER) ? new NumberLiteral(value.slice(MARKER.length)) : value,
+  );
+}

@@ -1,0 +1,147 @@
+// Runs `mz-wasm-sink tail`, which has all the protocol logic, and iterates over its output.
+
+/** @import { Batch, SubscribeOptions } from './index.js' */
+
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { fileURLToPath } from 'node:url';
+
+import { decodeBatch } from './batch.js';
+
+const PASSWORD_VARIABLE = 'MZ_WASM_SINK_SUBSCRIBE_PASSWORD';
+const USAGE_EXIT_CODE = 2;
+
+export class SubscribeError extends Error {
+  /** @param {string} code @param {string} message */
+  constructor(code, message) {
+    super(message);
+    this.name = 'SubscribeError';
+    this.code = code;
+  }
+}
+
+export function findProgram() {
+  return process.env.MZ_WASM_SINK_PROGRAM || fileURLToPath(new URL('bin/mz-wasm-sink', import.meta.url));
+}
+
+/**
+ * @param {SubscribeOptions} options
+ * @returns {AsyncGenerator<Batch, void, undefined>}
+ */
+export async function* subscribe(options) {
+  const { args, env } = command(options);
+  const { signal } = options;
+  signal?.throwIfAborted();
+  const child = await start(args, env);
+  const exited = new Promise((resolve) => child.once('exit', resolve));
+  // The program has no state to save.
+  const kill = () => child.kill('SIGKILL');
+  signal?.addEventListener('abort', kill);
+  try {
+    signal?.throwIfAborted();
+    for await (const line of completeLines(child.stdout)) {
+      signal?.throwIfAborted();
+      const batch = decodeLine(line);
+      if (batch === null) return;
+      yield batch;
+    }
+    await exited;
+    signal?.throwIfAborted();
+    if (child.exitCode === USAGE_EXIT_CODE) {
+      throw new SubscribeError('arguments', 'mz-wasm-sink rejected an option; see standard error');
+    }
+    const cause = child.signalCode ?? `exit code ${child.exitCode}`;
+    throw new SubscribeError('program', `mz-wasm-sink ended unexpectedly (${cause})`);
+  } finally {
+    signal?.removeEventListener('abort', kill);
+    kill();
+    child.stdout.destroy();
+    await exited;
+  }
+}
+
+/** @param {SubscribeOptions} options */
+function command(options) {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+    throw new SubscribeError('arguments', 'pass an object with `views` or `query`');
+  }
+  const { views, query, url, password, cluster, key, resume, upTo, idleInterval, ...rest } = options;
+  const unknown = Object.keys(rest).find((name) => name !== 'signal');
+  if (unknown) throw new SubscribeError('arguments', `unknown option \`${unknown}\``);
+  const names = [views ?? []].flat();
+  if ((names.length === 0) === (query == null)) {
+    throw new SubscribeError('arguments', 'pass either `views` or `query`');
+  }
+  if (names.some((name) => /^postgres(ql)?:\/\//.test(name))) {
+    throw new SubscribeError('arguments', 'pass the URL as `url`, not as a view');
+  }
+  const flags = {
+    cluster,
+    key: [key ?? []].flat().join(',') || null,
+    resume,
+    'up-to': upTo,
+    'idle-interval': idleInterval == null ? null : `${Math.ceil(idleInterval)}ms`,
+    'password-env': password == null ? null : PASSWORD_VARIABLE,
+  };
+  const args = ['tail', '--format=parts-v1', '--until-stdin-closes'];
+  for (const [flag, value] of Object.entries(flags)) {
+    if (value != null) args.push(`--${flag}=${value}`);
+  }
+  args.push('--', ...(query == null ? names : [query]));
+  // Node's own error would quote the value.
+  if ([...args, url, password].join().includes('\0')) {
+    throw new SubscribeError('arguments', 'an option has an invalid character');
+  }
+  const env = { ...process.env };
+  if (url != null) env.MATERIALIZE_URL = url;
+  if (password != null) env[PASSWORD_VARIABLE] = password;
+  return { args, env };
+}
+
+/** @param {string[]} args @param {NodeJS.ProcessEnv} env */
+async function start(args, env) {
+  try {
+    // The program exits when its stdin closes, so it cannot outlive this process. In its own
+    // session it gets no Ctrl-C, which the application may want to handle. Its stderr is inherited,
+    // so there is no second pipe to drain.
+    const child = spawn(findProgram(), args, { env, stdio: ['pipe', 'pipe', 'inherit'], detached: true });
+    await once(child, 'spawn');
+    return child;
+  } catch (error) {
+    throw new SubscribeError('program', `cannot start mz-wasm-sink: ${/** @type {Error} */ (error).message}`);
+  }
+}
+
+/**
+ * Unlike `node:readline`, this does not read ahead of a slow consumer, or yield a truncated line.
+ *
+ * @param {import('node:stream').Readable} stream
+ * @returns {AsyncGenerator<string>}
+ */
+async function* completeLines(stream) {
+  let pending = '';
+  // If the stream closed before the program was killed, the program could log a write error.
+  for await (const chunk of stream.setEncoding('utf8').iterator({ destroyOnReturn: false })) {
+    const lines = chunk.split('\n');
+    lines[0] = pending + lines[0];
+    pending = lines.pop();
+    yield* lines;
+  }
+}
+
+/**
+ * @param {string} line
+ * @returns {Batch | null} null at the end of the stream
+ */
+function decodeLine(line) {
+  let message;
+  try {
+    message = JSON.parse(line);
+    if (message.type === 'end') return null;
+    if (message.type !== 'error') return decodeBatch(message);
+  } catch {
+    // The cause may quote row values.
+    throw new SubscribeError('program', 'cannot decode the output of mz-wasm-sink');
+  }
+  throw new SubscribeError(message.code, message.message);
+}
