@@ -17,8 +17,8 @@ use crate::convergent::digest;
 use crate::guard::{Rejected, guarded, unknown_row};
 use crate::panics::report_panics;
 use crate::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, TypedRow, Log, Op, Page, ReadBack,
-    Result, Retire, Sink, View, typed_rows,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, Log, Op, Page, ReadBack, Result,
+    Retire, Sink, TypedRow, View, typed_rows,
 };
 
 /// The approximate size of the rows of one call.

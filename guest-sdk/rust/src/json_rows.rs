@@ -133,7 +133,10 @@ impl JsonRow<'_> {
 
 impl<'a> From<JsonRow<'a>> for TypedRow<'a> {
     fn from(inner: JsonRow<'a>) -> Self {
-        Self { inner, text_key: None }
+        Self {
+            inner,
+            text_key: None,
+        }
     }
 }
 
@@ -151,14 +154,20 @@ impl TypedRow<'_> {
     /// # Errors
     /// [`PullError::Malformed`] when the row does not have the key columns.
     pub fn key(&self, view: &View) -> Result<String, PullError> {
-        self.text_key.map_or_else(|| self.inner.key(view), |key| Ok(key.get().into()))
+        self.text_key
+            .map_or_else(|| self.inner.key(view), |key| Ok(key.get().into()))
     }
 
     /// As [`JsonRow::idempotency_key`], and the same in both forms.
     ///
     /// # Errors
     /// As [`Self::key`].
-    pub fn idempotency_key(&self, sink_id: &str, view: &View, is_snapshot: bool) -> Result<String, PullError> {
+    pub fn idempotency_key(
+        &self,
+        sink_id: &str,
+        view: &View,
+        is_snapshot: bool,
+    ) -> Result<String, PullError> {
         let kind = if is_snapshot { "snapshot" } else { "change" };
         let quoted = |text| serde_json::to_string::<str>(text).unwrap_or_default();
         let (sink, name) = (quoted(sink_id), quoted(&view.name));

@@ -49,7 +49,11 @@ pub trait Redis {
 
     /// Like [`Self::start_pipeline`], but up to 64 can be unfinished, so that they share a round trip. They run
     /// in order, and must be finished in that order.
-    fn queue_pipeline(&self, connection: &str, commands: Vec<Command>) -> Result<StartedPipeline, RedisError> {
+    fn queue_pipeline(
+        &self,
+        connection: &str,
+        commands: Vec<Command>,
+    ) -> Result<StartedPipeline, RedisError> {
         Ok(StartedPipeline(self.pipeline(connection, commands)?))
     }
 

@@ -90,7 +90,9 @@ impl Transition {
         let kind = appended.kind.get();
         let head = row.get(..kind.as_ptr().addr() - row.as_ptr().addr())?;
         let (own, _) = head.rsplit_once(r#""mz_kind":"#)?;
-        let changed = appended.changed.map(|it| serde_json::from_str(&unquoted(it)?));
+        let changed = appended
+            .changed
+            .map(|it| serde_json::from_str(&unquoted(it)?));
         Some(Self {
             kind: serde_json::from_str(kind).ok()?,
             row: format!("{}}}", own.trim_end_matches(',')),

@@ -214,7 +214,10 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         let kind = definition["type"].as_str().unwrap_or_default();
         let was_keyword = given.is_none() && number_in_string(&column.ty).is_some();
         let encoding = if container.is_some() && (given.is_none() || takes_typed_json(kind)) {
-Encoding::Typed } else { encoding(&column.ty, if was_keyword { "keyword" } else { kind }) };
+            Encoding::Typed
+        } else {
+            encoding(&column.ty, if was_keyword { "keyword" } else { kind })
+        };
         // Servers may round vectors or leave them out of `_source`. A list does not name the type of its
         // elements, so a timestamp in it cannot be told from a string in ISO 8601.
         let is_exact = index < of_view
@@ -225,7 +228,7 @@ Encoding::Typed } else { encoding(&column.ty, if was_keyword { "keyword" } else 
             name: name.clone(),
             label,
             encoding,
-value_type,
+            value_type,
             is_exact: is_exact || view.key.contains(&index),
             was_keyword,
         });
@@ -315,7 +318,9 @@ fn element_definition(ty: &Type) -> Value {
         Type::Map(_) | Type::Record(_) | Type::Json => usual(&ColumnType::Json),
         Type::Boolean => usual(&ColumnType::Boolean),
         Type::Bytes => usual(&ColumnType::Bytes),
-        Type::Int16 | Type::Int32 | Type::Int64 | Type::Uint16 | Type::Uint32 => with_keyword("long"),
+        Type::Int16 | Type::Int32 | Type::Int64 | Type::Uint16 | Type::Uint32 => {
+            with_keyword("long")
+        }
         Type::Uint64 | Type::MzTimestamp => with_keyword("unsigned_long"),
         Type::Float32 | Type::Float64 | Type::Numeric => with_keyword("double"),
         Type::Date | Type::Timestamp | Type::TimestampTz => with_keyword("date"),
@@ -325,7 +330,10 @@ fn element_definition(ty: &Type) -> Value {
 
 /// Other fields that an operator chooses need only strings or only numbers, whatever the element type.
 fn takes_typed_json(field: &str) -> bool {
-    matches!(field, "object" | "nested" | "flat_object" | "flattened" | "date" | "date_nanos" | "binary")
+    matches!(
+        field,
+        "object" | "nested" | "flat_object" | "flattened" | "date" | "date_nanos" | "binary"
+    )
 }
 
 /// The default definition for a type. It keeps every value exactly.

@@ -257,7 +257,11 @@ fn normalizations(table: &Table) -> Map<String, Value> {
         .collect()
 }
 
-fn row<'t>(table: &'t Table, source: &BTreeMap<String, &RawValue>, filter: &SourceFilter) -> serde_json::Result<BTreeMap<&'t str, Box<RawValue>>> {
+fn row<'t>(
+    table: &'t Table,
+    source: &BTreeMap<String, &RawValue>,
+    filter: &SourceFilter,
+) -> serde_json::Result<BTreeMap<&'t str, Box<RawValue>>> {
     let mut row = BTreeMap::new();
     for field in table
         .fields

@@ -94,7 +94,7 @@ fn replace_nul(form: &Form, text: &[u8], out: &mut Vec<u8>) -> bool {
     let mut rest = text;
     if matches!(
         form,
-        Form::Scalar(ColumnType::Json) | Form::List | Form::Map
+        Form::Scalar(ColumnType::Json) | Form::List | Form::Map | Form::Typed(_)
     ) {
         while let Some(at) = std::str::from_utf8(rest).ok().and_then(json::nul_escape) {
             out.extend_from_slice(&rest[..at]);

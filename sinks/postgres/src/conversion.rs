@@ -41,6 +41,8 @@ enum Equality {
 impl Conversion {
     /// Returns the conversion, and the form in which values are sent.
     pub fn new(form: &Form, target: &Type, is_key: bool) -> (Self, Form) {
+        let is_json = matches!(&*target.name, "json" | "jsonb") && !target.is_array;
+        let form = if is_json { form } else { form.untyped() };
         let sent = match form {
             Form::Array(_) | Form::List if target.is_vector() => Form::Vector,
             Form::List if target.is_array => Form::Array(ColumnType::Text),
@@ -274,7 +276,7 @@ pub(crate) fn samples(form: &Form) -> Vec<&'static str> {
         }
         Form::Scalar(_) => vec!["1", "20000101"],
         Form::Array(_) => vec!["{NULL}"],
-        Form::List | Form::Map => vec!["[]"],
+        Form::List | Form::Map | Form::Typed(_) => vec!["[]"],
         Form::Range(_) => vec!["empty"],
     }
 }

@@ -224,7 +224,10 @@ impl Planner<'_> {
             let is_outgrown = former.clone().is_some_and(|former| {
                 // Unsigned 64-bit integers are stored in a `numeric` without a fraction.
                 let is_limited = former == ColumnType::Uint64 && former != source.ty;
-                holds(&Form::from(&former)) && (is_limited || !holds(&column.form))
+                // With typed values, a record was stored as `jsonb`.
+                let was_typed = ty == "jsonb"
+                    && matches!(&former, ColumnType::Other(name) if name.starts_with("record"));
+                (holds(&Form::from(&former)) || was_typed) && (is_limited || !holds(&column.form))
             });
             // A kept column may return with any type. Its mark is outdated if it has been retyped since.
             let has_other_values = mark::written_type(old).is_some_and(|written| {

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use mz_sink_guest::nested::{self, Node, Shape};
-use mz_sink_guest::{ColumnType, ValueRef, text};
+use mz_sink_guest::text::{self, Type};
+use mz_sink_guest::{ColumnType, ValueRef};
 use serde_json::{Number, Value};
 
 use crate::json;
@@ -22,6 +23,8 @@ pub(crate) enum Form {
     List,
     /// A map, which is a JSON object of texts.
     Map,
+    /// A list, map or record as typed JSON.
+    Typed(Type),
     /// A range. Both servers have the same text for it.
     Range(String),
     /// An array or a list that is stored as a vector of pgvector: `[1,2]`.
@@ -56,12 +59,32 @@ impl From<&ColumnType> for Form {
 }
 
 impl Form {
+    /// The form with typed values, which differs for containers that PostgreSQL has no type for.
+    pub fn typed(self, ty: Option<Type>) -> Self {
+        match (self, ty) {
+            (Form::List | Form::Map | Form::Other, Some(ty)) if ty.is_container() => {
+                Form::Typed(ty)
+            }
+            (form, _) => form,
+        }
+    }
+
+    /// The reverse of [`Self::typed`].
+    pub fn untyped(&self) -> &Self {
+        match self {
+            Form::Typed(Type::List(_)) => &Form::List,
+            Form::Typed(Type::Map(_)) => &Form::Map,
+            Form::Typed(_) => &Form::Other,
+            form => form,
+        }
+    }
+
     /// The type without length or precision, as the catalog of PostgreSQL calls it.
     pub fn sql_type(&self) -> Cow<'static, str> {
         match self {
             Form::Scalar(ty) => scalar(ty).into(),
             Form::Array(element) => format!("{}[]", scalar(element)).into(),
-            Form::List | Form::Map => "jsonb".into(),
+            Form::List | Form::Map | Form::Typed(_) => "jsonb".into(),
             Form::Range(name) => name.clone().into(),
             Form::Vector => "vector".into(),
             Form::Other => "text".into(),
@@ -94,6 +117,7 @@ impl Form {
                 | Form::Array(_)
                 | Form::List
                 | Form::Map
+                | Form::Typed(_)
                 | Form::Range(_)
                 | Form::Vector
                 | Form::Other
@@ -112,6 +136,17 @@ impl Form {
                     Some(converted) => space.extend_from_slice(converted.as_bytes()),
                     // The server refuses what is malformed.
                     None => return value.as_bytes(),
+                }
+            }
+            (ValueRef::Text(value), Form::Typed(ty)) => {
+                let written = ty.write_json_with(value, space, &mut |leaf, text, out| {
+                    // A number in `jsonb` cannot be -0.
+                    let leaf = if text == "-0" { &Type::Text } else { leaf };
+                    leaf.write_json(text, out);
+                    Some(())
+                });
+                if written.is_none() {
+                    ty.write_json(value, space);
                 }
             }
             (ValueRef::Text(value), Form::Vector) => {
@@ -173,6 +208,10 @@ impl Form {
             Form::List | Form::Map => {
                 let value: Value = serde_json::from_str(text).ok()?;
                 nested::write(&Node::from(&value), false, &mut nested);
+            }
+            Form::Typed(_) => {
+                json.extend_from_slice(text.as_bytes());
+                return Some(());
             }
             Form::Vector => {
                 let elements = text.strip_prefix('[')?.strip_suffix(']')?;

@@ -2,6 +2,7 @@
 
 use mz_sink_guest::json::{PlainText, push_bool, push_text};
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, ValueRef, text};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
@@ -184,7 +185,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 .conversion
                 .as_ref()
                 .and_then(Conversion::normalization);
-            let names: Vec<_> = nul.into_iter().chain(of_type).collect();
+            let text = (self.views[view].value_type(of_view) == Some(Type::Json)).then_some("text");
+            let names: Vec<_> = text.into_iter().chain(nul).chain(of_type).collect();
             if !names.is_empty() {
                 all.insert(of_view.name.clone(), names.into());
             }

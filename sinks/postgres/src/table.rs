@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::embeddings::{Element, Embedder, with_columns};
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Column as ViewColumn, ColumnType, Error, View};
 
 use crate::catalog::Reference;
@@ -131,8 +132,8 @@ impl Table {
         let mut key = view.key.clone();
         if is_counted {
             key.push(columns.len());
-            columns.push(Column::own(ROW_ID, Source::RowId, ColumnType::Uuid));
-            columns.push(Column::own(COUNT, Source::Count, ColumnType::Int64));
+            columns.push(Column::own(ROW_ID, Source::RowId, ColumnType::Uuid, None));
+            columns.push(Column::own(COUNT, Source::Count, ColumnType::Int64, None));
         }
         for (at, column) in columns.iter().enumerate() {
             if columns[..at].iter().any(|other| other.name == column.name) {
@@ -272,15 +273,17 @@ impl Column {
         let what = format!("a column of the view {:?}", view.name);
         let remedy = format!("set `rename` in [sink.tables.{:?}]", view.name);
         names::check(&what, name, &remedy)?;
-        let mut new = Column::own(name, Source::View(at), column.ty.clone());
+        // Typed JSON could merge two keys, such as lists with NULL and with a JSON null.
+        let value_type = view.value_type(column).filter(|_| !view.key.contains(&at));
+        let mut new = Column::own(name, Source::View(at), column.ty.clone(), value_type);
         if let Some(ty) = config.types.get(&column.name) {
             new.declared_type.clone_from(ty);
         }
         Ok(new)
     }
 
-    fn own(name: &str, source: Source, ty: ColumnType) -> Self {
-        let form = Form::from(&ty);
+    fn own(name: &str, source: Source, ty: ColumnType, value_type: Option<Type>) -> Self {
+        let form = Form::from(&ty).typed(value_type);
         Column {
             name: name.into(),
             sql: quoted(name),

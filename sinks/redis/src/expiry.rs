@@ -86,11 +86,16 @@ impl ExpiryPolicy {
         let time_ms = self.column.zip(time).and_then(|(column, time)| {
             let ty = &view.columns[column].ty;
             let value = match ty {
-                ColumnType::Date => ValueRef::Int(text::parse_date(time).or_else(|| text::parse_iso_date(time))?),
+                ColumnType::Date => {
+                    ValueRef::Int(text::parse_date(time).or_else(|| text::parse_iso_date(time))?)
+                }
                 ColumnType::MzTimestamp => {
                     ValueRef::Uint(std::str::from_utf8(time).ok()?.parse().ok()?)
                 }
-                _ => ValueRef::Int(text::parse_timestamp(time, *ty == ColumnType::TimestampTz).or_else(|| text::parse_iso_timestamp(time))?),
+                _ => ValueRef::Int(
+                    text::parse_timestamp(time, *ty == ColumnType::TimestampTz)
+                        .or_else(|| text::parse_iso_timestamp(time))?,
+                ),
             };
             unix_ms(value, ty)
         });

@@ -133,7 +133,11 @@ impl Layout {
             ),
             (None, format) => Format::Row(format.unwrap_or(default)),
         };
-        let codecs = view.columns.iter().map(|it| Codec::new(&view, it)).collect();
+        let codecs = view
+            .columns
+            .iter()
+            .map(|it| Codec::new(&view, it))
+            .collect();
         Ok(Self {
             view,
             pattern,

@@ -25,7 +25,7 @@ impl Codec {
         Self {
             ty: column.ty.clone(),
             plain: PlainText::of(&column.ty),
-value_type: view.value_type(column),
+            value_type: view.value_type(column),
             member,
         }
     }

@@ -8,7 +8,7 @@ use mz_sink_guest::delivery::{EventReader, RowId};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::events::{Kind, Transition};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Column, ColumnType, Context, TypedRow, Op, Result, View};
+use mz_sink_guest::{Column, ColumnType, Context, Op, Result, TypedRow, View};
 use serde_json::value::RawValue;
 
 use crate::config::Config;

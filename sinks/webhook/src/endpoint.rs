@@ -48,7 +48,12 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn new(section: &str, config: &Config, overrides: &DeleteOverrides) -> Result<Self> {
+    pub fn new(
+        section: &str,
+        config: &Config,
+        overrides: &DeleteOverrides,
+        is_typed: bool,
+    ) -> Result<Self> {
         let mut headers = Vec::new();
         let mut content_type = None;
         for (name, text) in overrides.headers.as_ref().unwrap_or(&config.headers) {
@@ -62,8 +67,12 @@ impl Endpoint {
             } else if is_for_host(text) {
                 headers.push((name, Header::ForHost(text.clone())));
             } else {
-                let template =
-                    Template::parse(format!("{section}.headers.{name}"), text, Escaping::Header)?;
+                let template = Template::parse(
+                    format!("{section}.headers.{name}"),
+                    text,
+                    Escaping::Header,
+                    is_typed,
+                )?;
                 headers.push((name, Header::Template(template)));
             }
         }
@@ -79,7 +88,7 @@ impl Endpoint {
         }
         Ok(Self {
             method: overrides.method.unwrap_or(config.method),
-            url: Template::parse(format!("{section}.url"), url, Escaping::Url)?,
+            url: Template::parse(format!("{section}.url"), url, Escaping::Url, is_typed)?,
             has_own_url: overrides.url.is_some(),
             headers,
             content_type: match config.format {
@@ -87,7 +96,7 @@ impl Endpoint {
                 _ => content_type.into(),
             },
             body: body
-                .map(|body| Template::parse(format!("{section}.body"), body, escaping))
+                .map(|body| Template::parse(format!("{section}.body"), body, escaping, is_typed))
                 .transpose()?,
             has_json_body: escaping == Escaping::Json,
             event_format: config.event_format,

@@ -3,7 +3,8 @@
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink, typed_rows,
+    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink,
+    typed_rows,
 };
 
 use crate::change::Change;
@@ -44,11 +45,14 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         context.views = context.config.event_format.own_views(context.views)?;
         let config = &context.config;
         config.validate(&context.views)?;
-        let endpoint = Endpoint::new("sink", config, &DeleteOverrides::default())?;
+        let mut views = context.views.iter();
+        let is_typed =
+            views.any(|view| view.columns.iter().any(|it| view.value_type(it).is_some()));
+        let endpoint = Endpoint::new("sink", config, &DeleteOverrides::default(), is_typed)?;
         let delete_endpoint = config
             .delete
             .as_ref()
-            .map(|overrides| Endpoint::new("sink.delete", config, overrides))
+            .map(|overrides| Endpoint::new("sink.delete", config, overrides, is_typed))
             .transpose()?;
         for view in &context.views {
             endpoint.check_templates(view, Op::Put, false, &host)?;

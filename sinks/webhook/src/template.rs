@@ -29,10 +29,16 @@ pub(crate) struct Template {
     pub has_outputs: bool,
     nodes: Vec<Node>,
     escaping: Escaping,
+    is_typed: bool,
 }
 
 impl Template {
-    pub fn parse(setting: String, source: &str, escaping: Escaping) -> Result<Self> {
+    pub fn parse(
+        setting: String,
+        source: &str,
+        escaping: Escaping,
+        is_typed: bool,
+    ) -> Result<Self> {
         let after = |marker| source.split(marker).skip(1).map(str::trim_start);
         if after("{{").any(is_host_placeholder) {
             return Err(wrong_template(format!(
@@ -60,17 +66,18 @@ impl Template {
             has_outputs,
             nodes,
             escaping,
+            is_typed,
         })
     }
 
     /// Renders example values, so the error may give its reason.
     pub fn render_example(&self, variables: &Object, clock: &dyn Clock) -> Result<String> {
-        let rendered = liquid::render(&self.nodes, variables, clock);
+        let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed);
         Ok(self.join(&rendered.map_err(|reason| unusable(&self.setting, &reason))?))
     }
 
     pub fn render(&self, variables: &Object, clock: &dyn Clock) -> Result<String, Failure> {
-        let rendered = liquid::render(&self.nodes, variables, clock);
+        let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed);
         Ok(self.join(&rendered.map_err(|_| self.rejection())?))
     }
 
@@ -79,8 +86,8 @@ impl Template {
         variables: &Object,
         clock: &dyn Clock,
     ) -> Result<RenderedUrl, Failure> {
-        let rendered =
-            liquid::render(&self.nodes, variables, clock).map_err(|_| self.rejection())?;
+        let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed)
+            .map_err(|_| self.rejection())?;
         let escape = |value: &Value| (!value.is_nil()).then(|| self.escape(value, false));
         Ok(RenderedUrl {
             url: self.join(&rendered),

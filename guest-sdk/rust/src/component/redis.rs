@@ -18,7 +18,11 @@ impl Redis for Imports {
         Ok(StartedPipeline(Vec::new()))
     }
 
-    fn queue_pipeline(&self, connection: &str, commands: Vec<Command>) -> Result<StartedPipeline, RedisError> {
+    fn queue_pipeline(
+        &self,
+        connection: &str,
+        commands: Vec<Command>,
+    ) -> Result<StartedPipeline, RedisError> {
         wire::queue_pipeline(connection, &lower(commands))?;
         Ok(StartedPipeline(Vec::new()))
     }

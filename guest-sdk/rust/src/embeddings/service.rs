@@ -307,7 +307,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             let response = self.host.send(self.request(texts, size_parameter));
             response.is_ok_and(|response| is_failure(&response))
         };
-        let rounds = if texts.len() > 1 { 1 } else { FAILURES_TO_REJECT };
+        let rounds = if texts.len() > 1 {
+            1
+        } else {
+            FAILURES_TO_REJECT
+        };
         !self.embedder.is_check()
             && (0..rounds).all(|round| {
                 (round == 0 || fails_again()) && (0..=round).all(|_| self.accepts_test_text())
@@ -331,7 +335,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 // A content filter has the same status as a wrong key.
                 Ok(response)
                     if is_forbidden(&response)
-                        && self.is_caused_by(request.texts, request.size_parameter, is_forbidden) =>
+                        && self.is_caused_by(
+                            request.texts,
+                            request.size_parameter,
+                            is_forbidden,
+                        ) =>
                 {
                     return Ok(response);
                 }

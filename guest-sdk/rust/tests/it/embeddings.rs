@@ -120,7 +120,12 @@ fn a_text_that_always_gets_500_is_isolated_but_a_gateway_error_rejects_none() {
 
 #[test]
 fn a_vector_that_is_not_finite_rejects_its_text_unless_every_text_gets_one() {
-    for number in [json!(null), json!("bare NaN"), json!("-Infinity"), json!(1e39)] {
+    for number in [
+        json!(null),
+        json!("bare NaN"),
+        json!("-Infinity"),
+        json!(1e39),
+    ] {
         let broken_by = |text: &str| {
             embed(|request| {
                 let (status, mut body) = vectors(request, 2);
@@ -148,14 +153,20 @@ fn a_content_filter_rejects_its_text_but_a_wrong_key_rejects_none() {
             }
         })
     };
-    assert_eq!(forbidding(&|_, is_filtered| is_filtered).unwrap(), [1, 2, 3, 0, 4, 1]);
+    assert_eq!(
+        forbidding(&|_, is_filtered| is_filtered).unwrap(),
+        [1, 2, 3, 0, 4, 1]
+    );
     let is_unauthorized =
         |error| matches!(error, Error::Permanent(it) if it.code == "embeddings-unauthorized");
     for n in 0..12 {
         let revoked = forbidding(&|request, is_filtered| is_filtered || request >= n);
         assert!(revoked.is_err_and(is_unauthorized), "{n}");
         let on_one_backend = forbidding(&|request, _| request % (n + 2) == 1);
-        assert!(on_one_backend.map_or_else(is_unauthorized, |it| it == LENGTHS), "{n}");
+        assert!(
+            on_one_backend.map_or_else(is_unauthorized, |it| it == LENGTHS),
+            "{n}"
+        );
     }
 }
 

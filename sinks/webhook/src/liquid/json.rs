@@ -29,7 +29,9 @@ fn parse(json: &str, depth: usize) -> Option<Value> {
         }
         b'{' => {
             let members: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
-            let members = members.into_iter().map(|(name, json)| Some((name, inner(json)?)));
+            let members = members
+                .into_iter()
+                .map(|(name, json)| Some((name, inner(json)?)));
             Value::object(members.collect::<Option<Vec<_>>>()?)
         }
         // JavaScript's JSON drops the sign.

@@ -23,10 +23,16 @@ pub(crate) struct Rendered {
     pub values: Vec<Value>,
 }
 
-pub(crate) fn render(nodes: &[Node], globals: &Object, clock: &dyn Clock) -> Result<Rendered> {
+pub(crate) fn render(
+    nodes: &[Node],
+    globals: &Object,
+    clock: &dyn Clock,
+    is_typed: bool,
+) -> Result<Rendered> {
     let mut context = Context {
         globals,
         clock,
+        is_typed,
         assigned: BTreeMap::new(),
         locals: Vec::new(),
         loop_ends: BTreeMap::new(),
@@ -43,6 +49,8 @@ pub(crate) fn render(nodes: &[Node], globals: &Object, clock: &dyn Clock) -> Res
 pub(super) struct Context<'a> {
     globals: &'a Object,
     pub clock: &'a dyn Clock,
+    /// Whether rows have typed values.
+    pub is_typed: bool,
     assigned: BTreeMap<String, Value>,
     /// The variables of loops, innermost last.
     locals: Vec<Object>,

@@ -101,8 +101,10 @@ impl Value {
             Self::Undefined | Self::Null | Self::Nil | Self::Empty | Self::Blank => "".into(),
             Self::Bool(value) => value.to_string().into(),
             Self::Number(number) => ryu_js::Buffer::new().format(*number).to_owned().into(),
-            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => Cow::Borrowed(text),
-Self::Placeholder => "1".into(),
+            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => {
+                Cow::Borrowed(text)
+            }
+            Self::Placeholder => "1".into(),
             Self::Array(items) => {
                 let texts: Vec<_> = items.iter().map(|item| item.joined(separator)).collect();
                 texts.join(separator).into()
@@ -143,7 +145,7 @@ Self::Placeholder => "1".into(),
             Self::Array(items) => items.clone(),
             Self::String(text) if !text.is_empty() => [self.clone()].into(),
             Self::Object(object) => object.iter().map(pair).collect(),
-Self::Placeholder => [Self::Placeholder].into(),
+            Self::Placeholder => [Self::Placeholder].into(),
             _ => [].into(),
         }
     }
@@ -187,20 +189,22 @@ Self::Placeholder => [Self::Placeholder].into(),
             (Self::Blank, value) | (value, Self::Blank) => match value {
                 Self::String(text) => text.chars().all(is_space),
                 Self::Array(items) => items.is_empty(),
-Self::Object(object) => object.0.is_empty(),
+                Self::Object(object) => object.0.is_empty(),
                 _ => !value.is_truthy(),
             },
             (Self::Empty, value) | (value, Self::Empty) => match value {
                 Self::String(text) => text.is_empty(),
                 Self::Array(items) => items.is_empty(),
-Self::Object(object) => object.0.is_empty(),
+                Self::Object(object) => object.0.is_empty(),
                 _ => false,
             },
             (Self::Undefined, Self::Undefined) | (Self::Null, Self::Null) => true,
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Number(a), Self::Number(b)) => a == b,
             (Self::String(a), Self::String(b)) | (Self::Verbatim(a), Self::Verbatim(b)) => a == b,
-(Self::Verbatim(_), Self::Number(_)) | (Self::Number(_), Self::Verbatim(_)) => self.number() == other.number(),
+            (Self::Verbatim(_), Self::Number(_)) | (Self::Number(_), Self::Verbatim(_)) => {
+                self.number() == other.number()
+            }
             (Self::Array(a), Self::Array(b)) => {
                 a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| a.equals(b))
             }
@@ -238,7 +242,9 @@ Self::Object(object) => object.0.is_empty(),
         match self {
             Self::Undefined | Self::Null => "null".into(),
             Self::Number(number) if !number.is_finite() => "null".into(),
-            Self::Bool(_) | Self::Number(_) | Self::Verbatim(_) | Self::Placeholder => self.text().into(),
+            Self::Bool(_) | Self::Number(_) | Self::Verbatim(_) | Self::Placeholder => {
+                self.text().into()
+            }
             Self::String(text) => quoted(text),
             Self::Array(items) => enclose(
                 '[',
@@ -262,7 +268,9 @@ Self::Object(object) => object.0.is_empty(),
     pub(super) fn weight(&self, depth: usize) -> super::Result<usize> {
         let nested = |value: &Value| Ok(1 + value.weight(super::deeper(depth)?)?);
         match self {
-            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => Ok(text.len()),
+            Self::String(text) | Self::Json(text) | Self::Raw(text) | Self::Verbatim(text) => {
+                Ok(text.len())
+            }
             Self::Array(items) => items.iter().map(nested).sum(),
             Self::Object(object) => object.0.iter().map(|(_, value, _)| nested(value)).sum(),
             _ => Ok(1),

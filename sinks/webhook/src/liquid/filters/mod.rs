@@ -93,8 +93,12 @@ fn general(name: &str) -> Option<Filter> {
             })
         },
         "to_integer" => |input, _, _| Ok(Value::Number(input.number())),
-        "as_json" => |input, _, _| match input.joined(",") {
+        "as_json" => |input, _, context| match input.joined(",") {
             _ if matches!(input, Value::Null) => Ok(Value::Null),
+            // Templates that were written for the text form apply it to `jsonb`, which is now parsed.
+            text if context.is_typed && !(matches!(input, Value::String(_)) && is_json(&text)) => {
+                Ok(input.clone())
+            }
             text if is_json(&text) => Ok(Value::Json(text.into())),
             _ => Err("the input of as_json is not JSON".into()),
         },
