@@ -30,9 +30,13 @@ const CONTRACT_0_1_0: (&str, Option<&str>) = ("wit/v0.1/", Some("wit/deps/materi
 const CONTRACT_0_1_1: (&str, Option<&str>) =
     ("wit/v0.1.1/", Some("wit/deps/materialize-sink-0.1.1/"));
 
-/// New worlds take the batch from this version, so that sinks can detect resyncs.
+/// The Go SDK names this version for resyncs and acknowledgements.
 const CONTRACT_0_1_2: (&str, Option<&str>) =
     ("wit/v0.1.2/", Some("wit/deps/materialize-sink-0.1.2/"));
+
+/// New worlds take the batch from this version, which has the types of typed values.
+const CONTRACT_0_1_3: (&str, Option<&str>) =
+    ("wit/v0.1.3/", Some("wit/deps/materialize-sink-0.1.3/"));
 
 const RUST: Places = &[
     PAGE,
@@ -43,7 +47,7 @@ const RUST: Places = &[
     ("guest-sdk/rust/starters/", None),
     ("guest-sdk/rust/", Some("sdk/rust/")),
     ("guest-sdk/text/", Some("sdk/text/")),
-    ("wit/v0.1.2/", Some("wit/v0.1.2/")),
+    ("wit/v0.1.3/", Some("wit/v0.1.3/")),
     // The versions that this release was tested with; cargo removes those that a sink does not
     // need.
     ("Cargo.lock", Some("Cargo.lock")),
@@ -89,6 +93,7 @@ const C: Places = &[
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
     CONTRACT_0_1_2,
+    CONTRACT_0_1_3,
 ];
 
 const GO: Places = &[
@@ -103,6 +108,7 @@ const GO: Places = &[
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
     CONTRACT_0_1_2,
+    CONTRACT_0_1_3,
 ];
 
 const WIT: Places = &[
@@ -114,6 +120,7 @@ const WIT: Places = &[
     CONTRACT_0_1_0,
     CONTRACT_0_1_1,
     CONTRACT_0_1_2,
+    CONTRACT_0_1_3,
 ];
 
 const PYTHON: Places = &[
@@ -341,7 +348,7 @@ mod tests {
             let (package, _) = resolve.push_dir(folder.path().join("wit")).expect("WIT");
             let world = resolve.select_world(&[package], None).expect("a world");
             let mut imports = resolve.worlds[world].imports.keys();
-            let changes = "materialize:sink/changes@0.1.2";
+            let changes = "materialize:sink/changes@0.1.3";
             assert!(
                 imports.any(|key| resolve.name_world_key(key) == changes),
                 "{language}"

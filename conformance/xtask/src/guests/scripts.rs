@@ -205,7 +205,7 @@ impl Script {
         };
         let root = process::root()?;
         let mut hasher = DefaultHasher::new();
-        let contracts = ["wit/v0.1", "wit/v0.1.1", "wit/v0.1.2"];
+        let contracts = ["wit/v0.1", "wit/v0.1.1", "wit/v0.1.2", "wit/v0.1.3"];
         for folder in tools.iter().chain(&[self.folder]).chain(&contracts) {
             hash(&root.join(folder), &mut hasher)?;
         }

@@ -4,7 +4,7 @@ use super::backlog::{Backlog, Pending};
 use super::{Options, Outcome, Outcomes, Queue};
 use crate::delivery::{Delivery, EventReader, Progress, RetryMode, RowId, Transport, Verdict};
 use crate::documents::Host;
-use crate::{Batch, Failure, JsonRow, Request, Response, Result, typed_rows};
+use crate::{Batch, Failure, Request, Response, Result, TypedRow, typed_rows};
 
 /// Small, so that encoding overlaps with the open requests.
 const PULL_BYTES: u32 = 64 << 10;
@@ -119,7 +119,7 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         Ok(true)
     }
 
-    fn enqueue(&mut self, row: JsonRow, id: RowId) -> Result {
+    fn enqueue(&mut self, row: TypedRow, id: RowId) -> Result {
         let change = self.reader.change(row)?;
         let body = change.to_json()?;
         if self.options.max_bytes.is_some_and(|max| body.len() > max) {

@@ -1,6 +1,6 @@
 //! Rows as JSON: exact values, and keys that are the same in every language.
 
-use mz_sink_guest::{Column, ColumnType, Op, PullError, View, json_rows};
+use mz_sink_guest::{Column, ColumnType, Op, PullError, View, json_rows, typed_rows};
 
 fn view(key: &[usize]) -> View {
     let column = |name: &str| Column {
@@ -64,4 +64,26 @@ fn what_is_not_rows_is_refused_without_a_word_of_it() {
         };
         assert!(!message.contains("secret"));
     }
+}
+
+#[test]
+fn keys_are_the_same_in_both_forms() {
+    let head = r#"{"i":0,"view":0,"ts":1,"ord":0,"op":"put","n":1"#;
+    let text = format!(r#"[{head},"row":{{"a":"{{1}}","b":null}}}}]"#);
+    let typed = format!(r#"[{head},"key":["{{1}}"],"row":{{"a":[1],"b":null}}}}]"#);
+    let (expected, view) = (json_rows(&text).unwrap()[0], view(&[0]));
+    for rows in [&text, &typed] {
+        let row = typed_rows(rows).unwrap()[0];
+        assert_eq!(row.key(&view).unwrap(), r#"["{1}"]"#);
+        assert_eq!(
+            row.idempotency_key("s", &view, false),
+            expected.idempotency_key("s", &view, false)
+        );
+    }
+    assert!(
+        json_rows(&typed)
+            .unwrap_err()
+            .to_string()
+            .contains("typed_rows")
+    );
 }

@@ -50,7 +50,7 @@ pub fn parse<T: serde::de::DeserializeOwned>(value: &Value) -> T {
     T::deserialize(value).unwrap()
 }
 
-fn column(text: &str) -> Column {
+pub fn column(text: &str) -> Column {
     let (name, ty) = text.rsplit_once(' ').unwrap();
     let ty = match ty {
         "boolean" => ColumnType::Boolean,

@@ -8,3 +8,4 @@ mod host;
 mod limits;
 mod previous_rows;
 mod resync;
+mod typed_values;
