@@ -1,14 +1,15 @@
 //! Where secrets come from. Their values are read when they are needed and shown nowhere.
 
 use std::collections::BTreeMap;
-use std::fs::{File, Metadata};
-use std::io::{self, Read};
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+pub use mz_sink_connect::secret::from_file;
+use mz_sink_connect::secret::{BOM, LONGEST, read, trimmed};
 use rustix::process::{Pid, Signal, kill_process_group};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -19,12 +20,6 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 /// Pauses before a command that exited with an error runs again. They bridge a short outage of a token
 /// service.
 const RETRY_PAUSES_MS: [u64; 5] = [250, 500, 1000, 1500, 2000];
-
-/// The longest secret, in bytes. More could fill the memory, and is probably a wrong file.
-const LONGEST: u64 = 64 << 10;
-
-/// Some editors start a file with a byte order mark. It is never part of a secret.
-const BOM: char = '\u{feff}';
 
 /// Pause between two checks whether a command has ended after it closed its output.
 const POLL: Duration = Duration::from_millis(5);
@@ -120,31 +115,6 @@ fn may_be_variable(name: &str) -> bool {
     let begins_well = !name.starts_with(|c: char| c.is_ascii_digit());
     let is_mixed = has(u8::is_ascii_lowercase) && has(u8::is_ascii_digit);
     begins_well && name.len() <= 64 && !has(is_other) && !is_mixed
-}
-
-/// Reads to the end; `None` if the text is too long for a secret.
-fn read(from: impl Read) -> io::Result<Option<String>> {
-    let mut text = String::new();
-    let length = from.take(LONGEST + 1).read_to_string(&mut text)?;
-    Ok((length as u64 <= LONGEST).then_some(text))
-}
-
-/// The content of a file, without a newline at its end. May wait, if it is a pipe.
-///
-/// # Errors
-/// A text that says what to do; it never holds the content.
-pub fn from_file(path: &Path) -> Result<String, String> {
-    let shown = path.display();
-    let text = File::open(path)
-        .and_then(read)
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => format!("{shown} is not UTF-8; save it as UTF-8"),
-            _ => format!("cannot read {shown}: {error}; check the path and its permissions"),
-        })?
-        .ok_or_else(|| {
-            format!("{shown} is larger than {LONGEST} bytes; use a file that holds only the secret")
-        })?;
-    trimmed(text).ok_or_else(|| format!("{shown} is empty; write the secret into it"))
 }
 
 /// What a command writes, without a newline at its end. What it writes to standard error, which
@@ -296,11 +266,6 @@ pub(super) fn check_of_host(
              [secrets.{name}], or add another secret"
         )),
     }
-}
-
-fn trimmed(text: String) -> Option<String> {
-    let text = text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']);
-    (!text.is_empty()).then(|| text.into())
 }
 
 #[cfg(test)]

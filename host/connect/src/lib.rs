@@ -15,6 +15,8 @@ mod messages;
 mod options;
 mod passfile;
 mod refusal;
+#[doc(hidden)]
+pub mod secret;
 mod session;
 mod tap;
 pub mod tls;

@@ -111,6 +111,14 @@ pub trait BatchRows: Send {
     /// Back to the first row.
     fn rewind(&mut self);
 
+    /// Moves to the row at this position. Internal.
+    #[doc(hidden)]
+    fn seek(&mut self, row: u64) -> Result<(), PullError> {
+        Err(PullError::Limit(format!(
+            "this batch cannot seek to row {row}"
+        )))
+    }
+
     /// Rejects the row at position `row`; the rest may still be committed. The row is durable on
     /// return. Returns how many bytes are kept of it.
     ///

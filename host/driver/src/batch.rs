@@ -368,6 +368,11 @@ impl BatchRows for BatchReader {
         self.prepare.acknowledged.insert(rows);
     }
 
+    fn seek(&mut self, row: u64) -> Result<(), PullError> {
+        self.position = row;
+        Ok(())
+    }
+
     fn rewind(&mut self) {
         self.position = 0;
         self.pulls.part = None;

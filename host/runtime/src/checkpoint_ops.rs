@@ -13,7 +13,7 @@ use mz_sink_driver::{Source as _, look_up};
 use crate::deployment::{Deployment, schema_policy};
 use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::random::random_seed;
+use crate::random_seed;
 
 /// Requests a new snapshot of `views`, or of all views if empty, with their current columns, keys and
 /// settings. Returns a summary.

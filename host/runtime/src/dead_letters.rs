@@ -17,7 +17,7 @@ use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure, ReplayOptions};
 use crate::checkpoint_ops::{self, write_failure};
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::random::random_seed;
+use crate::random_seed;
 use crate::state;
 
 pub use crate::state::keep_by_default;

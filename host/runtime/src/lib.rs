@@ -30,13 +30,14 @@ pub mod grants;
 pub mod ledger;
 pub mod live;
 pub mod load;
-mod logins;
 pub mod machine;
-pub mod materialize;
+/// Materialize as the driver's source.
+pub mod materialize {
+    pub use mz_sink_source::materialize::{Block, Materialize};
+}
 mod notices;
 #[doc(hidden)]
 pub mod previous_rows;
-mod random;
 mod sandbox;
 pub mod scaffold;
 #[doc(hidden)]
@@ -53,7 +54,7 @@ pub use mz_sink_builtins::Builtin;
 pub use mz_sink_config::{ComponentPlace, Config};
 #[doc(hidden)]
 pub use mz_sink_driver::SpillTotal;
-pub use random::random_seed;
+pub use mz_sink_source::random_seed;
 pub use sandbox::Sandboxed;
 pub use traces::set_trace_propagator;
 pub use upstream::{UpstreamPool, UpstreamSlot};

@@ -36,9 +36,13 @@ pub async fn resolve(
     }
 }
 
-fn is_query(text: &str) -> bool {
+/// Whether `text` is a query and not the name of an object. Internal.
+#[doc(hidden)]
+pub fn is_query(text: &str) -> bool {
     let text = text.trim_start();
-    let word = text.split(|c: char| !c.is_ascii_alphabetic()).next();
+    let word = text
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .next();
     let word = word.unwrap_or_default().to_ascii_lowercase();
     // An object can have such a name, but then nothing follows.
     let is_alone = text.len() == word.len();
@@ -65,6 +69,8 @@ mod tests {
             "t",
             "public.t",
             "selected",
+            "show_times",
+            "table1",
             "\"select\"",
             "values",
             "db.schema.\"T 1\"",

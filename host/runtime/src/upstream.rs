@@ -7,7 +7,7 @@ use mz_sink_driver::budget::{BudgetPools, BudgetShare};
 use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, Services, SharedCatalog, SourceOptions};
 
 use crate::deployment::Deployment;
-use crate::random::random_seed;
+use crate::random_seed;
 
 /// How long a worker's lease outlasts the start of its successor.
 const OVERLAP: Duration = Duration::from_secs(60);

@@ -24,7 +24,7 @@ use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
 use crate::failure::Failure;
 use crate::machine;
 use crate::notices;
-use crate::random::random_seed;
+use crate::random_seed;
 use crate::upstream::UpstreamSlot;
 
 /// State shared with other workers. The default shares nothing.

@@ -27,8 +27,14 @@
 mod block;
 mod compat;
 mod fetch;
+mod logins;
+#[doc(hidden)]
+pub mod materialize;
+mod random;
 mod session;
 
 pub use block::{Row, RowBlock};
 pub use compat::{ConnectOptions, OptionsError};
+#[doc(hidden)]
+pub use random::random_seed;
 pub use session::Session;

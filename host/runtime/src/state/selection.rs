@@ -15,7 +15,7 @@ use mz_sink_driver::ledger::LedgerStore as _;
 
 use super::home::{Home, Location};
 use super::record::Record;
-use crate::random::random_seed;
+use crate::random_seed;
 
 #[derive(Clone, Debug)]
 pub(super) struct Selection {

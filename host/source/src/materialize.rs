@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mz_sink_config as config;
-use mz_sink_connect::ConnectOptions;
+use mz_sink_connect::{ConnectOptions, secret};
 use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_driver::BlockEnd;
-use mz_sink_source::{Row, RowBlock, Session};
+
+use crate::{Row, RowBlock, Session};
 
 /// Opens one session after another.
 pub struct Materialize {
@@ -17,8 +17,10 @@ pub struct Materialize {
     /// Read again for every connection, because the password may have been replaced.
     password_file: Option<PathBuf>,
     session: Option<Session>,
-    pub(crate) memory_budget: Option<MemoryBudget>,
-    pub(crate) allowed_objects: Option<Vec<String>>,
+    #[doc(hidden)]
+    pub memory_budget: Option<MemoryBudget>,
+    #[doc(hidden)]
+    pub allowed_objects: Option<Vec<String>>,
 }
 
 impl Materialize {
@@ -52,7 +54,7 @@ impl Materialize {
             return Ok(());
         };
         // A file that is a pipe may not answer.
-        let read = tokio::task::spawn_blocking(move || config::password_from_file(&path));
+        let read = tokio::task::spawn_blocking(move || secret::from_file(&path));
         let password = read
             .await
             .unwrap_or_else(|_| Err("the password could not be read".into()))

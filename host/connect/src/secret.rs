@@ -1,0 +1,42 @@
+//! Reads passwords and other secrets. Internal.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The longest secret, in bytes. More could fill the memory, and is probably a wrong file.
+pub const LONGEST: u64 = 64 << 10;
+
+/// Some editors start a file with a byte order mark. It is never part of a secret.
+pub const BOM: char = '\u{feff}';
+
+/// Reads to the end; `None` if the text is too long for a secret.
+pub fn read(from: impl Read) -> io::Result<Option<String>> {
+    let mut text = String::new();
+    let length = from.take(LONGEST + 1).read_to_string(&mut text)?;
+    Ok((length as u64 <= LONGEST).then_some(text))
+}
+
+/// The content of a file, without a newline at its end. May wait, if it is a pipe.
+///
+/// # Errors
+/// A text that says what to do; it never holds the content.
+pub fn from_file(path: &Path) -> Result<String, String> {
+    let shown = path.display();
+    let text = File::open(path)
+        .and_then(read)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => format!("{shown} is not UTF-8; save it as UTF-8"),
+            _ => format!("cannot read {shown}: {error}; check the path and its permissions"),
+        })?
+        .ok_or_else(|| {
+            format!("{shown} is larger than {LONGEST} bytes; use a file that holds only the secret")
+        })?;
+    trimmed(text).ok_or_else(|| format!("{shown} is empty; write the secret into it"))
+}
+
+/// Removes a byte order mark and final newlines; `None` if nothing is left.
+pub fn trimmed(text: String) -> Option<String> {
+    let text = text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']);
+    (!text.is_empty()).then(|| text.into())
+}
