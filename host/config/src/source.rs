@@ -172,6 +172,8 @@ pub(crate) struct SourceSection {
     on_schema_change: Option<OnSchemaChange>,
     on_new_columns: NewColumns,
     refollow: bool,
+    /// Deliver arrays, jsonb, times and bytea as typed JSON instead of Materialize's text.
+    typed_values: Option<bool>,
 }
 
 fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
@@ -242,6 +244,18 @@ impl From<SourceSection> for Source {
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
+    /// `source.typed_values`, unless it is omitted. Internal.
+    #[doc(hidden)]
+    pub fn typed_values(&self) -> Option<bool> {
+        self.source_section.typed_values
+    }
+
+    /// Sets `source.typed_values`. Internal.
+    #[doc(hidden)]
+    pub fn enable_typed_values(&mut self) {
+        self.source_section.typed_values = Some(true);
+    }
+
     /// The settings from which a [`SinkSpec`] is resolved. Internal.
     #[doc(hidden)]
     pub fn source_settings(&self) -> Settings {

@@ -9,6 +9,7 @@ use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::{Annotations, Component, SchemaPolicy};
 use crate::session::SessionConfig;
 use crate::steer::{Operator, SteerError};
+use crate::typed::{ValueForm, add_element_types};
 use crate::types::{Guarantee, View};
 
 /// What a writer has found in Materialize.
@@ -57,7 +58,7 @@ pub fn admit(
 /// As [`admit`].
 pub fn admit_command(
     stored: &Checkpoint,
-    lookup: Lookup<'_>,
+    mut lookup: Lookup<'_>,
     policy: &SchemaPolicy,
     config: &SessionConfig,
 ) -> Result<Admission, CatalogError> {
@@ -66,10 +67,20 @@ pub fn admit_command(
         view.needs_snapshot = false;
     }
     strict.identity.refollow = false;
-    let unchanged = SchemaPolicy {
+    let mut unchanged = SchemaPolicy {
         settings: policy.settings.clone(),
         ..SchemaPolicy::default()
     };
+    // A caller that does not describe its sink, such as the test kit, gets the form of the checkpoint.
+    if policy.settings.component.is_none() {
+        unchanged.set_value_form(ValueForm::of(stored));
+        for (_, view) in &mut lookup.views {
+            let then = stored.views.iter().find(|then| then.name == view.name);
+            for (name, sql) in then.iter().flat_map(|then| &then.columns) {
+                add_element_types(&mut view.columns, name, sql);
+            }
+        }
+    }
     admit(&written, lookup.clone(), &unchanged, &strict).or_else(|error| {
         admit(stored, lookup, policy, config)?;
         let pending = stored.views.iter().find(|view| view.needs_snapshot);

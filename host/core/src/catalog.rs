@@ -1,5 +1,6 @@
 //! What the catalog says about the object, and whether it is still the one in the checkpoint.
 
+mod element_types;
 mod error;
 mod fitness;
 mod identity;

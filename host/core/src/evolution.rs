@@ -19,6 +19,7 @@ pub use settings::{StoredSettings, address};
 use crate::catalog::{CatalogError, Change, Object, Reconciled, is_query};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::session::SessionConfig;
+use crate::typed::{self, ValueForm, is_same_type};
 use crate::types::{Guarantee, View};
 
 /// What to do when another object takes a view's name, or its columns change.
@@ -43,6 +44,7 @@ pub struct SchemaPolicy {
     pub sink_follows: bool,
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
+    pub(crate) value_form: ValueForm,
 }
 
 impl SchemaPolicy {
@@ -66,7 +68,23 @@ impl SchemaPolicy {
             on_change,
             sink_follows: schema["mz:schema-changes"] == true,
             settings: StoredSettings::new(&schema, settings),
+            value_form: ValueForm::Text,
         }
+    }
+
+    /// Selects the form of values, once. Checkpoints record it, so that a switch needs a snapshot. Internal.
+    #[doc(hidden)]
+    pub fn set_value_form(&mut self, form: ValueForm) {
+        self.value_form = form;
+        if form.is_typed() {
+            self.settings.bind_flag(typed::SETTING);
+        }
+    }
+
+    /// The form of values. Internal.
+    #[doc(hidden)]
+    pub fn value_form(&self) -> ValueForm {
+        self.value_form
     }
 
     /// Whether the operator wants changes to be followed.
@@ -213,8 +231,9 @@ fn widens(from: &str, to: &str) -> bool {
         "date" => &["timestamp without time zone"],
         _ => &[],
     };
-    match (from.strip_suffix("[]"), to.strip_suffix("[]")) {
-        (Some(from), Some(to)) => widens(from, to),
-        _ => from == to || wider.iter().any(|step| widens(step, to)),
+    let elements = |suffix: &str| from.strip_suffix(suffix).zip(to.strip_suffix(suffix));
+    match elements("[]").or_else(|| elements(" list")) {
+        Some((from, to)) => widens(from, to),
+        None => is_same_type(from, to) || wider.iter().any(|step| widens(step, to)),
     }
 }

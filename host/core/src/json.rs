@@ -4,11 +4,16 @@
 //! `{"i": position, "view": index, "ts": time, "ord": ordinal, "op": "put" | "delete", "n": count, "row": {column: value}}`.
 //! Exact in every language: integers beyond 2^53, numeric, NaN and infinities are JSON
 //! strings; dates, times, intervals, bytes, jsonb and every other type are strings in
-//! Materialize's own text form. NULL is `null`.
+//! Materialize's own text form. NULL is `null`. For typed values, see `host/docs/values.md`.
+
+pub(crate) use mz_sink_text::write_json_string as write_string;
+use mz_sink_text::{write_base64, write_iso_date, write_iso_timestamp};
+use serde_json::value::RawValue;
 
 use crate::chunk::{Chunk, Value};
-use crate::text;
+use crate::typed::{Type, unquote};
 use crate::types::{ColumnType, Op, View};
+use crate::{keys, pairing, text};
 
 /// The largest integer that every JSON reader keeps exact: 2^53.
 const EXACT: u64 = 1 << 53;
@@ -22,60 +27,165 @@ pub fn write_rows(
     range: std::ops::Range<usize>,
     out: &mut Vec<u8>,
 ) {
-    let names = member_names(view);
-    out.push(b'[');
-    for (n, row) in range.enumerate() {
-        if n > 0 {
-            out.push(b',');
-        }
-        out.extend_from_slice(b"{\"i\":");
-        write_uint(first_row + row as u64, out);
-        out.extend_from_slice(b",\"view\":");
-        write_uint(u64::from(chunk.view), out);
-        out.extend_from_slice(b",\"ts\":");
-        write_uint(chunk.timestamps[row], out);
-        out.extend_from_slice(b",\"ord\":");
-        write_uint(u64::from(chunk.ordinals[row]), out);
-        out.extend_from_slice(match chunk.op(row) {
-            Op::Put => b",\"op\":\"put\",\"n\":",
-            Op::Delete => b",\"op\":\"delete\",\"n\":",
+    RowWriter::new(view, false).write_rows(chunk, first_row, range, out);
+}
+
+/// Writes the rows of one view as JSON. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct RowWriter {
+    view: View,
+    is_typed: bool,
+    /// The name of each column as a JSON string and a colon.
+    names: Vec<Vec<u8>>,
+    /// The type of each column whose values are converted.
+    converted: Vec<Option<Type>>,
+    /// The position of `mz_before`, if the row in it has values to convert.
+    before: Option<usize>,
+}
+
+impl RowWriter {
+    /// A writer of typed values or of the text form.
+    pub fn new(view: &View, is_typed: bool) -> Self {
+        let columns = view.columns.iter().map(|column| {
+            let mut name = Vec::new();
+            write_string(column.name.as_bytes(), &mut name);
+            name.push(b':');
+            let ty = is_typed.then(|| column.ty.value_type());
+            (name, ty.filter(Type::differs_from_text))
         });
-        write_uint(chunk.count(row), out);
-        out.extend_from_slice(b",\"row\":");
-        write_row(chunk, view, &names, row, out);
+        let (names, converted) = columns.unzip();
+        Self {
+            view: view.clone(),
+            is_typed,
+            names,
+            converted,
+            before: None,
+        }
+    }
+
+    /// The same for the [extended](pairing::extended) form of `view`.
+    pub fn paired(view: &View, is_typed: bool) -> Self {
+        let mut writer = Self::new(&pairing::extended(view), is_typed);
+        let own = &writer.converted[..view.columns.len()];
+        writer.before = own
+            .iter()
+            .any(Option::is_some)
+            .then_some(own.len() + pairing::BEFORE);
+        writer
+    }
+
+    /// The view whose rows it writes.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Whether it writes typed values.
+    pub fn is_typed(&self) -> bool {
+        self.is_typed
+    }
+
+    /// See [`write_rows`].
+    pub fn write_rows(
+        &self,
+        chunk: &Chunk,
+        first_row: u64,
+        range: std::ops::Range<usize>,
+        out: &mut Vec<u8>,
+    ) {
+        let converts_key =
+            self.is_typed && self.view.key.iter().any(|at| self.converted[*at].is_some());
+        out.push(b'[');
+        for (n, row) in range.enumerate() {
+            if n > 0 {
+                out.push(b',');
+                // SDKs split rows without parsing them, and nested JSON can imitate any other separator.
+                out.extend(self.is_typed.then_some(b'\n'));
+            }
+            out.extend_from_slice(b"{\"i\":");
+            write_uint(first_row + row as u64, out);
+            out.extend_from_slice(b",\"view\":");
+            write_uint(u64::from(chunk.view), out);
+            out.extend_from_slice(b",\"ts\":");
+            write_uint(chunk.timestamps[row], out);
+            out.extend_from_slice(b",\"ord\":");
+            write_uint(u64::from(chunk.ordinals[row]), out);
+            out.extend_from_slice(match chunk.op(row) {
+                Op::Put => b",\"op\":\"put\",\"n\":",
+                Op::Delete => b",\"op\":\"delete\",\"n\":",
+            });
+            write_uint(chunk.count(row), out);
+            if converts_key {
+                out.extend_from_slice(b",\"key\":");
+                out.extend_from_slice(keys::key_text(&self.view, chunk, row).as_bytes());
+            }
+            out.extend_from_slice(b",\"row\":");
+            self.write_row(chunk, row, out);
+            out.push(b'}');
+        }
+        out.push(b']');
+    }
+
+    /// Appends the values of one row as a JSON object.
+    pub fn write_row(&self, chunk: &Chunk, row: usize, out: &mut Vec<u8>) {
+        out.push(b'{');
+        for (column, name) in self.names.iter().enumerate() {
+            if column > 0 {
+                out.push(b',');
+            }
+            out.extend_from_slice(name);
+            self.write_value(column, chunk.columns[column].get(row), out);
+        }
         out.push(b'}');
     }
-    out.push(b']');
-}
 
-/// The name of each column as a JSON string and a colon.
-pub(crate) fn member_names(view: &View) -> Vec<Vec<u8>> {
-    let names = view.columns.iter().map(|column| {
-        let mut name = Vec::new();
-        write_string(column.name.as_bytes(), &mut name);
-        name.push(b':');
-        name
-    });
-    names.collect()
-}
-
-/// Appends the values of one row as a JSON object. `names` are the view's [`member_names`].
-pub(crate) fn write_row(
-    chunk: &Chunk,
-    view: &View,
-    names: &[Vec<u8>],
-    row: usize,
-    out: &mut Vec<u8>,
-) {
-    out.push(b'{');
-    for (i, (column, name)) in view.columns.iter().zip(names).enumerate() {
-        if i > 0 {
-            out.push(b',');
+    /// Appends one value of the column at this position.
+    pub fn write_value(&self, column: usize, value: Value<'_>, out: &mut Vec<u8>) {
+        match (&self.converted[column], value) {
+            (Some(ty), Value::Text(text)) => {
+                let text = std::str::from_utf8(text)
+                    .map_or_else(|_| String::from_utf8_lossy(text), Into::into);
+                let start = out.len();
+                if self.before != Some(column) || self.write_before(&text, out).is_none() {
+                    out.truncate(start);
+                    ty.write_json(&text, out);
+                }
+            }
+            (Some(Type::Date), Value::Int(days)) => quoted(out, |out| write_iso_date(days, out)),
+            (Some(ty), Value::Int(micros)) => quoted(out, |out| {
+                write_iso_timestamp(micros, *ty == Type::TimestampTz, out)
+            }),
+            (Some(_), Value::Bytes(bytes)) => quoted(out, |out| write_base64(bytes, out)),
+            _ => write_text_form(value, &self.view.columns[column].ty, out),
         }
-        out.extend_from_slice(name);
-        write_value(chunk.columns[i].get(row), &column.ty, out);
     }
-    out.push(b'}');
+
+    /// Converts a row that [`Self::write_row`] has written in text form.
+    fn write_before(&self, row: &str, out: &mut Vec<u8>) -> Option<()> {
+        let mut rest = row.as_bytes();
+        let columns = self.names.iter().zip(&self.converted);
+        for (name, ty) in columns.take(self.before? - pairing::BEFORE) {
+            let (separator, member) = rest.split_first()?;
+            let value = member.strip_prefix(name.as_slice())?;
+            let mut values = serde_json::Deserializer::from_slice(value).into_iter::<&RawValue>();
+            let json = values.next()?.ok()?.get();
+            rest = &value[values.byte_offset()..];
+            out.push(*separator);
+            out.extend_from_slice(name);
+            match ty {
+                Some(ty) if json != "null" => ty.write_json(&unquote(json), out),
+                _ => out.extend_from_slice(json.as_bytes()),
+            }
+        }
+        out.extend_from_slice(rest);
+        Some(())
+    }
+}
+
+fn quoted(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    out.push(b'"');
+    write(out);
+    out.push(b'"');
 }
 
 fn write_uint(n: u64, out: &mut Vec<u8>) {
@@ -90,7 +200,7 @@ fn write_uint(n: u64, out: &mut Vec<u8>) {
     }
 }
 
-fn write_value(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
+fn write_text_form(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Boolean(b) => out.extend_from_slice(if b { b"true" } else { b"false" }),
@@ -118,33 +228,4 @@ fn write_value(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
             write_string(&form, out);
         }
     }
-}
-
-/// Writes UTF-8 text as a JSON string.
-pub(crate) fn write_string(text: &[u8], out: &mut Vec<u8>) {
-    out.push(b'"');
-    let mut clean = 0;
-    for (i, &b) in text.iter().enumerate() {
-        let escape: &[u8] = match b {
-            b'"' => b"\\\"",
-            b'\\' => b"\\\\",
-            b'\n' => b"\\n",
-            b'\r' => b"\\r",
-            b'\t' => b"\\t",
-            0..=0x1f => b"",
-            _ => continue,
-        };
-        out.extend_from_slice(&text[clean..i]);
-        if escape.is_empty() {
-            const DIGITS: &[u8; 16] = b"0123456789abcdef";
-            out.extend_from_slice(b"\\u00");
-            out.push(DIGITS[usize::from(b >> 4)]);
-            out.push(DIGITS[usize::from(b & 15)]);
-        } else {
-            out.extend_from_slice(escape);
-        }
-        clean = i + 1;
-    }
-    out.extend_from_slice(&text[clean..]);
-    out.push(b'"');
 }

@@ -53,11 +53,7 @@ pub fn key_text(view: &View, chunk: &Chunk, row: usize) -> String {
 pub(crate) fn key(view: &View, chunk: &Chunk, row: usize) -> Vec<Option<String>> {
     let text_of = |column: &usize| match chunk.columns[*column].get(row) {
         Value::Null => None,
-        value => {
-            let mut text = Vec::new();
-            text::write(value, &view.columns[*column].ty, &mut text);
-            Some(String::from_utf8_lossy(&text).into_owned())
-        }
+        value => Some(text::to_string(value, &view.columns[*column].ty)),
     };
     view.key.iter().map(text_of).collect()
 }

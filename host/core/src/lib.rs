@@ -53,6 +53,8 @@ pub mod slice;
 pub mod statements;
 pub mod steer;
 pub mod text;
+#[doc(hidden)]
+pub mod typed;
 pub mod types;
 pub mod verify;
 

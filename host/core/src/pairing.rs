@@ -33,6 +33,9 @@ const COLUMNS: [(&str, ColumnType, bool); 3] = [
     ("mz_changed", ColumnType::Json, true),
 ];
 
+/// The position of `mz_before` in [`COLUMNS`].
+pub(crate) const BEFORE: usize = 1;
+
 /// The memory of an entry in the index of keys, with its share of the spare capacity.
 const ENTRY_BYTES: usize = 96;
 
@@ -272,16 +275,16 @@ impl Pairs {
         let old = self.gather(&replaced, &mut load)?;
         let rows = self.gather(&kept, &mut load)?;
 
-        let names = json::member_names(&self.view);
+        let writer = json::RowWriter::new(&self.view, false);
         let (mut added, mut before, mut changed) = (AddedColumns::new(), Vec::new(), Vec::new());
         for (row, link) in links().enumerate() {
             before.clear();
             if let Ok(old_row) = replaced.binary_search(&link) {
-                json::write_row(&old, &self.view, &names, old_row, &mut before);
+                writer.write_row(&old, old_row, &mut before);
                 self.write_changed((&old, old_row), (&rows, row), &mut changed);
                 added.push([Some(b"update"), Some(&before), Some(&changed)]);
             } else if rows.op(row) == Op::Delete {
-                json::write_row(&rows, &self.view, &names, row, &mut before);
+                writer.write_row(&rows, row, &mut before);
                 added.push([Some(b"delete"), Some(&before), None]);
             } else {
                 added.push([Some(b"insert"), None, None]);

@@ -106,15 +106,9 @@ fn roll_over_leap_seconds(text: &str, element: &ColumnType) -> Vec<u8> {
     const DELIMITERS: [char; 9] = ['{', '}', '[', ']', '(', ')', ',', '"', '\\'];
     let mut out = Vec::with_capacity(text.len());
     for piece in text.split_inclusive(DELIMITERS) {
-        let value = piece.trim_end_matches(DELIMITERS).as_bytes();
-        let micros = match element {
-            ColumnType::Time => mz_sink_text::parse_time(value),
-            _ => mz_sink_text::parse_timestamp(value, *element == ColumnType::TimestampTz),
-        };
-        match micros {
-            Some(micros) => write(Value::Int(micros), element, &mut out),
-            None => out.extend_from_slice(value),
-        }
+        let value = piece.trim_end_matches(DELIMITERS);
+        let rolled = map_time(value, element, |micros| micros);
+        out.extend_from_slice(rolled.as_deref().unwrap_or(value).as_bytes());
         out.extend_from_slice(&piece.as_bytes()[value.len()..]);
     }
     out
@@ -138,6 +132,24 @@ pub fn write(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
         Value::Text(t) => out.extend_from_slice(t),
         Value::Bytes(b) => mz_sink_text::write_bytes(b, out),
     }
+}
+
+/// [`write`] into a new string.
+pub(crate) fn to_string(value: Value<'_>, ty: &ColumnType) -> String {
+    let mut text = Vec::new();
+    write(value, ty, &mut text);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Changes the microseconds of a time or a timestamp. `None` for anything else.
+pub(crate) fn map_time(text: &str, ty: &ColumnType, map: fn(i64) -> i64) -> Option<String> {
+    let micros = match ty {
+        ColumnType::Time => mz_sink_text::parse_time(text.as_bytes()),
+        ColumnType::Timestamp => mz_sink_text::parse_timestamp(text.as_bytes(), false),
+        ColumnType::TimestampTz => mz_sink_text::parse_timestamp(text.as_bytes(), true),
+        _ => None,
+    };
+    Some(to_string(Value::Int(map(micros?)), ty))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod page;
 mod rejections;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use std::collections::{HashMap, HashSet};
 

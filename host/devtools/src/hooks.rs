@@ -57,26 +57,8 @@ pub(crate) async fn run_with_views(command: &[String], views: &[View]) -> Result
 /// The type as PostgreSQL and Materialize write it.
 fn sql(ty: &ColumnType) -> &str {
     match ty {
-        ColumnType::Boolean => "boolean",
-        ColumnType::Int16 => "smallint",
-        ColumnType::Int32 => "integer",
-        ColumnType::Int64 => "bigint",
-        ColumnType::Uint16 => "uint2",
-        ColumnType::Uint32 => "uint4",
-        ColumnType::Uint64 => "uint8",
-        ColumnType::Float32 => "real",
-        ColumnType::Float64 => "double precision",
-        ColumnType::Numeric(_) => "numeric",
-        ColumnType::Bytes => "bytea",
-        ColumnType::Uuid => "uuid",
-        ColumnType::Json => "jsonb",
-        ColumnType::Date => "date",
-        ColumnType::Time => "time",
         ColumnType::Timestamp => "timestamp",
         ColumnType::TimestampTz => "timestamptz",
-        ColumnType::Interval => "interval",
-        ColumnType::MzTimestamp => "mz_timestamp",
-        ColumnType::Other(name) => name,
-        _ => "text",
+        _ => ty.sql_name(),
     }
 }

@@ -17,7 +17,10 @@ pub(crate) enum Reader {
     /// The sink if it can, and otherwise one of these servers.
     Sink(Arc<Vec<Server>>),
     /// This program.
-    Command(Vec<String>),
+    Command {
+        command: Vec<String>,
+        is_typed: bool,
+    },
 }
 
 /// A sink whose target can be read.
@@ -86,7 +89,9 @@ impl ReadBack for ReadableSink {
         let name = self.views.get(view as usize).cloned().unwrap_or_default();
         let whole = |rows| Some(Page { rows, next: None });
         match &self.reader {
-            Reader::Command(command) => Ok(whole(output(command, &name).await?)),
+            Reader::Command { command, is_typed } => {
+                Ok(whole(output(command, &name, *is_typed).await?))
+            }
             Reader::Sink(servers) => match self.sink.rows(view, after, max).await? {
                 Some(page) => Ok(Some(page)),
                 None => Ok(servers
@@ -99,7 +104,7 @@ impl ReadBack for ReadableSink {
 }
 
 /// The JSON lines that a program prints, as an array.
-async fn output(command: &[String], view: &str) -> Result<String, SinkError> {
+async fn output(command: &[String], view: &str, is_typed: bool) -> Result<String, SinkError> {
     let command: Vec<_> = command
         .iter()
         .map(|word| word.replace("{{view}}", view))
@@ -112,7 +117,7 @@ async fn output(command: &[String], view: &str) -> Result<String, SinkError> {
         })
     })?;
     let rows = text.lines().filter(|line| !line.trim().is_empty());
-    let rows: Result<Vec<_>, _> = rows.map(exact).collect();
+    let rows: Result<Vec<_>, _> = rows.map(|row| exact(row, is_typed)).collect();
     rows.map(|rows| format!("[{}]", rows.join(",")))
         .map_err(|_| {
             SinkError::Permanent(Failure {
@@ -123,13 +128,13 @@ async fn output(command: &[String], view: &str) -> Result<String, SinkError> {
         })
 }
 
-/// Quotes the numbers of a row, so that they are not rounded.
-fn exact(line: &str) -> serde_json::Result<String> {
+/// Quotes the numbers of a row, so that they are not rounded. Typed numbers never are, and may be `jsonb`.
+fn exact(line: &str, is_typed: bool) -> serde_json::Result<String> {
     let row: BTreeMap<String, &RawValue> = serde_json::from_str(line)?;
     let is_number = |text: &str| text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     let values = row.into_iter().map(|(name, value)| {
         let value = match value.get() {
-            number if is_number(number) => format!("\"{number}\""),
+            number if is_number(number) && !is_typed => format!("\"{number}\""),
             other => other.to_owned(),
         };
         format!("{}:{value}", serde_json::Value::from(name))

@@ -5,11 +5,12 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use mz_sink_core::catalog::Object;
+use mz_sink_core::catalog::{Object, ObjectName};
 use mz_sink_core::decode::Fields as _;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
+use mz_sink_core::typed::catalog_name;
 use mz_sink_core::types::{ColumnType, Envelope};
 use mz_sink_driver::{BlockEnd, RowBlock as _, Source as _, look_up};
 use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
@@ -46,9 +47,19 @@ fn failed(error: SessionError) -> Failure {
 pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Result<u64, Failure> {
     let cluster = look_up::connect(&mut source, options.cluster).await;
     let cluster = cluster.map_err(failed)?;
-    let (object, _) = look_up::look_up(&mut source, options.object, &cluster)
-        .await
-        .map_err(failed)?;
+    let found = async {
+        let name = ObjectName::parse(options.object)?.with_element_types(true);
+        let mut results = look_up::look_up_all(&mut source, &[name], &cluster).await?;
+        Ok::<_, SessionError>(results.remove(0)?.object)
+    };
+    let mut object = found.await.map_err(failed)?;
+    // The keys of a map are masked only as part of its text, which then no longer has its type.
+    for (column, sql) in &mut object.columns {
+        if options.mask.is_some() && sql.contains("map[") {
+            *sql = catalog_name(sql);
+            column.ty = ColumnType::Other(sql.clone());
+        }
+    }
     // This also checks the key.
     let view = object.view(options.object, options.key, Envelope::Upsert);
     let view = view.map_err(|error| failed(error.into()))?;
@@ -183,9 +194,10 @@ impl Recording<'_> {
         let columns = std::mem::take(&mut self.columns).into_iter().map(|column| {
             let mut texts = column.into_iter().map(Option::unwrap_or_default);
             let mut next = || texts.next().unwrap_or_default();
+            let (name, ty) = (next(), next());
             StreamColumn {
-                name: next(),
-                ty: next(),
+                ty: type_of(&name).map_or(ty, |(_, full)| full.clone()),
+                name,
                 type_oid: next(),
                 type_mod: next(),
                 nullable: next(),

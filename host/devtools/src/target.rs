@@ -186,9 +186,14 @@ impl Target for SinkUnderTest {
             },
         );
         sink.set_pairs_rows(self.pairs_rows);
+        let is_typed = self.schema_policy.value_form().is_typed();
+        sink.set_typed_values(is_typed);
         sink.interpose(interposer);
         let reader = match &config.test.read {
-            Some(command) => Reader::Command(command.clone()),
+            Some(command) => Reader::Command {
+                command: command.clone(),
+                is_typed,
+            },
             None => Reader::Sink(place.servers.clone()),
         };
         Ok(ReadableSink::new(Sandboxed(sink), reader))

@@ -221,6 +221,11 @@ impl<T: Target> Arena<T> {
                 }
                 continue;
             }
+            // Sinks that get text were not written for it, so they run it only on request.
+            let is_typed = self.target.schema_policy().value_form().is_typed();
+            if scenario.name == "nested-types" && !is_typed && options.only.is_empty() {
+                continue;
+            }
             if chosen.is_any() && !(is_for_events && scenario.is_for_states()) {
                 self.chosen(scenario, &chosen, options, &mut add).await?;
             }

@@ -7,6 +7,7 @@
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use mz_sink_core::chunk::{ColumnData, Value, Values};
 use mz_sink_core::text;
+use mz_sink_core::typed::map_elements;
 use mz_sink_core::types::ColumnType;
 use sha2::Sha256;
 
@@ -49,7 +50,11 @@ impl Mask {
                 Ok(json) => self.json(json).to_string(),
                 Err(_) => self.text(value),
             },
-            ColumnType::Text | ColumnType::Interval | ColumnType::Other(_) => self.text(value),
+            ColumnType::Other(_) => {
+                let element = |ty: &ColumnType, text: &str| Some(self.value(ty, text));
+                map_elements(&ty.value_type(), value, element).unwrap_or_else(|| self.text(value))
+            }
+            ColumnType::Text | ColumnType::Interval => self.text(value),
             _ => self.number(ty, value),
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mz_sink_core::batch::{BatchInfo, Failure, PullError, SinkError};
 use mz_sink_core::checkpoint::MAX_BYTES;
 use mz_sink_core::chunk::{self, Chunk};
+use mz_sink_core::typed::catalog_name;
 use mz_sink_core::types::{self, Envelope, Guarantee, View};
 
 use crate::bindings::exports::materialize::sink::sink as exported;
@@ -34,6 +35,16 @@ pub(crate) fn view(view: &View) -> wit::View {
     }
 }
 
+/// The type of a column with its element types.
+pub(crate) fn value_type(column: &types::Column) -> changes::ValueType {
+    let mut shape = Vec::new();
+    column.ty.value_type().write_shape(&mut shape);
+    changes::ValueType {
+        name: column.ty.sql_name().into(),
+        shape: String::from_utf8_lossy(&shape).into_owned(),
+    }
+}
+
 fn column_type(ty: &types::ColumnType) -> wit::ColumnType {
     use types::ColumnType as C;
     use wit::ColumnType as W;
@@ -58,7 +69,7 @@ fn column_type(ty: &types::ColumnType) -> wit::ColumnType {
         C::TimestampTz => W::TimestampTz,
         C::Interval => W::Interval,
         C::MzTimestamp => W::MzTimestamp,
-        C::Other(name) => W::Other(name.clone()),
+        C::Other(name) => W::Other(catalog_name(name)),
         // A type that this version of the contract has no name for travels as text.
         other => W::Other(format!("{other:?}")),
     }

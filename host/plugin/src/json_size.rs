@@ -18,7 +18,11 @@ const FIXED: usize = 13;
 pub(crate) fn factor(view: &View) -> usize {
     let shortest = FIXED + view.columns.iter().map(width).sum::<usize>();
     let names = view.columns.iter().map(|c| c.name.len() + NAME);
-    VALUE + (ROW + names.sum::<usize>()).div_ceil(shortest)
+    // A typed record repeats the name of each field, whose text may be one digit and a comma.
+    let types = view.columns.iter().map(|column| column.ty.sql_name());
+    let fields = types.flat_map(|sql| sql.split(['(', ',']));
+    let longest_field = fields.filter_map(|field| field.find(": ")).max();
+    VALUE + longest_field.unwrap_or(0) / 2 + (ROW + names.sum::<usize>()).div_ceil(shortest)
 }
 
 /// The least that a value takes in a chunk, in bytes. A NULL keeps its place.

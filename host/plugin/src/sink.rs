@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::json::RowWriter;
 use mz_sink_core::pairing;
 use mz_sink_core::types::{Frontier, View};
 use wasmtime_wasi::I32Exit;
@@ -68,6 +69,7 @@ pub struct PluginSink {
     /// The size of `read-back` pages, by view.
     page_sizes: HashMap<u32, PageSize>,
     pairs_rows: bool,
+    typed_values: bool,
 }
 
 impl PluginSink {
@@ -82,6 +84,7 @@ impl PluginSink {
             views: Vec::new(),
             page_sizes: HashMap::new(),
             pairs_rows: false,
+            typed_values: false,
         }
     }
 
@@ -91,13 +94,17 @@ impl PluginSink {
         self.pairs_rows = pairs_rows;
     }
 
+    /// Sets whether the sink gets typed values. Internal.
+    #[doc(hidden)]
+    pub fn set_typed_values(&mut self, typed_values: bool) {
+        self.typed_values = typed_values;
+    }
+
     /// The views as the component sees them.
-    fn sink_views(&self, views: &[View]) -> Result<Vec<View>, SinkError> {
-        if !self.pairs_rows {
-            return Ok(views.to_vec());
-        }
+    fn sink_views(&self, views: &[View]) -> Result<Vec<RowWriter>, SinkError> {
         let extend = |view: &View| match pairing::reserved_column(view) {
-            None => Ok(pairing::extended(view)),
+            _ if !self.pairs_rows => Ok(RowWriter::new(view, self.typed_values)),
+            None => Ok(RowWriter::paired(view, self.typed_values)),
             Some(column) => Err(SinkError::Permanent(host_failure(
                 "reserved-column",
                 &format!(
@@ -145,12 +152,15 @@ impl PluginSink {
         self.views = views.to_vec();
         let state = instance.store.data_mut();
         let clocks = state.begin_call();
-        state.set_views(sink_views.clone());
         let context = Context {
             sink_id: self.options.sink_id.clone(),
             config: self.options.config_json.clone(),
-            views: sink_views.iter().map(convert::view).collect(),
+            views: sink_views
+                .iter()
+                .map(|it| convert::view(it.view()))
+                .collect(),
         };
+        state.set_views(sink_views);
         let call = instance.sink.call_open(&mut instance.store, &context);
         let result = clocks.run(call).await;
         convert::checkpoint(self.end_call(instance, result)?)

@@ -18,7 +18,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use mz_sink_core::types::View;
+use mz_sink_core::json::RowWriter;
 use wasmtime_wasi::{WasiCtxView, WasiView};
 
 use crate::bindings::materialize::sink::types;
@@ -49,7 +49,7 @@ pub(crate) struct State {
     wasi: Option<Box<wasi::Context>>,
     clocks: Arc<Clocks>,
     capabilities: CapabilityStates,
-    views: Vec<View>,
+    views: Vec<RowWriter>,
     batch: Option<Lent>,
     /// The checkpoint of the current write, which identifies the objects that its rows come from.
     next_checkpoint: String,
@@ -88,8 +88,13 @@ impl State {
         })
     }
 
-    pub(crate) fn set_views(&mut self, views: Vec<View>) {
-        self.json_factor = views.iter().map(json_size::factor).max().unwrap_or(1);
+    pub(crate) fn set_views(&mut self, views: Vec<RowWriter>) {
+        self.json_factor = views
+            .iter()
+            .map(RowWriter::view)
+            .map(json_size::factor)
+            .max()
+            .unwrap_or(1);
         self.views = views;
     }
 

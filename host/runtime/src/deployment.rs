@@ -11,6 +11,7 @@ use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig};
+use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
 use mz_sink_http::{HttpClient, RateLimiter};
@@ -93,6 +94,7 @@ impl Deployment {
             },
         );
         sink.set_pairs_rows(self.pairs_rows());
+        sink.set_typed_values(self.has_typed_values());
         if let Some((counts, processor, limiter)) = self.accounting.clone() {
             sink.join_others(counts, processor);
             let capabilities = sink.capabilities_mut();
@@ -158,6 +160,10 @@ impl Deployment {
         previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
+    pub(crate) fn has_typed_values(&self) -> bool {
+        value_form(&self.config, &self.inspection).is_typed()
+    }
+
     /// The configuration of the protocol core.
     pub fn session(&self) -> SessionConfig {
         let has_maintenance = self.component.has_maintenance();
@@ -207,7 +213,13 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
             .settings
             .bind_flag(&previous_rows::setting(inspection));
     }
+    policy.set_value_form(value_form(config, inspection));
     policy
+}
+
+fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
+    let is_declared = previous_rows::declares(config, inspection, typed::KEYWORD);
+    ValueForm::resolve(config.typed_values(), is_declared)
 }
 
 /// The connection options for Materialize.

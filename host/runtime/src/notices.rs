@@ -35,6 +35,9 @@ pub fn logger(
         Notice::KeyNotProved { object, key } => {
             tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
         }
+        Notice::TextValues { object, warning } => {
+            tracing::warn!(%sink_id, %object, "{}", one_line(warning));
+        }
         Notice::KeyWatched { object, key } => {
             tracing::info!(%sink_id, %object, "{}", one_line(&watched_key(key)));
         }

@@ -17,6 +17,7 @@ mod request;
 mod source;
 #[cfg(test)]
 mod tests;
+mod value_form;
 
 use std::path::Path;
 

@@ -138,7 +138,7 @@ pub(crate) fn catalog(connection: &Connection, world: &World) -> rusqlite::Resul
                     c.name,
                     at as i64 + 1,
                     c.nullable,
-                    c.sql_type,
+                    c.catalog_type(),
                     none,
                     c.oid,
                     c.typmod

@@ -1,12 +1,33 @@
 //! The forms of EXPLAIN that a consumer uses: for proved keys, for inputs, and to detect feature flags.
+//! Also `pg_typeof`, which the planner alone evaluates.
 
 use crate::error::SqlError;
 use crate::session::Session;
-use crate::statement::Explain;
+use crate::statement::{Explain, Relation};
 use crate::types::{Column, TEXT};
 use crate::wire::Stop;
 
 impl Session {
+    /// As in the recording `nested_types`.
+    pub(crate) async fn types_of(&mut self, names: &[String], from: &Relation) -> Result<(), Stop> {
+        let object = self.relation(from)?;
+        let types = names.iter().map(|name| {
+            let column = object.columns.iter().find(|column| column.name == *name);
+            let unknown = || SqlError::new("42703", format!("column \"{name}\" does not exist"));
+            column
+                .map(|it| Some(it.sql_type.clone()))
+                .ok_or_else(unknown)
+        });
+        let row = types.collect::<Result<Vec<_>, _>>()?;
+        self.wire.describe(&vec![
+            Column::exact("pg_typeof", "text", TEXT, -1);
+            names.len()
+        ]);
+        let cluster = self.variables.get("cluster").to_owned();
+        self.check_privileges(&object, &cluster)?;
+        self.send_result(&[row]).await
+    }
+
     pub(crate) async fn explain(&mut self, explain: Explain) -> Result<(), Stop> {
         let cluster = self.variables.get("cluster").to_owned();
         let plan = match explain {

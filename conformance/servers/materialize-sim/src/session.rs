@@ -332,6 +332,7 @@ impl Session {
             Statement::Select { tokens, as_of } => self.select(tokens, as_of).await?,
             Statement::Size { from, as_of } => self.size(&from, as_of).await?,
             Statement::Hash(query) => self.hash_query(&query).await?,
+            Statement::TypesOf { columns, from } => self.types_of(&columns, &from).await?,
             Statement::Explain(explain) => self.explain(explain).await?,
             change => {
                 let tag = self.change(change)?;

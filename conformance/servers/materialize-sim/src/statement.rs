@@ -93,6 +93,11 @@ pub(crate) enum Statement {
         value: Option<String>,
     },
     Explain(Explain),
+    /// `pg_typeof` of some columns.
+    TypesOf {
+        columns: Vec<String>,
+        from: Relation,
+    },
     Grant(Grant),
     CreateIndex {
         name: Option<String>,
@@ -187,6 +192,7 @@ impl Statement {
                 | Self::Subscribe(_)
                 | Self::Copy(_)
                 | Self::Explain(_)
+                | Self::TypesOf { .. }
                 | Self::Fetch { .. }
                 | Self::Close { .. }
                 | Self::Insert { .. }

@@ -29,7 +29,7 @@ pub(crate) const MAP: u32 = 16385;
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// The type as `mz_columns.type` prints it (`integer`, `text`, `list`).
+    /// The type as `pg_typeof` prints it (`integer`, `text list`).
     pub sql_type: String,
     /// `mz_columns.type_oid`.
     pub oid: u32,
@@ -64,6 +64,17 @@ impl Column {
             oid,
             typmod,
             nullable: true,
+        }
+    }
+
+    /// `mz_columns.type`, which lacks the element types.
+    pub(crate) fn catalog_type(&self) -> &str {
+        match self.sql_type.as_str() {
+            list if list.ends_with(" list") => "list",
+            map if map.starts_with("map[") => "map",
+            array if array.starts_with("record(") && array.ends_with("[]") => "record[]",
+            record if record.starts_with("record(") => "record",
+            other => other,
         }
     }
 
@@ -130,11 +141,12 @@ const ARRAYS: &[(u32, u32)] = &[
 /// Returns the printed name, the OID and the type modifier of a type in CREATE TABLE.
 pub(crate) fn resolve(written: &str) -> Option<(String, u32, i32)> {
     let lower = written.trim().to_ascii_lowercase();
-    if lower.starts_with("map[") {
-        return Some(("map".to_owned(), MAP, -1));
+    if let Some(element) = lower.strip_suffix(" list") {
+        return Some((format!("{} list", resolve(element)?.0), LIST, -1));
     }
-    if lower.ends_with(" list") {
-        return Some(("list".to_owned(), LIST, -1));
+    if let Some(entry) = lower.strip_prefix("map[") {
+        let (_, value) = entry.strip_suffix(']')?.split_once("=>")?;
+        return Some((format!("map[text=>{}]", resolve(value)?.0), MAP, -1));
     }
     if let Some(element) = lower.strip_suffix("[]") {
         let (name, oid, _) = resolve(element)?;
@@ -210,8 +222,8 @@ mod tests {
             ("numeric", "numeric", 1700, 2_555_947),
             ("char(5)", "character", 1042, 9),
             ("timestamp(3)", "timestamp without time zone", 1114, 3),
-            ("text list list", "list", 16384, -1),
-            ("map[text=>int]", "map", 16385, -1),
+            ("text list list", "text list list", 16384, -1),
+            ("map[text=>int]", "map[text=>integer]", 16385, -1),
             ("int[]", "integer[]", 1007, -1),
         ];
         for (written, name, oid, typmod) in cases {

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The files, by their names without `.json`.
-pub const FILES: [&str; 13] = [
+pub const FILES: [&str; 14] = [
     "checkpoint",
     "column_types",
     "cut",
@@ -34,6 +34,7 @@ pub const FILES: [&str; 13] = [
     "release",
     "retry",
     "statements",
+    "typed_values",
     "values",
 ];
 
@@ -85,6 +86,7 @@ pub fn run(file: &str, text: &str) -> Result<Report, String> {
         "release" => cases(text, stream::release),
         "retry" => cases(text, decision::retry),
         "statements" => cases(text, |input| Ok(protocol::statements(input))),
+        "typed_values" => cases(text, stream::typed_value),
         "values" => cases(text, stream::value),
         other => Err(format!("there is no code for a file {other}.json")),
     }

@@ -49,6 +49,7 @@ pub(crate) fn error(error: &impl std::fmt::Debug) -> Value {
 #[derive(Deserialize)]
 pub(crate) struct ServerText {
     r#type: String,
+    #[serde(default)]
     type_mod: i64,
     text: String,
 }
@@ -97,6 +98,25 @@ pub(crate) fn value(input: ServerText) -> Result<Value, String> {
         found["text"] = again.into();
     }
     Ok(found)
+}
+
+pub(crate) fn typed_value(input: ServerText) -> Result<Value, String> {
+    let ty = column_type(&input.r#type, input.type_mod);
+    let view = View {
+        name: "v".into(),
+        columns: vec![column("x", ty.clone(), true)],
+        key: Vec::new(),
+    };
+    let data = &mut empty(&view).columns[0];
+    text::push(&mut data.values, &ty, input.text.as_bytes()).ok_or("the text is invalid")?;
+    let [mut shape, mut of_text, mut of_column] = [const { Vec::new() }; 3];
+    ty.value_type().write_shape(&mut shape);
+    ty.value_type().write_json(&input.text, &mut of_text);
+    json::RowWriter::new(&view, true).write_value(0, data.get(0), &mut of_column);
+    hold(of_text == of_column, || {
+        "the text and the column give different JSON".into()
+    })?;
+    Ok(json!({ "shape": utf8(shape)?, "json": utf8(of_column)? }))
 }
 
 /// Writes a value as the server would write it.

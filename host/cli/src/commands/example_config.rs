@@ -33,7 +33,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         None => Scaffold::example_of(sink, &inspection)?.file(),
     };
     text += "\n# Settings in [sink]:\n";
-    let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    let schema: serde_json::Value =
+        serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    if schema[mz_sink_core::typed::KEYWORD] == true {
+        text = text.replacen("[source]\n", "[source]\ntyped_values = true\n", 1);
+    }
     text.extend(
         settings::list(&schema)
             .lines()

@@ -92,6 +92,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         is_saved: true,
     };
     let (mut derived, preset) = block_on(request.derive())?;
+    dead_letters::keep_by_default(&mut derived.config);
+    block_on(derived.prefer_typed_values(&sink, to.is_some()))?;
 
     let text = scaffold::header(&sink) + &derived.document.text();
     let file = if arguments.force {
@@ -133,7 +135,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         skip_target: to.is_none(),
         ..CheckOptions::default()
     };
-    dead_letters::keep_by_default(&mut derived.config);
     let checked = check::print(&sink, derived.config, options, false);
     let next = if checked.is_ok() {
         "Start the sink with: mz-wasm-sink run"

@@ -27,6 +27,9 @@ pub struct OverrideArguments {
     /// The id under which the checkpoint is stored. Sinks that differ only in `--set` each need one.
     #[arg(long, value_name = "ID")]
     sink_id: Option<String>,
+    /// Deliver arrays, jsonb, times and bytea as typed JSON. Sets source.typed_values.
+    #[arg(long)]
+    typed_values: bool,
 }
 
 impl OverrideArguments {
@@ -36,6 +39,7 @@ impl OverrideArguments {
             && self.secret.is_empty()
             && self.allow.is_empty()
             && self.sink_id.is_none()
+            && !self.typed_values
     }
 
     /// Checks their syntax.
@@ -43,12 +47,9 @@ impl OverrideArguments {
     /// # Errors
     /// Returns an error that names the flag.
     pub fn parse(&self) -> Result<Overrides, Failure> {
-        Overrides::parse(
-            self.sink_id.as_deref(),
-            &self.set,
-            &self.secret,
-            &self.allow,
-        )
+        let mut set = self.set.clone();
+        set.extend(self.typed_values.then(|| "source.typed_values=true".into()));
+        Overrides::parse(self.sink_id.as_deref(), &set, &self.secret, &self.allow)
     }
 
     /// [`locate::in_files`] with these changes.

@@ -64,6 +64,12 @@ pub enum CatalogError {
     #[doc(hidden)]
     #[error("the catalog does not describe source.query yet; try again in a few seconds")]
     QueryUnsettled,
+    /// The server has refused `pg_typeof`.
+    #[doc(hidden)]
+    #[error(
+        "cannot read the element types of {object}: {message}; check that the role can select from it"
+    )]
+    ElementTypes { object: String, message: String },
     /// A plain view or a query that no hold covers.
     #[doc(hidden)]
     #[error(
@@ -351,7 +357,10 @@ impl CatalogError {
     /// Whether the same lookup may succeed in a moment. Internal.
     #[doc(hidden)]
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::NoStorage(_) | Self::QueryUnsettled)
+        matches!(
+            self,
+            Self::NoStorage(_) | Self::QueryUnsettled | Self::ElementTypes { .. }
+        )
     }
 }
 

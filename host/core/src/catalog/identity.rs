@@ -3,6 +3,7 @@
 use super::{CatalogError, Object};
 use crate::checkpoint::ViewIdentity;
 use crate::planted::{self, Planted};
+use crate::typed::are_same_columns;
 use crate::types::{Envelope, View};
 
 /// What an operator allows to change.
@@ -182,7 +183,7 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             format!("{:?}", then.key),
         );
     }
-    if then.columns != now.columns {
+    if !are_same_columns(&then.columns, &now.columns) {
         let show = |only: &[(String, String)], not: &[(String, String)]| {
             let list: Vec<_> = only
                 .iter()

@@ -1,5 +1,5 @@
 //! Looks objects up by name, with a number of statements that does not depend on how many they are.
-//! Only a configured query needs statements of its own.
+//! Only configured queries and element types need statements of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use super::inputs::Inputs;
 use super::name::{ObjectName, SearchPath};
 use super::query::{Description, QueryLookUp};
 use super::{CatalogError, Object, Refresh, ResolvedObject, Table, column_type, frontiers};
+use crate::classify::{ErrorClass, Phase, classify};
 use crate::server_error::ServerError;
 use crate::statements::{self, literals};
 use crate::types::Column;
@@ -43,6 +44,8 @@ enum Step {
     SearchPath,
     Inputs,
     Details(usize),
+    /// The position of a name, and the query.
+    ElementTypes(usize, String),
 }
 
 /// A query about all objects of a batch.
@@ -91,6 +94,7 @@ impl BatchLookUp {
             Step::Names => ObjectName::query(&self.names),
             Step::SearchPath => SearchPath::QUERY.into(),
             Step::Inputs => self.inputs.query(),
+            Step::ElementTypes(_, query) => query.clone(),
             Step::Details(at) => DETAILS[*at].query(&self.ids()),
         }
     }
@@ -112,12 +116,24 @@ impl BatchLookUp {
         listed.map(|object| object.id.as_str()).collect()
     }
 
-    /// Returns whether an error of [`Self::query`] concerns only one configured query. If so, continue
+    /// Returns whether an error of [`Self::query`] concerns only one name. If so, continue
     /// with an empty response. Internal.
     #[doc(hidden)]
     pub fn handle_error(&mut self, error: &ServerError) -> bool {
         match &mut self.step {
             Step::Query(_, query) => query.handle_error(error),
+            Step::ElementTypes(at, _) => {
+                let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
+                if let Ok(found) = &self.results[*at]
+                    && let Some(error) = found.object.element_types_error(error)
+                {
+                    self.results[*at] = Err(error);
+                }
+                !matches!(
+                    class,
+                    ErrorClass::Transient | ErrorClass::CredentialsExpired
+                )
+            }
             _ => false,
         }
     }
@@ -155,8 +171,14 @@ impl BatchLookUp {
                 if at + 1 < DETAILS.len() {
                     Step::Details(at + 1)
                 } else {
-                    self.describe_from(0)
+                    self.element_types_from(0)
                 }
+            }
+            Step::ElementTypes(at, _) => {
+                if let Ok(found) = &mut self.results[at] {
+                    found.object.set_element_types(table);
+                }
+                self.element_types_from(at + 1)
             }
         };
         self.results_if_all_failed()
@@ -171,6 +193,15 @@ impl BatchLookUp {
         let earlier = self.descriptions.get(&at).and_then(|it| it.clone().ok());
         let number = self.restarts as usize * self.names.len() + at;
         Step::Query(at, Box::new(QueryLookUp::new(query, number, earlier)))
+    }
+
+    fn element_types_from(&self, from: usize) -> Step {
+        let mut wanted = (from..self.names.len()).filter(|at| self.names[*at].needs_element_types);
+        let step = wanted.find_map(|at| {
+            let object = &self.results[at].as_ref().ok()?.object;
+            Some(Step::ElementTypes(at, object.element_types_query()?))
+        });
+        step.unwrap_or_else(|| self.describe_from(0))
     }
 
     fn inputs_or_details(&self) -> Step {

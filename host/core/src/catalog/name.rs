@@ -108,6 +108,7 @@ impl ObjectRef {
             configured: self.label().into(),
             parts: parts.ok_or_else(|| CatalogError::BadName(self.label().into()))?,
             query,
+            needs_element_types: false,
         })
     }
 }
@@ -119,9 +120,18 @@ pub struct ObjectName {
     /// Empty for a query.
     parts: Vec<String>,
     pub(super) query: Option<String>,
+    pub(super) needs_element_types: bool,
 }
 
 impl ObjectName {
+    /// Sets whether its lookup resolves the element types of lists, maps and records. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_element_types(mut self, are_needed: bool) -> Self {
+        self.needs_element_types = are_needed;
+        self
+    }
+
     /// Parses a name as SQL does.
     ///
     /// # Errors

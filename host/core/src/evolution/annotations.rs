@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::component::Component;
-use super::settings::{Digests, StoredSettings, changed, digest};
+use super::settings::{Digests, FULL_NAME, StoredSettings, changed, digest};
 use crate::catalog::CatalogError;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::Gap;
 use crate::owner::Owner;
+use crate::typed;
 use crate::types::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,13 +186,21 @@ impl Annotations {
         now: &StoredSettings,
         view: &ViewIdentity,
     ) -> Vec<String> {
-        if self.paths != now.paths_digest() {
-            return Vec::new();
-        }
-        changed(
+        let mut names = changed(
             &view.name,
             self.settings.get(&view.name).unwrap_or(&Digests::new()),
             &now.of_view(view),
-        )
+        );
+        // Digests of other paths cannot be compared, but the form of values does not depend on them.
+        if self.paths != now.paths_digest() {
+            names.retain(|name| name == typed::SETTING);
+        }
+        names
+    }
+
+    /// Whether the last worker delivered typed values.
+    pub(crate) fn has_typed_values(&self) -> bool {
+        let path = format!("{FULL_NAME}{}", typed::SETTING);
+        self.settings.values().any(|it| it.contains_key(&path))
     }
 }

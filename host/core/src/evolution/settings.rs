@@ -13,7 +13,7 @@ const MAX_PATHS: usize = 64;
 const MAX_PATH_BYTES: usize = 128;
 
 /// Marks a setting's full name among paths.
-const FULL_NAME: &str = "=";
+pub(super) const FULL_NAME: &str = "=";
 
 /// By path, the digest of what it selects. A path that selects nothing is absent.
 pub(super) type Digests = BTreeMap<String, String>;

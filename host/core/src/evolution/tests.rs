@@ -223,3 +223,46 @@ fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
     let now = policy(&undeclared, &first, "d");
     assert_eq!(outcome(&now, &earlier, OLD, &config()), "resume");
 }
+
+#[test]
+fn switching_the_form_of_values_needs_a_requested_snapshot() {
+    let policy = |schema, form| {
+        let mut policy = SchemaPolicy::declared(OnSchemaChange::Follow, schema, &json!({}));
+        policy.set_value_form(form);
+        policy
+    };
+    let mut events = config();
+    events.guarantee = Guarantee::AtLeastOnce;
+    let (text, typed) = (ValueForm::Text, ValueForm::Typed);
+    // An upgrade may change the stored settings at the same time.
+    for schema in ["{}", r#"{"mz:stored-settings":["format"]}"#] {
+        for (then, now, config) in [(text, typed, &events), (typed, text, &config())] {
+            let mut stored = stored(&policy("{}", then));
+            stored.frontier = Some(1);
+            assert_eq!(ValueForm::of(&stored), then);
+            assert_eq!(
+                outcome(&policy(schema, then), &stored, OLD, config),
+                "resume"
+            );
+            let switched = policy(schema, now);
+            assert_eq!(outcome(&switched, &stored, OLD, config), "settings-changed");
+            stored.views[0].needs_snapshot = true;
+            assert_eq!(outcome(&switched, &stored, OLD, config), "snapshot");
+        }
+    }
+}
+
+#[test]
+fn element_types_count_where_both_sides_have_them() {
+    for (from, to, expected) in [
+        ("list", "text list", true),
+        ("integer list", "bigint list", true),
+        ("record(a: text)", "record(a: text?)", true),
+        ("record(a: text)", "record(b: text)", false),
+        ("text list", "integer list", false),
+        ("map", "text list", false),
+        ("int4range", "daterange", false),
+    ] {
+        assert_eq!(widens(from, to), expected, "{from} to {to}");
+    }
+}

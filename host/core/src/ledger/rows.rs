@@ -163,7 +163,7 @@ fn text_form(ty: &ColumnType) -> String {
         T::TimestampTz => "timestamptz",
         T::Interval => "interval",
         T::MzTimestamp => "mz_timestamp",
-        T::Other(name) => name,
+        T::Other(name) => return crate::typed::catalog_name(name),
     }
     .into()
 }

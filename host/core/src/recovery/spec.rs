@@ -155,7 +155,9 @@ impl SinkSpec {
 
     /// What to look up, or the first malformed name or query.
     pub fn object_names(&self) -> Result<Vec<ObjectName>, CatalogError> {
-        self.settings.objects.iter().map(ObjectRef::parse).collect()
+        let is_typed = self.settings.schema.value_form().is_typed();
+        let parse = |object: &ObjectRef| Ok(object.parse()?.with_element_types(is_typed));
+        self.settings.objects.iter().map(parse).collect()
     }
 
     /// [`SessionConfig::connections`], and after those two for each view whose key may be watched.

@@ -18,6 +18,7 @@ use crate::decode::{Decoded, Decoder, Fields};
 use crate::evolution::Annotations;
 use crate::keys;
 use crate::release::{StreamError, resume_as_of};
+use crate::typed::ValueForm;
 use crate::types::{Envelope, Op, Timestamp, View};
 use crate::verify::{Form, PageError, Row};
 
@@ -86,7 +87,9 @@ impl CountedReplay {
         let frontier = found.frontier.ok_or(ReplayError::NothingCommitted)?;
         // Without all columns, different rows of the view would look alike.
         let of_target = first_page
-            .and_then(|page| Form::new(view, Envelope::Diff, page).ok())
+            .and_then(|page| {
+                Form::with_values(view, Envelope::Diff, ValueForm::of(found), page).ok()
+            })
             .filter(|form| form.left_out().is_empty());
         let reads_target = of_target.is_some();
         let form = of_target.map_or_else(|| Form::new(view, Envelope::Diff, "[]"), Ok)?;

@@ -7,6 +7,7 @@ use super::{Replayed, Stays, kept};
 use crate::chunk::Chunk;
 use crate::dead_letter::{Entry, IN_RESYNC, KEY_VIOLATION};
 use crate::pairing;
+use crate::typed::add_element_types;
 use crate::types::{Envelope, View};
 
 /// The kind of batch that an event was in. Its key and its payload depend on that.
@@ -55,6 +56,10 @@ impl EventForm {
         });
         if columns.len() != values.len() {
             return Err(Stays::OtherColumns);
+        }
+        // The event may have been rejected before typed values were turned on.
+        for column in &now.columns {
+            add_element_types(&mut columns, &column.name, column.ty.sql_name());
         }
         let key = shape.key_columns.unwrap_or_else(|| now.key_names());
         Ok(Self {

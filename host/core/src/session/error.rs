@@ -277,6 +277,7 @@ impl SessionError {
                 | CatalogError::Ambiguous { .. }
                 | CatalogError::NoStorage(_)
                 | CatalogError::QueryUnsettled
+                | CatalogError::ElementTypes { .. }
                 | CatalogError::Shape(_) => "catalog",
             },
             Self::Stream { .. } => "stream-broken",

@@ -8,8 +8,10 @@ use serde_json::Value as Json;
 use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
 use super::page::{self, PageRow};
+use super::typed;
 use crate::chunk::{Chunk, ColumnData, Value};
 use crate::text;
+use crate::typed::{Type, ValueForm};
 use crate::types::{Column, ColumnType, Envelope, View};
 
 /// In place of the length of a value: there is none.
@@ -51,6 +53,8 @@ pub struct Form {
     /// By the name of the column.
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
+    /// The type of each of `columns` that is read back as typed JSON.
+    types: Vec<Option<Type>>,
 }
 
 impl Form {
@@ -59,6 +63,17 @@ impl Form {
     /// # Errors
     /// [`PageError`] when these are no rows of the view.
     pub fn new(view: &View, envelope: Envelope, page: &str) -> Result<Self, PageError> {
+        Self::with_values(view, envelope, ValueForm::Text, page)
+    }
+
+    /// The same for a target that holds its values in this form. Internal.
+    #[doc(hidden)]
+    pub fn with_values(
+        view: &View,
+        envelope: Envelope,
+        values: ValueForm,
+        page: &str,
+    ) -> Result<Self, PageError> {
         let (expiry, rows) = elements(page)?;
         let is_there =
             |name: &str| rows.is_empty() || rows.iter().any(|row| row.get(name, 0).is_some());
@@ -77,14 +92,22 @@ impl Form {
             }
         }
         let declared = rows.first().and_then(|row| row.get(NORMALIZE, 0));
-        let mut normalizations: BTreeMap<String, _> = declared
+        let mut normalizations: BTreeMap<String, Vec<Normalization>> = declared
             .and_then(|declared| serde_json::from_str(declared).ok())
             .unwrap_or_default();
+        let types = columns.iter().map(|(_, column)| {
+            let declared = normalizations.get(&column.name);
+            let is_text = column.ty == ColumnType::Text
+                || declared.is_some_and(|it| it.contains(&Normalization::Text));
+            (values.is_typed() && !is_text).then(|| column.ty.value_type())
+        });
+        let types = types.collect();
         // A repair looks rows up by their keys, so these stay exact.
         for index in key {
             normalizations.remove(&view.columns[*index].name);
         }
         Ok(Self {
+            types,
             normalizations,
             expiry: expiry.and_then(|json| Expiry::parse(view, json)),
             key: if has_key { key.len() } else { columns.len() },
@@ -142,7 +165,7 @@ impl Form {
     /// [`PageError::NoRows`], possibly after some calls of `each`.
     #[doc(hidden)]
     pub fn for_each_row(&self, page: &str, mut each: impl FnMut(&Row)) -> Result<(), PageError> {
-        let mut typed: Vec<_> = self
+        let mut parsed: Vec<_> = self
             .columns
             .iter()
             .map(|(_, column)| ColumnData::for_type(&column.ty))
@@ -153,7 +176,11 @@ impl Form {
                 match row.get(&column.name, index) {
                     None | Some("null") => false,
                     Some(json) => {
-                        write_json(json, &column.ty, &mut typed[place], out);
+                        let text = match &self.types[place] {
+                            Some(ty) => typed::page_text(ty, json).into(),
+                            None => page_text(json, &column.ty),
+                        };
+                        write_canonical(&text, &column.ty, &mut parsed[place], out);
                         true
                     }
                 }
@@ -253,8 +280,22 @@ impl Form {
             };
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            let len = match write(place, *index, column, out) {
-                true => {
+            let nested = self.types[place]
+                .as_ref()
+                .filter(|ty| ty.is_container() || **ty == Type::Json);
+            let len = match (write(place, *index, column, out), nested) {
+                (true, Some(ty)) => {
+                    let declared = self
+                        .normalizations
+                        .get(&column.name)
+                        .map_or(&[][..], Vec::as_slice);
+                    let normal =
+                        typed::normalize(ty, &String::from_utf8_lossy(&out[at + 4..]), declared);
+                    out.truncate(at + 4);
+                    out.extend_from_slice(normal.as_deref().unwrap_or_default().as_bytes());
+                    normal.map_or(NULL, |text| text.len() as u32)
+                }
+                (true, None) => {
                     if let ColumnType::Numeric(_) = column.ty {
                         drop_zeros(out, at + 4);
                     }
@@ -264,7 +305,7 @@ impl Form {
                     }
                     (out.len() - at - 4) as u32
                 }
-                false => NULL,
+                (false, _) => NULL,
             };
             out[at..at + 4].copy_from_slice(&len.to_le_bytes());
         }
@@ -291,10 +332,9 @@ fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
     Ok((expiry, rows))
 }
 
-/// Writes a value of a page in Materialize's own text form. What is not of the type stays as it is,
-/// so that it is different.
-fn write_json(json: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec<u8>) {
-    let text: Cow<'_, str> = match json.as_bytes() {
+/// The text of a value in a page that is in text form.
+fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
+    match json.as_bytes() {
         b"true" => "t".into(),
         b"false" => "f".into(),
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => json[1..json.len() - 1].into(),
@@ -308,7 +348,11 @@ fn write_json(json: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec
             Ok(other) => other.to_string().into(),
             Err(_) => json.into(),
         },
-    };
+    }
+}
+
+/// Writes a value as Materialize spells it. What is not of the type stays as it is, so that it is different.
+fn write_canonical(text: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec<u8>) {
     let is_canonical = match ty {
         ColumnType::Text => true,
         ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64 => {

@@ -6,19 +6,25 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::text::map_time;
+use crate::typed::map_elements;
 use crate::types::ColumnType;
 
 /// JSON that is nested deeper is compared as it is written.
 const MAX_DEPTH: usize = 128;
 
 /// One kind of change; see `wit/README.md`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Normalization {
     ReplaceNul,
     TrimEnd,
     Decimal,
     Float32,
+    Float64,
+    Milliseconds,
+    /// The column is read back in text form, although the sink gets typed values.
+    Text,
     Json,
     Uuid,
     /// One of a newer sink. The values are compared exactly.
@@ -35,12 +41,12 @@ impl Normalization {
                     .split(r"\\")
                     .map(|part| part.replace(r"\u0000", "\u{fffd}"));
                 // The replacement can change the order of keys.
-                json(&parts.collect::<Vec<_>>().join(r"\\"), MAX_DEPTH)
+                json(&parts.collect::<Vec<_>>().join(r"\\"), decimal, MAX_DEPTH)
             }
             Self::ReplaceNul => {
                 let replaced = text.replace('\0', "\u{fffd}");
                 let has_maps =
-                    matches!(ty, ColumnType::Other(name) if name == "map" || name == "list");
+                    matches!(ty, ColumnType::Other(name) if name.contains("map") || name == "list");
                 Some(if has_maps && replaced.contains('\u{fffd}') {
                     sorted_maps(&replaced)?
                 } else {
@@ -52,9 +58,24 @@ impl Normalization {
             Self::Float32 => Some(numbers(text, |number| {
                 Some(number.parse::<f32>().ok()?.to_string())
             })),
-            Self::Json => json(text, MAX_DEPTH),
+            Self::Float64 => Some(numbers(text, |number| {
+                Some(number.parse::<f64>().ok()?.to_string())
+            })),
+            Self::Milliseconds => {
+                let floor = |ty: &ColumnType, text: &str| {
+                    map_time(text, ty, |micros| {
+                        micros.saturating_sub(micros.rem_euclid(1000))
+                    })
+                    .or_else(|| Some(text.into()))
+                };
+                match ty {
+                    ColumnType::Other(_) => map_elements(&ty.value_type(), text, floor),
+                    _ => floor(ty, text),
+                }
+            }
+            Self::Json => json(text, decimal, MAX_DEPTH),
             Self::Uuid => Some(text.replace(['-', '{', '}'], "").to_ascii_lowercase()),
-            Self::Unknown => None,
+            Self::Text | Self::Unknown => None,
         }
     }
 }
@@ -68,19 +89,24 @@ pub(super) fn float_array(text: &[u8], ty: &ColumnType) -> Option<String> {
         _ => return None,
     };
     Some(numbers(std::str::from_utf8(text).ok()?, |number| {
-        let mut out = Vec::new();
-        if is_real {
-            mz_sink_text::write_float32(number.parse::<f32>().ok()?.into(), &mut out);
-        } else {
-            mz_sink_text::write_float64(number.parse().ok()?, &mut out);
-        }
-        let out = String::from_utf8(out).ok()?;
-        Some(
-            out.trim_end_matches(".0")
-                .replace('e', "e+")
-                .replace("+-", "-"),
-        )
+        float(number, is_real)
     }))
+}
+
+/// One such element.
+pub(super) fn float(number: &str, is_real: bool) -> Option<String> {
+    let mut out = Vec::new();
+    if is_real {
+        mz_sink_text::write_float32(number.parse::<f32>().ok()?.into(), &mut out);
+    } else {
+        mz_sink_text::write_float64(number.parse().ok()?, &mut out);
+    }
+    let out = String::from_utf8(out).ok()?;
+    Some(
+        out.trim_end_matches(".0")
+            .replace('e', "e+")
+            .replace("+-", "-"),
+    )
 }
 
 /// Rewrites a number, or each number of an array or vector.
@@ -117,12 +143,34 @@ fn decimal(text: &str) -> Option<String> {
     })
 }
 
+/// [`decimal`] without an exponent, which is how Materialize writes it.
+pub(super) fn plain_decimal(text: &str) -> Option<String> {
+    let normal = decimal(text)?;
+    let parts = normal.split_once('e');
+    let Some((mantissa, Ok(exponent))) = parts.map(|it| (it.0, it.1.parse::<i8>())) else {
+        return Some(normal);
+    };
+    let (sign, digits) = mantissa.split_at(usize::from(mantissa.starts_with('-')));
+    let places = usize::from(exponent.unsigned_abs());
+    Some(if exponent > 0 {
+        format!("{mantissa}{}", "0".repeat(places))
+    } else {
+        let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
+        format!("{sign}{whole:0>1}.{fraction:0>places$}")
+    })
+}
+
+/// JSON as Materialize writes it.
+pub(super) fn plain_json(text: &str) -> Option<String> {
+    json(text, plain_decimal, MAX_DEPTH)
+}
+
 /// JSON without whitespace, with sorted keys and one spelling for each string and number.
-fn json(text: &str, depth: usize) -> Option<String> {
+fn json(text: &str, number: fn(&str) -> Option<String>, depth: usize) -> Option<String> {
     let Some(depth) = depth.checked_sub(1) else {
         return Some(text.into());
     };
-    let nested = |value: &RawValue| RawValue::from_string(json(value.get(), depth)?).ok();
+    let nested = |value: &RawValue| RawValue::from_string(json(value.get(), number, depth)?).ok();
     let text = text.trim();
     match text.as_bytes().first()? {
         b'{' => {
@@ -137,7 +185,7 @@ fn json(text: &str, depth: usize) -> Option<String> {
             serde_json::to_string(&values.into_iter().map(nested).collect::<Option<Vec<_>>>()?).ok()
         }
         b'"' => serde_json::to_string(&serde_json::from_str::<String>(text).ok()?).ok(),
-        _ => decimal(text).or_else(|| Some(text.into())),
+        _ => number(text).or_else(|| Some(text.into())),
     }
 }
 

@@ -21,6 +21,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::{StreamError, resume_as_of};
 use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::typed::ValueForm;
 use mz_sink_core::types::{CLOSED, Frontier, View};
 use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
@@ -222,7 +223,12 @@ async fn attempt<S: Source>(
             // A target that was empty at first could not show which columns it leaves out.
             if !is_last_attempt && result.counts.different > 0 {
                 let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
-                let form = Form::new(view, config.envelope, &first.rows)?;
+                let form = Form::with_values(
+                    view,
+                    config.envelope,
+                    ValueForm::of(&opened.found),
+                    &first.rows,
+                )?;
                 if result.form.left_out().is_empty() && !form.left_out().is_empty() {
                     continue;
                 }
@@ -253,7 +259,12 @@ async fn one<S: Source>(
     let (view, found) = (&opened.views[index], &opened.objects[index]);
     let began = tokio::time::Instant::now();
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
-    let form = Form::new(view, config.envelope, &first.rows)?;
+    let form = Form::with_values(
+        view,
+        config.envelope,
+        ValueForm::of(&opened.found),
+        &first.rows,
+    )?;
     let mut frontier = committed(sink, config).await?;
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);

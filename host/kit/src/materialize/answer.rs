@@ -2,8 +2,9 @@
 
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
+use mz_sink_core::typed::catalog_name;
 
-use super::statement::literals;
+use super::statement::{identifiers, literals};
 use super::{Object, State};
 
 const CLUSTER: &str = "quickstart";
@@ -34,12 +35,28 @@ impl State {
             vec![row([CLUSTER])]
         } else if sql.starts_with("SELECT mz_now()") {
             vec![row([&self.clock.to_string()])]
+        } else if let Some(calls) = sql.strip_prefix("SELECT pg_typeof(") {
+            let unknown = || server_error("XX000", "unknown catalog item or column");
+            vec![self.types_of(calls).ok_or_else(unknown)?]
         } else if sql.starts_with("SELECT ") {
             self.look_up(sql)?
         } else {
             Vec::new()
         };
         Ok(Table { rows })
+    }
+
+    /// The full types of some columns. `calls` begins with the first argument of `pg_typeof`.
+    fn types_of(&self, calls: &str) -> Option<Values> {
+        let (calls, relation) = calls.split_once(") FROM (SELECT 1) LEFT JOIN [u")?;
+        let id: u64 = relation.split(' ').next()?.parse().ok()?;
+        let object = self.objects.iter().find(|object| object.id == id)?;
+        let types = calls.split("), pg_typeof(").map(|argument| {
+            let name = identifiers(argument, ',').0.pop()?;
+            let column = object.columns.iter().find(|column| column.name == name)?;
+            Some(Some(column.ty.clone()))
+        });
+        types.collect()
     }
 
     fn look_up(&self, sql: &str) -> Result<Vec<Values>, ServerError> {
@@ -68,7 +85,7 @@ impl State {
                     row([
                         &column.name,
                         nullable,
-                        &column.ty,
+                        &catalog_name(&column.ty),
                         &column.type_mod.to_string(),
                         &format!("u{id}"),
                     ])

@@ -39,7 +39,7 @@ impl Subscribe {
 }
 
 /// Quoted identifiers with a separator between them, and the rest of the text.
-fn identifiers(text: &str, separator: char) -> (Vec<String>, &str) {
+pub(super) fn identifiers(text: &str, separator: char) -> (Vec<String>, &str) {
     let mut found = Vec::new();
     let mut rest = text;
     while let Some(mut after) = rest.trim_start().strip_prefix('"') {

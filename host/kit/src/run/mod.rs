@@ -325,6 +325,9 @@ impl<'a, T: Target> Run<'a, T> {
             settings.resync = Resync::Always;
             settings.schema.on_change = OnSchemaChange::Follow;
         }
+        settings
+            .schema
+            .set_value_form(self.target.schema_policy().value_form());
         let keywords = self.target.pairs_rows().then_some(Keyword::PreviousRows);
         SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
     }

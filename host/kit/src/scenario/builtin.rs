@@ -29,6 +29,7 @@ pub(super) fn all() -> Vec<Scenario> {
         "numbers",
         "word-keys",
         "all-types",
+        "nested-types",
         "large-values",
         "many-columns",
         "odd-names",

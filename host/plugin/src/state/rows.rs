@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mz_sink_core::batch::{Access, BatchRows, PullError};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::json;
+use mz_sink_core::json::RowWriter;
 use sha2::{Digest, Sha256};
 use wasmtime::component::Resource;
 
@@ -167,15 +167,15 @@ impl State {
     }
 
     fn json(&mut self, first_row: u64, chunk: &Chunk) -> Result<Held<String>, PullError> {
-        let view = self
+        let writer = self
             .views
             .get(chunk.view as usize)
-            .filter(|view| view.columns.len() == chunk.columns.len())
+            .filter(|writer| writer.view().columns.len() == chunk.columns.len())
             .ok_or_else(|| {
                 PullError::SourceLost("the rows do not match the view that was opened".to_owned())
             })?;
         let mut out = Vec::new();
-        json::write_rows(chunk, view, first_row, 0..chunk.rows(), &mut out);
+        writer.write_rows(chunk, first_row, 0..chunk.rows(), &mut out);
         let permit = self
             .host
             .account
@@ -188,7 +188,7 @@ impl State {
             PullError::Limit(format!(
                 "a text value of `{}` is not UTF-8, which JSON cannot represent; pull columns \
                  instead",
-                view.name
+                writer.view().name
             ))
         })?;
         Ok(Held::new(permit, text))
@@ -261,7 +261,12 @@ impl State {
     }
 }
 
-impl changes::Host for State {}
+impl changes::Host for State {
+    fn value_types(&mut self, view: u32) -> wasmtime::Result<Option<Vec<changes::ValueType>>> {
+        let typed = self.views.get(view as usize).filter(|it| it.is_typed());
+        Ok(typed.map(|it| it.view().columns.iter().map(convert::value_type).collect()))
+    }
+}
 
 impl changes::HostBatch for State {
     fn info(&mut self, batch: Resource<BatchHandle>) -> wasmtime::Result<changes::Info> {
@@ -281,7 +286,7 @@ impl changes::HostBatch for State {
             .map_err(|error| Stop::Contract(error.to_string()))?;
         let other = lent.rows.origin_checkpoint(view).map(str::to_owned);
         let checkpoint = other.as_ref().unwrap_or(&self.next_checkpoint);
-        let view = self.views.get(view as usize);
+        let view = self.views.get(view as usize).map(RowWriter::view);
         Ok(view.and_then(|view| Checkpoint::origin(checkpoint, &view.name)))
     }
 

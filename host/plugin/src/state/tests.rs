@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
 use mz_sink_core::chunk::{Chunk, Values};
-use mz_sink_core::types::{Column, ColumnType};
+use mz_sink_core::types::{Column, ColumnType, View};
 use wasmtime::component::Resource;
 
 use super::*;
@@ -77,11 +77,12 @@ fn lent(names: &[String], ty: ColumnType, values: Values, rows: usize) -> (State
         column.values = values.clone();
     }
     let mut state = state(Limits::default());
-    state.set_views(vec![View {
+    let view = View {
         name: "orders".to_owned(),
         columns,
         key: vec![0],
-    }]);
+    };
+    state.set_views(vec![RowWriter::new(&view, false)]);
     let handle = lend(&mut state, chunk, Refusals::default());
     (state, handle)
 }

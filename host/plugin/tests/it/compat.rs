@@ -68,7 +68,7 @@ async fn components_of_every_language_still_run() {
 
 #[tokio::test]
 async fn components_of_every_version_accept_a_resync() {
-    for folder in ["v0.1", "v0.1.1", "v0.1.2"] {
+    for folder in ["v0.1", "v0.1.1", "v0.1.2", "v0.1.3"] {
         let mut sink = Guest::default().sink_for(folder);
         assert_eq!(sink.open(&[view()]).await, Ok(None), "{folder}");
         let rows = Rows::resyncing(&[1], &[0]);

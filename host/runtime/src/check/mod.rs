@@ -7,6 +7,7 @@ mod report;
 mod source;
 mod target;
 
+use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::recovery::{Forecast, LedgerState, Recovery};
 use mz_sink_core::session::SessionError;
@@ -50,6 +51,14 @@ pub async fn run(
     let (objects, views) = seen.unwrap_or_default();
     let mut forecast = Forecast::new(&spec, &session, &objects);
     for (found, view) in objects.iter().zip(&views) {
+        if let Some(warning) = spec.settings().schema.value_form().warning(&found.object) {
+            report.add(Finding::bad(
+                "values",
+                &found.object.name(),
+                Level::Warning,
+                warning,
+            ))?;
+        }
         for finding in plan::check(
             &mut source,
             forecast,

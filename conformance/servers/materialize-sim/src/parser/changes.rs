@@ -105,7 +105,7 @@ impl Parser<'_> {
             match token.text.as_str() {
                 "(" | "[" => depth += 1,
                 ")" | "]" => depth -= 1,
-                _ if !written.is_empty() && token.is_name() && depth == 0 => written.push(' '),
+                _ if !written.is_empty() && token.is_name() => written.push(' '),
                 _ => {}
             }
             written.push_str(&token.text);

@@ -259,6 +259,7 @@ impl Parser<'_> {
                 self.attempt(Self::size)
                     .or_else(|| self.attempt(Self::sums))
                     .or_else(|| self.attempt(Self::sample))
+                    .or_else(|| self.attempt(Self::types_of))
                     .map_or_else(|| self.select(), Ok)
             }
             other => Err(SqlError::unsupported(format!(
@@ -266,6 +267,22 @@ impl Parser<'_> {
                 other.to_uppercase()
             ))),
         }
+    }
+
+    fn types_of(&mut self) -> Option<Statement> {
+        self.phrase("select")?;
+        let mut columns = Vec::new();
+        while columns.is_empty() || self.symbol(",") {
+            self.phrase("pg_typeof (")?;
+            columns.push(self.identifier().ok()?);
+            self.phrase(")")?;
+        }
+        self.phrase("from ( select")?;
+        self.integer().ok()?;
+        self.phrase(") left join")?;
+        let from = self.relation().ok()?;
+        self.phrase("on false")?;
+        Some(Statement::TypesOf { columns, from })
     }
 
     /// The access mode of a transaction has no effect here.

@@ -314,7 +314,17 @@ impl Reader {
                     Some(Notice::KeyNotProved { object, key })
                 }
             };
-            for notice in held.into_iter().chain(key) {
+            let warning = self
+                .spec
+                .settings
+                .schema
+                .value_form()
+                .warning(&found.object);
+            let text = warning.map(|warning| Notice::TextValues {
+                object: found.object.name(),
+                warning,
+            });
+            for notice in held.into_iter().chain(key).chain(text) {
                 if !self.lookups.reported.contains(&notice) {
                     self.lookups.reported.push(notice.clone());
                     out.push_back(Command::Tell(notice));

@@ -1,0 +1,180 @@
+//! Typed values. Internal to the host; not a stable API.
+//!
+//! Rows stay in text form throughout the host, so keys, ledgers, spill files and dead letters do not depend
+//! on the form. Only [`RowWriter`](crate::json::RowWriter) converts them, when a component pulls JSON.
+//! For a typed sink, [`ColumnType::Other`] has a full name such as `integer list` instead of `list`.
+
+mod encode;
+#[cfg(test)]
+mod tests;
+
+use std::mem::discriminant;
+
+pub use encode::map_elements;
+pub(crate) use encode::{to_text, unquote};
+pub use mz_sink_text::{Type, catalog_name};
+
+use crate::catalog::Object;
+use crate::checkpoint::Checkpoint;
+use crate::evolution::Annotations;
+use crate::types::{Column, ColumnType};
+
+/// The setting that turns typed values on. Checkpoints record the form under this name.
+pub const SETTING: &str = "source.typed_values";
+
+/// The schema keyword with which a component declares support.
+pub const KEYWORD: &str = "mz:typed-values";
+
+/// The form in which a sink gets its values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ValueForm {
+    /// Materialize's text form.
+    #[default]
+    Text,
+    /// Text, only because the setting is omitted.
+    TextByDefault,
+    /// Text, only because the component does not declare support.
+    Unsupported,
+    /// Nested JSON, RFC 3339 and base64.
+    Typed,
+}
+
+impl ValueForm {
+    /// Combines the setting with the component's declaration.
+    pub fn resolve(setting: Option<bool>, is_declared: bool) -> Self {
+        match (setting, is_declared) {
+            (Some(true), true) => Self::Typed,
+            (Some(true), false) => Self::Unsupported,
+            (None, true) => Self::TextByDefault,
+            _ => Self::Text,
+        }
+    }
+
+    /// The form that a checkpoint records.
+    pub fn of(checkpoint: &Checkpoint) -> Self {
+        Self::resolve(Some(Annotations::of(checkpoint).has_typed_values()), true)
+    }
+
+    /// Whether values are converted.
+    pub fn is_typed(self) -> bool {
+        self == Self::Typed
+    }
+
+    /// Names the columns that stay text although the operator may expect otherwise.
+    pub fn warning(self, object: &Object) -> Option<String> {
+        let remedy = match self {
+            Self::Text | Self::Typed => return None,
+            Self::TextByDefault => format!(
+                "for JSON arrays and objects, RFC 3339 and base64, set {SETTING} = true or pass \
+                 --typed-values (an existing sink then needs `resnapshot`); set it to false to keep text"
+            ),
+            Self::Unsupported => {
+                format!("{SETTING} has no effect until the component declares {KEYWORD}")
+            }
+        };
+        let affected = object.columns.iter().filter(|(column, sql)| {
+            // Ordinary dates look the same in both forms.
+            lacks_element_types(sql)
+                || (column.ty != ColumnType::Date && column.ty.value_type().differs_from_text())
+        });
+        let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the sink gets {} in Materialize's text form; {remedy}",
+                names.join(", ")
+            )
+        })
+    }
+}
+
+static SCALARS: [(ColumnType, Type, &str); 20] = [
+    (ColumnType::Boolean, Type::Boolean, "boolean"),
+    (ColumnType::Int16, Type::Int16, "smallint"),
+    (ColumnType::Int32, Type::Int32, "integer"),
+    (ColumnType::Int64, Type::Int64, "bigint"),
+    (ColumnType::Uint16, Type::Uint16, "uint2"),
+    (ColumnType::Uint32, Type::Uint32, "uint4"),
+    (ColumnType::Uint64, Type::Uint64, "uint8"),
+    (ColumnType::Float32, Type::Float32, "real"),
+    (ColumnType::Float64, Type::Float64, "double precision"),
+    (ColumnType::Numeric(None), Type::Numeric, "numeric"),
+    (ColumnType::Text, Type::Text, "text"),
+    (ColumnType::Bytes, Type::Bytes, "bytea"),
+    (ColumnType::Uuid, Type::Uuid, "uuid"),
+    (ColumnType::Json, Type::Json, "jsonb"),
+    (ColumnType::Date, Type::Date, "date"),
+    (ColumnType::Time, Type::Time, "time"),
+    (
+        ColumnType::Timestamp,
+        Type::Timestamp,
+        "timestamp without time zone",
+    ),
+    (
+        ColumnType::TimestampTz,
+        Type::TimestampTz,
+        "timestamp with time zone",
+    ),
+    (ColumnType::Interval, Type::Interval, "interval"),
+    (ColumnType::MzTimestamp, Type::MzTimestamp, "mz_timestamp"),
+];
+
+impl ColumnType {
+    /// Its name in SQL, without a modifier. Internal.
+    #[doc(hidden)]
+    pub fn sql_name(&self) -> &str {
+        if let Self::Other(name) = self {
+            return name;
+        }
+        let found = SCALARS
+            .iter()
+            .find(|it| discriminant(&it.0) == discriminant(self));
+        found.map_or("text", |it| it.2)
+    }
+
+    /// The type with its element types, as far as they are known. Internal.
+    #[doc(hidden)]
+    pub fn value_type(&self) -> Type {
+        Type::parse(self.sql_name())
+    }
+
+    /// The type of a column that holds one such element.
+    pub(crate) fn of_element(ty: &Type) -> Self {
+        let found = SCALARS.iter().find(|it| it.1 == *ty);
+        found.map_or(Self::Text, |it| it.0.clone())
+    }
+}
+
+/// Whether only `pg_typeof` knows the elements of this type.
+pub(crate) fn lacks_element_types(sql: &str) -> bool {
+    matches!(sql.trim_end_matches("[]"), "list" | "map" | "record")
+}
+
+/// Compares SQL types, and their element types if both have them.
+pub(crate) fn is_same_type(a: &str, b: &str) -> bool {
+    a == b
+        || (catalog_name(a) == catalog_name(b)
+            && (lacks_element_types(a)
+                || lacks_element_types(b)
+                || Type::parse(a) == Type::parse(b)))
+}
+
+/// Compares the names and SQL types of columns.
+pub(crate) fn are_same_columns(a: &[(String, String)], b: &[(String, String)]) -> bool {
+    a.len() == b.len()
+        && a.iter()
+            .zip(b)
+            .all(|(a, b)| a.0 == b.0 && is_same_type(&a.1, &b.1))
+}
+
+/// Gives the column `name` the full type `sql`, if it has that type without its elements.
+pub(crate) fn add_element_types(columns: &mut [Column], name: &str, sql: &str) {
+    for column in columns {
+        if let ColumnType::Other(known) = &mut column.ty
+            && column.name == name
+            && *known == catalog_name(sql)
+        {
+            sql.clone_into(known);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+#![allow(clippy::unwrap_used)]
+
+use proptest::prelude::*;
+use serde_json::{Value as Json, json};
+
+use super::*;
+use crate::catalog::column_type;
+use crate::chunk::Chunk;
+use crate::decode::Decoder;
+use crate::json::RowWriter;
+use crate::ledger::Layout;
+use crate::types::{Envelope, View};
+use crate::verify::Form;
+
+const TIMESTAMPTZ: &str = "timestamp with time zone";
+
+/// A view with the key `k` and the column `v`, both of this type.
+fn view(sql: &str) -> View {
+    let column = |name: &str| Column {
+        name: name.into(),
+        ty: column_type(sql, -1),
+        nullable: true,
+    };
+    View::with_key("t", vec![column("k"), column("v")], &["k".into()]).unwrap()
+}
+
+fn chunk(view: &View, values: &[Option<&str>]) -> Chunk {
+    let mut names = ["mz_timestamp", "mz_progressed", "mz_diff"]
+        .map(String::from)
+        .to_vec();
+    names.extend(view.columns.iter().map(|column| column.name.clone()));
+    let row = [Some("1"), Some("f"), Some("1")].iter().chain(values);
+    let row: Vec<_> = row.map(|value| value.map(str::as_bytes)).collect();
+    let mut chunk = Chunk::new(0, view.columns.iter().map(|column| &column.ty));
+    let decoder = Decoder::new(view, Envelope::Diff, &names).unwrap();
+    decoder.decode(&row[..], &mut chunk).unwrap();
+    chunk
+}
+
+#[test]
+fn previous_rows_are_typed_and_keys_stay_text() {
+    let writer = RowWriter::paired(&view("bytea list"), true);
+    let key = r#"{"\\x01"}"#;
+    let before = json!({ "k": key, "v": null }).to_string();
+    let mut rows = chunk(
+        writer.view(),
+        &[key, "{}", "update", &before, r#"["v"]"#].map(Some),
+    );
+    rows.push_from(&rows.clone(), 0);
+    let mut out = Vec::new();
+    writer.write_rows(&rows, 0, 0..2, &mut out);
+    assert_eq!(out.split(|byte| *byte == b'\n').count(), 2);
+    let change = &serde_json::from_slice::<Json>(&out).unwrap()[1];
+    assert_eq!(change["key"], json!([key]));
+    assert_eq!(change["row"]["k"], json!(["AQ=="]));
+    assert_eq!(
+        change["row"]["mz_before"],
+        json!({ "k": ["AQ=="], "v": null })
+    );
+    assert_eq!(change["row"]["mz_changed"], json!(["v"]));
+}
+
+#[test]
+fn the_ledger_does_not_depend_on_element_types() {
+    let layout = |sql| Layout::of(&view(sql), Envelope::Upsert);
+    assert_eq!(layout("list"), layout("integer list"));
+    assert_eq!(layout("record[]"), layout("record(a: text list)[]"));
+}
+
+#[test]
+fn verify_accepts_each_spelling_of_a_value_and_no_other_value() {
+    #[rustfmt::skip]
+    let cases = [
+        ("text[]", "", r#"{"a b","NULL"}"#, r#"[ "a b", "NULL" ]"#, r#"["a b",null]"#),
+        ("integer[]", "", "[0:1]={7,8}", r#""{7,8}""#, "[8,7]"),
+        ("real[]", "", "{1e+21,2}", "[1e21,2.0]", "[1e21,2.1]"),
+        ("numeric list", "", "{1500,-0.05}", r#"[1.5e3,"-0.050"]"#, "[150,-0.05]"),
+        ("map[text=>boolean]", "", "{a=>t,b=>f}", r#"{"b":false,"a":true}"#, r#"{"a":true}"#),
+        ("record(a: bytea,b: text?)", "", r#"("\\x01",)"#, r#"{"a":"AQ=="}"#, r#"{"a":"AQ==","c":1}"#),
+        ("jsonb", "", r#"{"a":1.5,"b":2}"#, r#"{"b":2.0, "a":15e-1}"#, r#"{"a":1.5,"b":"2"}"#),
+        ("jsonb", "", "9007199254740993", "9007199254740993", "9007199254740992"),
+        ("jsonb", "", "null", "null", r#""null""#),
+        ("jsonb", "text", "[1]", r#""[1]""#, r#""[2]""#),
+        ("jsonb[]", "", "{{[1],null}}", "[[[1],null]]", "[[1,null]]"),
+        ("date", "", "0044-03-15 BC", r#""-000043-03-15T00:00:00Z""#, r#""0044-03-15""#),
+        (TIMESTAMPTZ, "", "2026-01-01 00:00:00.5+00", r#""2026-01-01T00:00:00.500000000Z""#, r#""2026-01-01T00:00:00Z""#),
+        ("time[]", "milliseconds", "{00:00:00.0019}", r#"["00:00:00.001"]"#, r#"["00:00:00.002"]"#),
+        ("bigint[]", "float64", "{9007199254740993}", "[9.007199254740992e15]", "[9007199254740994]"),
+        ("numeric", "float64", "150000000000000000001", "1.5e20", "1.5e2"),
+    ];
+    for (sql, declared, text, equal, different) in cases {
+        let view = view(sql);
+        let rows = chunk(&view, &[Some(text); 2]);
+        let mut key = Vec::new();
+        RowWriter::new(&view, true).write_value(0, rows.columns[0].get(0), &mut key);
+        let key = String::from_utf8(key).unwrap();
+        for (json, is_equal) in [(equal, true), (different, false)] {
+            let page =
+                format!(r#"[{{"k":{key},"v":{json},"mz:normalize":{{"v":["{declared}"]}}}}]"#);
+            let form = Form::with_values(&view, Envelope::Upsert, ValueForm::Typed, &page).unwrap();
+            let (found, expected) = (form.of_page(&page).unwrap(), form.of_chunk(&rows, 0));
+            assert_eq!(found[0].key, expected.key, "{sql} {key}");
+            assert_eq!(found[0].rest == expected.rest, is_equal, "{sql} {json}");
+            // A repair needs the exact key, but the typed form lacks bounds and JSON nulls.
+            if !text.contains("]=") && !text.contains("null") {
+                assert_eq!(form.key(&found[0].key), [("k", Some(text))]);
+            }
+        }
+    }
+}
+
+const NESTED: &str = "map[text=>record(a: text?,b: text[],c: record(d: text?)) list]";
+
+proptest! {
+    #[test]
+    fn any_string_survives_nesting(text in r#"NULL|[a=>{}()\[, "\\é\n]{0,6}"#) {
+        let value = json!({ &text: [{ "a": text, "b": [[text, null]], "c": { "d": text } }, null] });
+        let (ty, mut out) = (Type::parse(NESTED), Vec::new());
+        let text = to_text(&ty, &value.to_string(), |_, json| unquote(json).into()).unwrap();
+        ty.write_json(&text, &mut out);
+        prop_assert_eq!(serde_json::from_slice::<Json>(&out).unwrap(), value);
+    }
+
+    #[test]
+    fn any_text_becomes_valid_json(text in r#"[{(](a=>|[01.e{}()\[,"\\é=-]){0,8}[})]"#) {
+        for sql in [NESTED, "real[]", "bigint list", "named list", "record(a: date)", &text] {
+            let mut out = Vec::new();
+            Type::parse(sql).write_json(&text, &mut out);
+            prop_assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&out).is_ok());
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Compares typed values. Both sides are brought into Materialize's text form, which a repair needs for
+//! keys, without the distinctions that the typed form lacks.
+
+use mz_sink_text::{parse_base64, parse_iso_date, parse_iso_timestamp};
+
+use super::normalize::{Normalization, float, plain_decimal, plain_json};
+use crate::chunk::Value;
+use crate::text;
+use crate::typed::{Type, map_elements, to_text, unquote};
+use crate::types::ColumnType;
+
+/// The text form of a value in a page. What is not typed JSON stays as it is.
+pub(super) fn page_text(ty: &Type, json: &str) -> String {
+    to_text(ty, json, scalar_text).unwrap_or_else(|| unquote(json).into())
+}
+
+fn scalar_text(ty: &Type, json: &str) -> String {
+    let text = unquote(json);
+    let bytes;
+    let value = match ty {
+        Type::Json => return json.into(),
+        Type::Int16
+        | Type::Int32
+        | Type::Int64
+        | Type::Uint16
+        | Type::Uint32
+        | Type::Uint64
+        | Type::MzTimestamp
+        | Type::Numeric
+            if text.contains(['.', 'e', 'E']) =>
+        {
+            return plain_decimal(&text).unwrap_or_else(|| text.into());
+        }
+        Type::Boolean => text.parse().ok().map(Value::Boolean),
+        Type::Date => {
+            // A target without a type for dates returns their midnight.
+            let (date, time) = text.split_once('T').unwrap_or((&text, ""));
+            let is_midnight = time.chars().all(|c| "0:.+Z".contains(c));
+            parse_iso_date(date.as_bytes())
+                .filter(|_| is_midnight)
+                .map(Value::Int)
+        }
+        Type::Timestamp | Type::TimestampTz => parse_iso_timestamp(text.as_bytes()).map(Value::Int),
+        Type::Bytes => {
+            bytes = parse_base64(text.as_bytes());
+            bytes.as_deref().map(Value::Bytes)
+        }
+        _ => None,
+    };
+    value.map_or_else(
+        || text.into(),
+        |value| text::to_string(value, &ColumnType::of_element(ty)),
+    )
+}
+
+/// The normal form of a container or of `jsonb`. `None` is NULL, which a JSON null equals.
+pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Option<String> {
+    let element = |ty: &ColumnType, text: &str| {
+        let normal = match ty {
+            ColumnType::Json if text == "null" => return None,
+            ColumnType::Json => plain_json(text),
+            ColumnType::Numeric(_) => plain_decimal(text),
+            ColumnType::Float32 | ColumnType::Float64 => float(text, *ty == ColumnType::Float32),
+            _ => text::map_time(text, ty, |micros| micros),
+        };
+        let apply = |text: String, it: &Normalization| it.apply(&text, ty).unwrap_or(text);
+        Some(
+            declared
+                .iter()
+                .fold(normal.unwrap_or_else(|| text.into()), apply),
+        )
+    };
+    let text = match ty {
+        Type::Json => return element(&ColumnType::Json, text),
+        // In JSON, its dimensions cannot be told from elements that are arrays.
+        Type::Array(of) if **of == Type::Json => {
+            let mut json = Vec::new();
+            ty.write_json(text, &mut json);
+            page_text(ty, &String::from_utf8_lossy(&json))
+        }
+        // This also applies to the keys of maps.
+        _ if declared.contains(&Normalization::ReplaceNul) => text.replace('\0', "\u{fffd}"),
+        _ => text.into(),
+    };
+    Some(map_elements(ty, &text, element).unwrap_or(text))
+}

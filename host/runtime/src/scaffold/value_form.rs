@@ -1,0 +1,52 @@
+//! Chooses the form of values for a new configuration file.
+
+use mz_sink_config::ComponentPlace;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::typed::ValueForm;
+use mz_sink_driver::{Sink as _, Source as _, look_up};
+
+use super::{Configured, bad_flag};
+use crate::{Deployment, Failure};
+
+impl Configured {
+    /// Turns typed values on if the component supports them, unless a flag has chosen the form or a
+    /// checkpoint records text. A checkpoint that cannot be read now still refuses the switch later.
+    #[doc(hidden)]
+    pub async fn prefer_typed_values(
+        &mut self,
+        component: &ComponentPlace,
+        may_contact_target: bool,
+    ) -> Result<(), Failure> {
+        if self.config.typed_values().is_some() {
+            return Ok(());
+        }
+        // A sink may create its target when it is opened, so it is opened in the preferred form.
+        let mut config = self.config.clone();
+        config.enable_typed_values();
+        // The check that follows reports why it cannot be loaded.
+        let Ok(deployment) = Deployment::load(component, config, None).await else {
+            return Ok(());
+        };
+        if !deployment.has_typed_values()
+            || (may_contact_target && stored_form(&deployment).await == Some(ValueForm::Text))
+        {
+            return Ok(());
+        }
+        self.config.enable_typed_values();
+        let set = self
+            .document
+            .set("--typed-values", &["source", "typed_values"], true.into());
+        set.map_err(bad_flag)
+    }
+}
+
+async fn stored_form(deployment: &Deployment) -> Option<ValueForm> {
+    let (mut source, mut sink) = (deployment.source(), deployment.sink().ok()?);
+    let names = deployment.spec().object_names().ok()?;
+    let found = look_up::views(&mut source, &names, &deployment.session()).await;
+    source.disconnect().await;
+    let stored = sink.open(&found.ok()?.1).await;
+    sink.close().await;
+    let found = Checkpoint::parse(&stored.ok()??, &deployment.config.sink_id).ok()?;
+    Some(ValueForm::of(&found))
+}
