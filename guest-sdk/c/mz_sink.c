@@ -178,6 +178,8 @@ typedef struct { uint8_t is_error; refusal error; } rejected;
 
 typedef struct { uint8_t is_some; mz_text value; } optional_text;
 
+typedef struct { uint8_t is_some; const mz_value_type *items; size_t count; } optional_types;
+
 IMPORT("changes", "[method]batch.info") void mz_host_batch_info(int32_t, mz_batch *);
 IMPORT("changes", "[method]batch.next") void mz_host_batch_next(int32_t, uint32_t, pulled_chunk *);
 IMPORT("changes", "[method]batch.next-json")
@@ -195,6 +197,8 @@ IMPORT("changes", "[method]batch.reject")
 void mz_host_batch_reject(int32_t, uint64_t, const char *, size_t, const char *, size_t,
                           rejected *);
 IMPORT("changes", "[resource-drop]batch") void mz_host_batch_drop(int32_t);
+// New in 0.1.3.
+IMPORT("changes", "value-types") void mz_host_value_types(uint32_t, optional_types *);
 
 static mz_result pull_error(refusal error) {
   return error.tag == 0 ? fail(MZ_RETRYABLE, mz_str("source-lost"), error.text)
@@ -262,6 +266,7 @@ static size_t take_row(mz_text text, mz_row *row) {
   if (!TAKE(",\"n\":")) return 0;
   row->count = take_number(text, &at);
   if (!TAKE(",\"row\":")) return 0;
+  row->key = (mz_text){0};
   row->json.data = text.data + at;
   // The text between two rows cannot occur in a value, because quotes are escaped there.
   while ((at = mz_find(text, at, '}')) < text.size) {
@@ -280,6 +285,7 @@ static size_t read_row(mz_text text, mz_row *row) {
   *row = (mz_row){.count = 1};
   while (mz_next_field(text, &at, &name, &value)) {
     if (mz_starts_with(name, "\"row\"")) row->json = value;
+    if (mz_starts_with(name, "\"key\"")) row->key = value;
     if (mz_starts_with(name, "\"i\"")) row->position = number(value);
     if (mz_starts_with(name, "\"view\"")) row->view = (uint32_t)number(value);
     if (mz_starts_with(name, "\"ts\"")) row->time = number(value);
@@ -294,8 +300,10 @@ bool mz_next_row(mz_rows *rows, mz_row *row) {
   mz_text text = rows->rest;
   size_t start = mz_find(text, 0, '{');
   if (start == text.size) return false;
+  // A typed row, whose values can nest, is the first or follows a line break.
+  bool is_flat = start > 0 && text.data[start - 1] == ',';
   text = mz_without(text, start);
-  size_t end = take_row(text, row);
+  size_t end = is_flat ? take_row(text, row) : 0;
   rows->rest = mz_without(text, end > 0 ? end : read_row(text, row));
   return true;
 }
@@ -316,6 +324,10 @@ static void add_key_value(mz_buffer *buffer, mz_text value) {
 }
 
 void mz_add_key(mz_buffer *buffer, const mz_view *view, const mz_row *row) {
+  if (row->key.data != NULL) {
+    mz_add_text(buffer, row->key);
+    return;
+  }
   mz_add(buffer, "[");
   for (size_t i = 0; i < view->key_size; i++) {
     mz_text name, value = {0};
@@ -328,6 +340,12 @@ void mz_add_key(mz_buffer *buffer, const mz_view *view, const mz_row *row) {
     add_key_value(buffer, value);
   }
   mz_add(buffer, "]");
+}
+
+const mz_value_type *mz_value_types(uint32_t view) {
+  optional_types types;
+  mz_host_value_types(view, &types);
+  return types.is_some ? types.items : NULL;
 }
 
 mz_text mz_origin(const mz_batch *batch, uint32_t view) {

@@ -91,6 +91,16 @@ typedef struct {
   size_t view_count;
 } mz_context;
 
+// The type of a column with those of its elements.
+typedef struct {
+  mz_text name;   // the SQL type, such as `integer list`
+  mz_text shape;  // the same as JSON, such as `{"list":"int32"}`
+} mz_value_type;
+
+// One for each column of a view, valid until the sink's function returns; NULL unless the sink gets
+// typed values. The world must import `materialize:sink/changes@0.1.3` or later.
+const mz_value_type *mz_value_types(uint32_t view);
+
 // The result of most functions: NULL when all is well, or an error to return to the host.
 typedef const struct mz_error *mz_result;
 
@@ -231,6 +241,8 @@ typedef struct {
   bool is_delete;
   // The row as an object with exact values: pass it on as it is, or use mz_field.
   mz_text json;
+  // For mz_add_key. The host sends it if typed values do not show the text form of the key.
+  mz_text key;
 } mz_row;
 
 typedef struct { mz_text rest; } mz_rows;

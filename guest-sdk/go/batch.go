@@ -63,6 +63,8 @@ type Change struct {
 	Count uint64
 	// JSON is the row as an object with exact values. Pass it on as it is, or parse it.
 	JSON string
+	// The host sends the key if typed values do not show its text form.
+	key string
 }
 
 // Changes returns all rows in pieces of about size bytes, each for one request to the target. Stop
@@ -92,6 +94,9 @@ func (batch *Batch) split(text string, changes []Change) []Change {
 	rest := &reader{text: text}
 	for rest.take("["); rest.text != ""; {
 		var change Change
+		// Typed rows are separated by line breaks, so the form is unknown until the first has ended.
+		mayNest := len(changes) == 0 || rest.text[0] == '\n'
+		rest.text = strings.TrimPrefix(rest.text, "\n")
 		rest.take(`{"i":`)
 		change.Position = rest.number()
 		rest.take(`"view":`)
@@ -105,8 +110,16 @@ func (batch *Batch) split(text string, changes []Change) []Change {
 		rest.text = rest.text[strings.IndexByte(rest.text, ',')+1:]
 		rest.take(`"n":`)
 		change.Count = rest.number()
+		if strings.HasPrefix(rest.text, `"key":`) {
+			rest.take(`"key":`)
+			change.key = rest.value(len(","))
+		}
 		rest.take(`"row":`)
-		change.JSON = rest.row()
+		if mayNest {
+			change.JSON = rest.value(len("},"))
+		} else {
+			change.JSON = rest.row()
+		}
 		changes = append(changes, change)
 	}
 	return changes
@@ -136,8 +149,15 @@ func (reader *reader) number() uint64 {
 	return number
 }
 
-// The values of a row. The text between two rows cannot occur in them, because quotes are escaped
-// there.
+// Takes a JSON value, and skips this many bytes after it.
+func (reader *reader) value(skip int) string {
+	value := reader.text[:afterValue(reader.text, 0)]
+	reader.text = reader.text[len(value)+skip:]
+	return value
+}
+
+// The values of a row in the text form. The text between two rows cannot occur in them, because
+// quotes are escaped there.
 func (reader *reader) row() string {
 	text := reader.text
 	for at := 0; ; at++ {
@@ -158,6 +178,9 @@ func (change *Change) Key() string { return string(change.AppendKey(nil)) }
 
 // AppendKey adds the key to a buffer. That is faster for many rows.
 func (change *Change) AppendKey(buffer []byte) []byte {
+	if change.key != "" {
+		return append(buffer, change.key...)
+	}
 	buffer = append(buffer, '[')
 	for index, column := range change.View.Key {
 		if index > 0 {
@@ -189,20 +212,28 @@ func valueAt(object string, column uint32) string {
 	at := 1
 	for {
 		at = afterString(object, at) + len(":")
-		end := at
-		if object[at] == '"' {
-			end = afterString(object, at)
-		} else {
-			for object[end] != ',' && object[end] != '}' {
-				end++
-			}
-		}
+		end := afterValue(object, at)
 		if column == 0 {
 			return object[at:end]
 		}
 		column--
 		at = end + len(",")
 	}
+}
+
+// The position after the value of an object's member that begins at a position.
+func afterValue(text string, at int) int {
+	for depth := 0; depth > 0 || text[at] != ',' && text[at] != '}'; at++ {
+		switch text[at] {
+		case '"':
+			at = afterString(text, at) - 1
+		case '{', '[':
+			depth++
+		case '}', ']':
+			depth--
+		}
+	}
+	return at
 }
 
 // The position after the JSON string that begins at a position.

@@ -22,6 +22,8 @@ type Fake struct {
 	Postgres func(Statement) (Outcome, error)
 	// ResyncOf names the views for which IsResync is true.
 	ResyncOf []string
+	// ValueTypes has the results of ValueTypes, by the position of the view.
+	ValueTypes map[int][]ValueType
 	// Rejected has the positions of refused rows.
 	Rejected []uint64
 	views    []View
@@ -57,6 +59,8 @@ func origin(_ int32, view uint32) string { return fmt.Sprint("origin-", view) }
 func isResync(_ int32, view uint32) bool {
 	return int(view) < len(fake.views) && slices.Contains(fake.ResyncOf, fake.views[view].Name)
 }
+
+func valueTypes(view uint32) []ValueType { return fake.ValueTypes[int(view)] }
 
 func acknowledge(int32, uint64, uint64) {}
 

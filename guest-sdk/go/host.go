@@ -28,6 +28,9 @@ func hostIsResync(batch int32, view uint32) uint32
 //go:wasmimport materialize:sink/changes@0.1.2 [method]batch.acknowledge
 func acknowledge(batch int32, firstRow, rows uint64)
 
+//go:wasmimport materialize:sink/changes@0.1.3 value-types
+func hostValueTypes(view uint32, result area)
+
 //go:wasmimport materialize:sink/changes@0.1.0 [method]batch.rewind
 func rewind(batch int32)
 
@@ -126,6 +129,18 @@ func origin(batch int32, view uint32) (name string) {
 		hostOrigin(batch, view, result)
 		if read[uint8](result) != 0 {
 			name = text(result + 4)
+		}
+	})
+	return
+}
+
+func valueTypes(view uint32) (types []ValueType) {
+	outside(func(result area) {
+		hostValueTypes(view, result)
+		if read[uint8](result) != 0 {
+			types = each(result+4, 16, func(place area) ValueType {
+				return ValueType{Name: text(place), Shape: text(place + 8)}
+			})
 		}
 	})
 	return

@@ -103,3 +103,21 @@ func TestOnlyResyncedViewsAreReported(t *testing.T) {
 		}
 	}
 }
+
+func TestTypedRowsCanNestAndHaveTextKeys(t *testing.T) {
+	const head = `{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,`
+	const row = `{"a":[{"b":{}},{"i":"]}"}],"id":7}`
+	views := []View{{Name: "items", Columns: items[0].Columns, Key: []uint32{1}}}
+	host := &Fake{}
+	host.Install()
+	var found []string
+	rows := "[" + head + `"key":["{]"],"row":` + row + "},\n" + head + `"row":` + row + "}]"
+	for changes := range host.Batch(views, rows).Changes(1) {
+		for _, change := range changes {
+			found = append(found, change.Key(), change.JSON)
+		}
+	}
+	if strings.Join(found, "") != `["{]"]`+row+`["7"]`+row {
+		t.Error(found)
+	}
+}

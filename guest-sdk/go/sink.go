@@ -102,6 +102,18 @@ type Column struct {
 	SQLType string
 }
 
+// ValueType is the type of a column with those of its elements.
+type ValueType struct {
+	// Name is the SQL type, such as "integer list".
+	Name string
+	// Shape is the same as JSON, such as {"list":"int32"}.
+	Shape string
+}
+
+// ValueTypes returns the type of each column of the view at this position in Context.Views; nil unless
+// the sink gets typed values. The world must import materialize:sink/changes@0.1.3 or later.
+func ValueTypes(view int) []ValueType { return valueTypes(uint32(view)) }
+
 // Type is the type of a column. See [ColumnData] for the values.
 type Type uint8
 

@@ -46,6 +46,14 @@ export type ColumnType =
   /** Arrays, lists, maps, ranges and so on; `sqlType` has the name of the type. */
   | 'other';
 
+/** A type with those of its elements. An array has any number of dimensions. */
+export type ValueType =
+  | ColumnType
+  | { array: ValueType }
+  | { list: ValueType }
+  | { map: ValueType }
+  | { record: [string, ValueType][] };
+
 export interface Column {
   name: string;
   type: ColumnType;
@@ -53,6 +61,8 @@ export interface Column {
   /** The scale of a `numeric`, if its type has a fixed one. */
   scale?: number;
   sqlType?: string;
+  /** Present if the sink gets typed values. */
+  valueType?: ValueType;
 }
 
 /** One subscribed object. */
@@ -126,6 +136,16 @@ export interface Page {
  * text as Materialize writes it, `numeric` included.
  */
 export type Row = Record<string, string | number | bigint | boolean | null>;
+
+/**
+ * With typed values, containers and `jsonb` are arrays and objects, and `bytea` is a `Uint8Array`. Times
+ * are RFC 3339 strings, because a `Date` has no microseconds. A number in `jsonb` that a double would
+ * round is a `Number` object, which `String` and `JSON.stringify` write exactly.
+ */
+export type TypedValue = Row[string] | Uint8Array | TypedValue[] | { [name: string]: TypedValue };
+
+/** A row of a sink that declares `mz:typed-values`: use `batch.changes<TypedRow>()`. */
+export type TypedRow = Record<string, TypedValue>;
 
 /** One change of one row. */
 export interface Change<Values = Row> {

@@ -69,6 +69,11 @@ void mz_host_batch_acknowledge(int32_t handle, uint64_t first_row, uint64_t rows
   acknowledged_until = first_row + rows;
 }
 
+void mz_host_value_types(uint32_t view, optional_types *types) {
+  static const mz_value_type type = {{"jsonb", 5}, {"\"json\"", 6}};
+  *types = (optional_types){view == 1, &type, 1};
+}
+
 int32_t mz_host_batch_is_resync(int32_t handle, uint32_t view) {
   CHECK(handle == 7);
   return view == 1;
@@ -323,6 +328,23 @@ static void test_origin(void) {
   CHECK(mz_origin(&batch, 1).data == NULL);
 }
 
+#define HEAD "{\"i\":0,\"view\":0,\"ts\":5,\"ord\":0,\"op\":\"put\",\"n\":1,"
+#define NESTED "{\"a\":[{\"b\":{}},{\"i\":\"]}\"}],\"id\":7}"
+
+static void test_typed_rows(void) {
+  mz_rows rows = {mz_str("[" HEAD "\"row\":" NESTED "},\n" HEAD "\"key\":[\"{]\"],\"row\":" NESTED
+                         "},\n" HEAD "\"row\":" NESTED "}]")};
+  mz_view view = {.key = (uint32_t[]){1}, .key_size = 1};
+  mz_buffer keys = {0};
+  for (mz_row row; mz_next_row(&rows, &row);) {
+    CHECK(mz_same(row.json, mz_str(NESTED)));
+    mz_add_key(&keys, &view, &row);
+  }
+  CHECK(mz_same(mz_text_of(&keys), mz_str("[\"7\"][\"{]\"][\"7\"]")));
+  mz_free(&keys);
+  CHECK(mz_value_types(0) == NULL && mz_same(mz_value_types(1)->name, mz_str("jsonb")));
+}
+
 static void test_resync(void) {
   mz_batch batch = {.handle = 7};
   CHECK(!mz_is_resync(&batch, 0));
@@ -343,6 +365,7 @@ int main(void) {
   test_broken_json();
   test_origin();
   test_resync();
+  test_typed_rows();
   test_array_items();
   test_optional_results();
   test_postgres_transactions();

@@ -41,15 +41,20 @@ export async function bundle(project) {
       ${isDerived ? `checkGuess(sink, ${names});` : ''}
       return optionalExports(sink, call, ${names});
     };
-    export const sink = component(author.default, extend);
+    export const sink = component(author.default, extend, valueTypes);
     export const { maintenance, readBack, retirement } = sink;
   `;
+  const valueTypes =
+    isDerived || project.versions?.get('sink') === LATEST
+      ? `import { valueTypes } from 'materialize:sink/changes@${LATEST}';`
+      : 'const valueTypes = undefined;';
   // The globals must be set before any module of the author or of a library uses them.
   const entry = `
     import '${GLOBALS}';
     ${author}
+    ${valueTypes}
     import { component } from ${sdk('component.js')};
-    ${isDerived || exported.length > 0 ? withOptional : 'export const sink = component(author.default);'}
+    ${isDerived || exported.length > 0 ? withOptional : 'export const sink = component(author.default, undefined, valueTypes);'}
   `;
   const { code, map, imports } = await compile(project, entry, {
     plugins: [globals(project, usage)],
@@ -159,7 +164,7 @@ const awsXml = {
 function checkCapabilities({ capabilities }, imports) {
   for (const { path } of imports) {
     const name = CONTRACT.exec(path)?.[1];
-    if (name && !capabilities.includes(name)) {
+    if (name && name !== 'changes' && !capabilities.includes(name)) {
       throw new Refusal(
         `the sink uses ${name}, which its world does not have: add \`import ${path};\` to wit/world.wit`,
       );

@@ -1,13 +1,13 @@
 // Makes a component from one module.
 
-import { existsSync } from 'node:fs';
-import { cp, mkdir, mkdtemp, readFile, readdir, rename, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { tmpdir } from 'node:os';
 
 import { DEFAULT_FEATURES, componentize as build } from '@bytecodealliance/componentize-js';
 
 import { loadingError } from './loading.js';
+import { contractFolder } from './project.js';
 import { Refusal } from './refusal.js';
 import { CONTRACT } from './world.js';
 
@@ -21,7 +21,7 @@ export async function componentize({ folder, world, isDerived }, { code, map, fe
     const options = { recursive: true, dereference: true };
     await (isDerived ? mkdir(witPath) : cp(join(folder, 'wit'), witPath, options));
     await writeFile(join(witPath, 'world.wit'), wit);
-    await cp(new URL('../wit', import.meta.url), await contractFolder(join(witPath, 'deps')), options);
+    await cp(new URL('../wit', import.meta.url), await contractFolder(join(witPath, 'deps'), CONTRACT), options);
     const { component } = await build({
       sourcePath,
       witPath,
@@ -39,13 +39,4 @@ export async function componentize({ folder, world, isDerived }, { code, map, fe
   } finally {
     await rm(work, { recursive: true, force: true });
   }
-}
-
-/** Where the SDK's version of the contract belongs: a package may be defined only once. */
-async function contractFolder(deps) {
-  for (const name of existsSync(deps) ? await readdir(deps) : []) {
-    const text = await readFile(join(deps, name, 'host.wit'), 'utf8').catch(() => '');
-    if (text.includes(`package materialize:sink@${CONTRACT};`)) return join(deps, name);
-  }
-  return join(deps, `materialize-sink-${CONTRACT}`);
 }

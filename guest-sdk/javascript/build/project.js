@@ -1,6 +1,6 @@
 // Reads the parts of a project from its folder.
 
-import { readFile } from 'node:fs/promises';
+import { readFile, readdir } from 'node:fs/promises';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -12,7 +12,7 @@ import { guessExports } from './world.js';
 const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
 
 /** The versions of the contract that this SDK is for. A world may mix them. */
-const CONTRACTS = ['0.1.0', '0.1.1', '0.1.2'];
+const CONTRACTS = ['0.1.0', '0.1.1', '0.1.2', '0.1.3'];
 
 const SOURCES = ['src/sink.ts', 'src/sink.js'];
 
@@ -27,9 +27,25 @@ export async function readProject(folder) {
     throw new Refusal(`package.json: ${error.message}`);
   }
   const world = existsSync(join(folder, 'wit/world.wit'))
-    ? readWorld(await read(folder, 'wit/world.wit'))
+    ? readWorld(await worldFile(folder))
     : derivedWorld(await read(folder, source));
   return { folder, name, source: join(folder, source), ...world };
+}
+
+/** A world may rely on the SDK's copy of the contract, which was 0.1.2 in an earlier release. */
+async function worldFile(folder) {
+  const text = await read(folder, 'wit/world.wit');
+  if (existsSync(await contractFolder(join(folder, 'wit/deps'), '0.1.2'))) return text;
+  return text.replace(/(materialize:sink\/[\w-]+)@0\.1\.2\b/g, `$1@${CONTRACTS.at(-1)}`);
+}
+
+/** Where a version of the contract belongs: a package may be defined only once. */
+export async function contractFolder(deps, version) {
+  for (const name of existsSync(deps) ? await readdir(deps) : []) {
+    const text = await readFile(join(deps, name, 'host.wit'), 'utf8').catch(() => '');
+    if (text.includes(`package materialize:sink@${version};`)) return join(deps, name);
+  }
+  return join(deps, `materialize-sink-${version}`);
 }
 
 /** The code may use every capability, and the component imports those that it does use. */

@@ -3,7 +3,7 @@
 import { OPTIONAL } from '../src/optional.js';
 
 /** The version of the contract in the SDK's `wit` folder. */
-export const CONTRACT = '0.1.2';
+export const CONTRACT = '0.1.3';
 
 /**
  * @typedef {object} World

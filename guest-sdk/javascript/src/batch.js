@@ -8,6 +8,7 @@ import { asked } from './asked.js';
 import { permanent, retryable } from './error.js';
 import { correlationText, idempotencyText } from './keys.js';
 import { textOf } from './text.js';
+import { FLOATS, WIDE, parseJson, readerOf } from './typed.js';
 
 /** The sink error for each refusal of the host. */
 const REFUSALS = {
@@ -24,16 +25,11 @@ const KEYED = 256;
 /** Length of a hash in hex. */
 const HASH = 64;
 
-/**
- * The host writes larger values than 2^53 as text, so values of these types are always text or
- * BigInt.
- */
-const WIDE = ['int64', 'uint64', 'mz-timestamp'];
-const FLOATS = ['float32', 'float64'];
 const INTEGERS = [...WIDE, 'int16', 'int32', 'uint16', 'uint32'];
 
 /**
- * The separator between two rows. It cannot occur inside a text, because quotes are escaped there.
+ * The separator between two rows in the text form. It cannot occur inside a text, because quotes are
+ * escaped there.
  */
 const BETWEEN_ROWS = '},{"i":';
 const BEFORE_VALUES = ',"row":';
@@ -53,6 +49,7 @@ export class Batch {
     const layouts = views.map((view, index) => ({
       view,
       isSnapshot: snapshots.has(index),
+      isTyped: view.columns.some((column) => column.valueType),
       wide: namesOf(view, WIDE),
       floats: namesOf(view, FLOATS),
       key: view.columns.filter((column) => view.key.includes(column.name)),
@@ -98,7 +95,7 @@ export class Batch {
     for (;;) {
       const text = asked(REFUSALS, () => this.#host.nextJson(bytes));
       if (text === undefined || text === null) return;
-      const rows = JSON.parse(text);
+      const rows = parseJson(text);
       if (rows.length === 0) continue;
       const { sinkId, layouts } = this.#shared;
       const chunk = new Chunk(this.#host, sinkId, layouts[rows[0].view], bigint, text, rows);
@@ -159,7 +156,11 @@ class Chunk {
     this.sinkId = sinkId;
     this.layout = layout;
     this.integerKey = layout.integerKey;
-    this.bigint = bigint;
+    this.integer = bigint ? BigInt : String;
+    this.readers = layout.view.columns
+      .filter(({ type, valueType }) => valueType && (type === 'other' || type === 'bytes'))
+      .map(({ name, valueType }) => ({ name, read: readerOf(valueType, this.integer) }))
+      .filter(({ read }) => read);
     this.text = text;
     this.rows = rows;
     this.parts = undefined;
@@ -198,7 +199,7 @@ export class Change {
   }
 
   get row() {
-    this._row ??= exact(this._raw.row, this._chunk.layout, this._chunk.bigint ? BigInt : String);
+    this._row ??= exact(this._raw.row, this._chunk);
     return this._row;
   }
 
@@ -211,7 +212,7 @@ export class Change {
   }
 
   get key() {
-    return keyOf(this._raw.row, this._chunk.layout);
+    return this._raw.key?.slice() ?? keyOf(this._raw.row, this._chunk.layout);
   }
 
   get keyText() {
@@ -238,7 +239,11 @@ function keyOf(row, { key }) {
 }
 
 /** Makes the values exact that the host wrote as text. `row` comes from `JSON.parse`. */
-function exact(row, { wide, floats }, integer) {
+function exact(row, { layout: { wide, floats }, integer, readers }) {
+  for (let index = 0; index < readers.length; index += 1) {
+    const { name, read } = readers[index];
+    if (row[name] !== null) row[name] = read(row[name]);
+  }
   for (let index = 0; index < wide.length; index += 1) {
     const name = wide[index];
     if (row[name] !== null) row[name] = integer(row[name]);
@@ -257,8 +262,8 @@ function keyAt(chunk, index) {
   if (keys[piece] === undefined) {
     const { isSnapshot, view } = layout;
     const texts = [];
-    for (const { ts, ord, row } of rows.slice(piece * KEYED, (piece + 1) * KEYED)) {
-      const names = { sinkId, isSnapshot, view, time: ts, key: keyOf(row, layout), ordinal: ord };
+    for (const { ts, ord, key, row } of rows.slice(piece * KEYED, (piece + 1) * KEYED)) {
+      const names = { sinkId, isSnapshot, view, time: ts, key: key ?? keyOf(row, layout), ordinal: ord };
       texts.push(idempotencyText(names), correlationText(names));
     }
     keys[piece] = hashes(host, texts.join('\n'));
@@ -278,6 +283,12 @@ function hashes(host, lines) {
  */
 function partsOf({ text, rows, layout }) {
   const body = text.slice(0, -'}]'.length);
+  // Typed values can contain both separators, so each row has a line.
+  if (layout.isTyped) {
+    const parts = body.replaceAll('},\n', BEFORE_VALUES).split(BEFORE_VALUES);
+    if (parts.length === 2 * rows.length) return parts;
+    return body.split('},\n').flatMap((line) => line.replace(BEFORE_VALUES, '\n').split('\n'));
+  }
   // A column can have the separator's name, but its value never is an object.
   const parts = layout.view.columns.some(({ name }) => name === 'row')
     ? body.replaceAll(`${BEFORE_VALUES}{`, `${BETWEEN_ROWS}{`).split(BETWEEN_ROWS)

@@ -7,6 +7,7 @@ import { cancelOpen, finishOpen } from './requests.js';
 import { begin } from './running.js';
 import { settled } from './settled.js';
 import { reportException } from './traceback.js';
+import { configureJson } from './typed.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
 const GUARANTEES = ['transactional', 'convergent', 'at-least-once'];
@@ -15,9 +16,10 @@ const NO_SETTINGS = { type: 'object', additionalProperties: false };
 
 /**
  * Makes the exports of `materialize:sink/sink` from a sink object or class. `extend` makes those of
- * the optional interfaces, so that other components do not contain their code.
+ * the optional interfaces, so that other components do not contain their code. `valueTypes` is
+ * the function of contract 0.1.3.
  */
-export function component(author, extend) {
+export function component(author, extend, valueTypes) {
   const sink = typeof author === 'function' ? new author() : author;
   for (const method of ['describe', 'open', 'checkpoint', 'write']) {
     if (typeof sink?.[method] !== 'function') {
@@ -26,6 +28,11 @@ export function component(author, extend) {
   }
   // This runs while the component is built, so a wrong description is reported by the build.
   const description = checked(sink.describe());
+  if (!valueTypes && JSON.parse(description.configSchema)?.['mz:typed-values']) {
+    throw new TypeError(
+      'typed values need contract 0.1.3: delete the folder wit, or export that version in wit/world.wit',
+    );
+  }
   let context;
 
   const call = async (name, run) => {
@@ -50,7 +57,8 @@ export function component(author, extend) {
     open: (opened) =>
       call('open', async () => {
         adapt(opened);
-        context = contextOf(opened);
+        context = contextOf(opened, valueTypes);
+        configureJson(context.views);
         return textOrNone(await settled(sink.open(context), 'open'));
       }),
     checkpoint: () =>
@@ -95,19 +103,20 @@ function checked(description) {
 /**
  * Converts the contract's context for authors: settings are parsed, and types and keys are names.
  */
-function contextOf({ sinkId, config, views }) {
-  const columnOf = ({ name, ty, nullable }) => {
+function contextOf({ sinkId, config, views }, valueTypes) {
+  const columnOf = (types) => ({ name, ty, nullable }, index) => {
     const column = { name, type: ty.tag, nullable };
     if (ty.tag === 'numeric' && ty.val !== undefined) column.scale = ty.val;
     if (ty.tag === 'other') column.sqlType = ty.val;
+    if (types) column.valueType = JSON.parse(types[index].shape);
     return column;
   };
   return {
     sinkId,
     config: JSON.parse(config),
-    views: views.map(({ name, columns, key }) => ({
+    views: views.map(({ name, columns, key }, view) => ({
       name,
-      columns: columns.map(columnOf),
+      columns: columns.map(columnOf(valueTypes?.(view))),
       key: Array.from(key, (index) => columns[index].name),
     })),
   };

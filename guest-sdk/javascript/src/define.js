@@ -4,6 +4,7 @@ import { SinkError, exceptionError, permanent, retryable } from './error.js';
 import { guarded, resolveServerError } from './requests.js';
 import { requestError, responseError } from './status.js';
 import { reportException } from './traceback.js';
+import { parseJson } from './typed.js';
 
 /** @typedef {import('../index.js').Batch} Batch */
 /** @typedef {import('../index.js').Change} Change */
@@ -50,7 +51,7 @@ export function defineSink(definition) {
 function keyedSink(definition) {
   const { name, version = '0.1.0' } = definition;
   const [clear, list] = [definition.clear?.bind(definition), definition.list?.bind(definition)];
-  const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE });
+  const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE }, definition.typedValues);
   // Only `clear` can replace rows of another shape.
   const config = { ...schema, 'mz:leased': true, ...(clear && { 'mz:schema-changes': true }) };
   let settings = /** @type {Settings} */ ({});
@@ -117,7 +118,7 @@ function keyedSink(definition) {
  */
 function eventSink(definition) {
   const { name, version = '0.1.0' } = definition;
-  const schema = schemaOf(definition.settings ?? {});
+  const schema = schemaOf(definition.settings ?? {}, definition.typedValues);
   const config = { ...schema, ...(definition.previousRows && { 'mz:previous-rows': true }) };
   const EventClass = definition.previousRows ? PairedEvent : SinkEvent;
   let settings = /** @type {Settings} */ ({});
@@ -166,10 +167,7 @@ class ChangedRow {
    * @returns {object}
    */
   _serializable() {
-    const { json } = this._change;
-    if (!json.includes(':-0.0')) return JSON.parse(json);
-    const zero = Reflect.get(JSON, 'rawJSON')?.('-0.0') ?? -0;
-    return JSON.parse(json, (_, value) => (Object.is(value, -0) ? zero : value));
+    return parseJson(this._change.json, true);
   }
 }
 
@@ -240,14 +238,14 @@ class PairedEvent extends SinkEvent {
    */
   constructor(change, snapshot, resync) {
     super(change, snapshot, resync);
-    const values = /** @type {{ mz_kind: string, mz_before: string | null, mz_changed: string | null }} */ (
+    const values = /** @type {{ mz_kind: string, mz_before: unknown, mz_changed: unknown }} */ (
       this._serializable()
     );
     const { mz_kind: kind, mz_before: before, mz_changed: changed, ...row } = values;
     this.kind = kind;
-    this.before = JSON.parse(before ?? 'null');
+    this.before = unquoted(before);
     this.after = change.op === 'put' ? row : null;
-    this.changed = JSON.parse(changed ?? 'null');
+    this.changed = unquoted(changed);
     this._row = row;
   }
 
@@ -256,6 +254,9 @@ class PairedEvent extends SinkEvent {
     return { ...super.toJSON(), row: this._row, kind, before, after, changed };
   }
 }
+
+/** @param {unknown} json Nested in the typed form, and inside a string in the text form. */
+const unquoted = (json) => (typeof json === 'string' ? JSON.parse(json) : (json ?? null));
 
 /** @param {bigint} value */
 const jsonInteger = (value) => (value > 2n ** 53n ? String(value) : Number(value));
@@ -348,9 +349,10 @@ async function checked(method, call) {
 
 /**
  * @param {SettingTypes} settings
+ * @param {boolean} [typedValues]
  * @returns {{ properties: Record<string, object>, [keyword: string]: unknown }}
  */
-function schemaOf(settings) {
+function schemaOf(settings, typedValues) {
   /** @type {Record<string, object>} */
   const properties = {};
   for (const [name, type] of Object.entries(settings)) {
@@ -362,7 +364,8 @@ function schemaOf(settings) {
     properties[name] = typeof type === 'string' ? { type } : type;
   }
   const required = Object.keys(properties).filter((name) => !('default' in properties[name]));
-  return { type: 'object', properties, required, additionalProperties: false };
+  const schema = { type: 'object', properties, required, additionalProperties: false };
+  return typedValues ? { ...schema, 'mz:typed-values': true } : schema;
 }
 
 /**

@@ -5,6 +5,7 @@ import { asked } from './asked.js';
 import { permanent, retryable, unknown } from './error.js';
 import { admit, open, record } from './requests.js';
 import { retryAfterOf, statusError } from './status.js';
+import { parseJson } from './typed.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
 
@@ -138,7 +139,7 @@ export class Answer {
   }
 
   json() {
-    return JSON.parse(this.text());
+    return parseJson(this.text());
   }
 
   get retryAfterMs() {

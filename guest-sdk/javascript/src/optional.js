@@ -95,22 +95,26 @@ function pageOf(page) {
     throw new TypeError('a page must have `rows`, an array or its JSON, and `next` must be a string');
   }
   return {
-    rows: typeof rows === 'string' ? rows : `[${rows.map(rowJson)}]`,
+    rows: typeof rows === 'string' ? rows : `[${rows.map(membersJson)}]`,
     next: isLast ? undefined : new TextEncoder().encode(next),
   };
 }
 
+/** @type {(object: object) => string} */
+const membersJson = (object) =>
+  `{${Object.entries(object).map(([name, value]) => `${JSON.stringify(name)}:${valueJson(value)}`)}}`;
+
 /**
- * Unlike `JSON.stringify`, this keeps -0, NaN, the infinities and BigInt.
+ * Unlike `JSON.stringify`, this keeps -0, NaN, the infinities, BigInt and bytes.
  *
- * @param {object} row
+ * @param {unknown} value
  * @returns {string}
  */
-function rowJson(row) {
-  const fields = Object.entries(row).map(([name, value]) => {
-    const isText = typeof value === 'bigint' || (typeof value === 'number' && !isFinite(value));
-    const json = Object.is(value, -0) ? '-0.0' : JSON.stringify(isText ? String(value) : value);
-    return `${JSON.stringify(name)}:${json ?? null}`;
-  });
-  return `{${fields}}`;
+function valueJson(value) {
+  if (Array.isArray(value)) return `[${Array.from(value, valueJson)}]`;
+  if (value instanceof Uint8Array) return `"${btoa(Array.from(value, (it) => String.fromCharCode(it)).join(''))}"`;
+  const isPlain = value instanceof Object && Object.getPrototypeOf(value) === Object.prototype;
+  if (isPlain && !('toJSON' in value)) return membersJson(value);
+  const isText = typeof value === 'bigint' || (typeof value === 'number' && !isFinite(value));
+  return Object.is(value, -0) ? '-0.0' : (JSON.stringify(isText ? String(value) : value) ?? 'null');
 }

@@ -96,13 +96,14 @@ test('without a world file, the component has the interfaces that the code uses'
   const keyed = `import { defineSink } from 'mz-wasm-sink-sdk';
     export default defineSink({ name: 'a', put: () => fetch(''), delete() {}, clear() {} });`;
   assert.deepEqual(await worldOf(keyed), [
-    'export retirement@0.1.2',
-    'export sink@0.1.2',
-    'import http@0.1.2',
-    'import log@0.1.2',
+    'export retirement@0.1.3',
+    'export sink@0.1.3',
+    'import changes@0.1.3',
+    'import http@0.1.3',
+    'import log@0.1.3',
   ]);
   const full = `import { redis } from 'mz-wasm-sink-sdk'; export default { write: () => redis.command() };`;
-  assert.deepEqual(await worldOf(full), ['export sink@0.1.2', 'import log@0.1.2', 'import redis@0.1.2']);
+  assert.deepEqual(await worldOf(full), ['export sink@0.1.3', 'import changes@0.1.3', 'import log@0.1.3', 'import redis@0.1.3']);
 });
 
 test('a world file is kept, except for the http that fetch needs', async () => {
@@ -110,8 +111,9 @@ test('a world file is kept, except for the http that fetch needs', async () => {
   const old = 'import materialize:sink/http@0.1.0;';
   for (const [code, imports, expected] of [
     ['fetch()', old, 'import http@0.1.0'],
-    ['fetch()', '', 'import http@0.1.2'],
-    ['setTimeout(fetch)', old, 'import http@0.1.2'],
+    ['fetch()', old.replace('0.1.0', '0.1.2'), 'import http@0.1.3'],
+    ['fetch()', '', 'import http@0.1.3'],
+    ['setTimeout(fetch)', old, 'import http@0.1.3'],
   ]) {
     const found = await worldOf(`export default () => ${code};`, world(imports));
     assert.deepEqual(found, ['export sink@0.1.0', expected]);

@@ -11,11 +11,13 @@ export class MemoryBatch {
   #rows;
   #info;
   #resyncs;
+  #separator;
   #next = 0;
   rejected = [];
 
   constructor(changes, { views, lower, upper, snapshotOf, resyncOf = [], isFirst, generation }) {
     this.#resyncs = views.map(({ name }) => resyncOf.includes(name));
+    this.#separator = views[0]?.valueTypes ? ',\n' : ',';
     const ordinals = new Map();
     this.#rows = changes.map((change, position) => {
       const view =
@@ -56,7 +58,7 @@ export class MemoryBatch {
     });
     const taken = end < 0 ? rows : rows.slice(0, end);
     this.#next += taken.length;
-    return `[${taken.map(({ text }) => text).join(',')}]`;
+    return `[${taken.map(({ text }) => text).join(this.#separator)}]`;
   }
 
   hashLines(text) {
@@ -84,12 +86,14 @@ export class MemoryBatch {
   }
 }
 
-function rowText({ op, row, count = 1n, position, view, time, ordinal }, { columns }) {
-  const values = columns.map(
-    ({ name, ty }) => `${hostString(name)}:${token(row[name], ty.tag, name)}`,
-  );
+function rowText({ op, key, row, count = 1n, position, view, time, ordinal }, { columns, valueTypes }) {
+  const values = columns.map(({ name, ty }) => {
+    const isNested = valueTypes && ['json', 'other'].includes(ty.tag);
+    return `${hostString(name)}:${isNested ? JSON.stringify(row[name] ?? null) : token(row[name], ty.tag, name)}`;
+  });
+  const textKey = key ? `"key":${JSON.stringify(key)},` : '';
   const head = `"i":${position},"view":${view},"ts":${integer(time)},"ord":${ordinal}`;
-  return `{${head},"op":"${op}","n":${integer(count)},"row":{${values.join(',')}}}`;
+  return `{${head},"op":"${op}","n":${integer(count)},${textKey}"row":{${values.join(',')}}}`;
 }
 
 /** Writes a value as the host would write it in JSON. */

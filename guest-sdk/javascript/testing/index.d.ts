@@ -1,10 +1,10 @@
-import type { ColumnType, Outcome, RedisReply, Refusal, Sink } from '../index.js';
+import type { ColumnType, Outcome, RedisReply, Refusal, Sink, ValueType } from '../index.js';
 
 /** `{ name: 'items', key: ['id'], columns: { id: 'int64', price: 'numeric' } }` */
-export interface TestView {
+export interface TestView<Type = ColumnType> {
   name: string;
   key?: string[];
-  columns: Record<string, ColumnType>;
+  columns: Record<string, Type>;
 }
 
 type Values = Record<string, unknown>;
@@ -13,6 +13,8 @@ interface About {
   view?: string;
   time?: bigint;
   count?: bigint;
+  /** With `typedValues`: the text form of a key that differs from it. */
+  key?: (string | null)[];
 }
 export interface TestChange extends About {
   op: 'put' | 'delete';
@@ -51,10 +53,10 @@ export interface OpenSink {
   close(): Promise<void>;
 }
 
-/** Creates a sink and opens it as the host does. */
+/** Creates a sink and opens it as the host does. With `typedValues`, give rows as typed JSON. */
 export function open<Config>(
   sink: Sink<Config> | (new () => Sink<Config>),
-  options: { views: TestView[]; config?: Config; sinkId?: string },
+  options: { views: TestView<ValueType>[]; config?: Config; sinkId?: string; typedValues?: boolean },
 ): Promise<OpenSink>;
 
 export interface TestRequest {

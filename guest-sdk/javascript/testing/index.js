@@ -21,9 +21,9 @@ export function fakeHttp(handler) {
 }
 
 /** Creates and opens a sink, and returns an object whose methods call it. */
-export async function open(author, { config = {}, sinkId = 'test', views }) {
-  const exports = component(author, optionalExports);
-  const wireViews = views.map(wireView);
+export async function open(author, { config = {}, sinkId = 'test', views, typedValues = false }) {
+  const wireViews = views.map((view) => wireView(view, typedValues));
+  const exports = component(author, optionalExports, (view) => wireViews[view].valueTypes);
   const context = { sinkId, config: JSON.stringify(config), views: wireViews };
   const committed = await failing(exports.open(context));
   return new OpenSink(exports, context, committed);
@@ -112,14 +112,15 @@ async function failing(call) {
 }
 
 /** Converts `{ name, key: ['id'], columns: { id: 'int64' } }` into the contract's form. */
-function wireView({ name, key = [], columns }) {
+function wireView({ name, key = [], columns }, isTyped) {
   const names = Object.keys(columns);
   return {
     name,
     key: Uint32Array.from(key, (column) => names.indexOf(column)),
+    valueTypes: isTyped ? names.map((column) => ({ shape: JSON.stringify(columns[column]) })) : undefined,
     columns: names.map((column) => ({
       name: column,
-      ty: { tag: columns[column] },
+      ty: { tag: typeof columns[column] === 'string' ? columns[column] : 'other' },
       nullable: !key.includes(column),
     })),
   };

@@ -1,4 +1,4 @@
-import type { Page, Row, Sink, View } from '../index.js';
+import type { Page, Row, Sink, TypedRow, View } from '../index.js';
 
 interface Primitives {
   string: string;
@@ -30,8 +30,10 @@ export interface WriteContext<Types> extends CallContext<Types> {
    * Makes a dead letter of one row of this call; the others are still committed. Neither text may
    * contain a row value. Do not return the response that refused the row.
    */
-  reject(row: RowKey | SinkEvent, category: string, message: string): void;
+  reject(row: RowKey | SinkEvent | SinkEvent<true>, category: string, message: string): void;
 }
+
+type JsonRow<Typed> = Typed extends true ? TypedRow : Record<string, string | number | boolean | null>;
 
 export interface RowKey {
   /** The SHA-256 of the key's JSON text, in hex. It is the same in every language's SDK. */
@@ -41,8 +43,8 @@ export interface RowKey {
 }
 
 /** `JSON.stringify` writes a row exactly, as an object with `mz_id` and its columns. */
-export interface KeyedRow extends RowKey {
-  readonly values: Row;
+export interface KeyedRow<Typed = false> extends RowKey {
+  readonly values: Typed extends true ? TypedRow : Row;
   /** The values as JSON, exactly as the host wrote them. */
   readonly json: string;
 }
@@ -51,7 +53,7 @@ export interface KeyedRow extends RowKey {
  * `JSON.stringify` writes an event exactly, as
  * `{ view, op, timestamp, count, snapshot, idempotency_key, row }`, with `resync: true` in a resync.
  */
-export interface SinkEvent {
+export interface SinkEvent<Typed = false> {
   /** `delete`: only the key columns have values. */
   readonly op: 'put' | 'delete';
   /** The same when the event is sent again. */
@@ -70,29 +72,31 @@ export interface SinkEvent {
   /** With `previousRows`: what happened. Nothing is known about what preceded the last two kinds. */
   readonly kind?: 'insert' | 'update' | 'delete' | 'snapshot' | 'unknown';
   /** With `previousRows`: the previous row of an update or a delete, as JSON values. */
-  readonly before?: Record<string, string | number | boolean | null> | null;
+  readonly before?: JsonRow<Typed> | null;
   /** With `previousRows`: the new row, as JSON values; null for a delete. */
-  readonly after?: Record<string, string | number | boolean | null> | null;
+  readonly after?: JsonRow<Typed> | null;
   /** With `previousRows`: the names of the columns that an update has changed. */
   readonly changed?: string[] | null;
   readonly key: (string | null)[];
-  readonly values: Row;
+  readonly values: Typed extends true ? TypedRow : Row;
   /** The values as JSON, exactly as the host wrote them. */
   readonly json: string;
 }
 
-interface SinkDefinition<Types> {
+interface SinkDefinition<Types, Typed> {
   /** A short name in lower case. */
   name: string;
   /** The default is `0.1.0`. */
   version?: string;
   settings?: Types;
+  /** Whether the sink accepts typed values, which `source.typed_values` turns on. */
+  typedValues?: Typed;
 }
 
 /** A leased sink. Each method must be idempotent, and finish only when its change is applied. */
-export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
+export interface KeyedSinkDefinition<Types, Typed = false> extends SinkDefinition<Types, Typed> {
   /** Creates or replaces rows. */
-  put(rows: KeyedRow[], context: WriteContext<Types>): unknown;
+  put(rows: KeyedRow<Typed>[], context: WriteContext<Types>): unknown;
   /** Deletes rows, which may not exist. */
   delete(keys: RowKey[], context: WriteContext<Types>): unknown;
   /**
@@ -109,11 +113,11 @@ export interface KeyedSinkDefinition<Types> extends SinkDefinition<Types> {
 }
 
 /** A sink that delivers every change at least once. */
-export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
+export interface EventSinkDefinition<Types, Typed = false> extends SinkDefinition<Types, Typed> {
   /** Whether events have `kind`, `before`, `after` and `changed`. */
   previousRows?: boolean;
   /** Sends events, in their order. */
-  send(events: SinkEvent[], context: WriteContext<Types>): unknown;
+  send(events: SinkEvent<Typed>[], context: WriteContext<Types>): unknown;
 }
 
 /**
@@ -127,6 +131,6 @@ export interface EventSinkDefinition<Types> extends SinkDefinition<Types> {
  * The write also fails if a method returns while a request is open, or after a 429, a 5xx or a lost
  * response that was not followed by a successful retry.
  */
-export function defineSink<const Types extends SettingTypes = Record<never, never>>(
-  definition: KeyedSinkDefinition<Types> | EventSinkDefinition<Types>,
+export function defineSink<const Types extends SettingTypes = Record<never, never>, Typed extends boolean = false>(
+  definition: KeyedSinkDefinition<Types, Typed> | EventSinkDefinition<Types, Typed>,
 ): Sink;

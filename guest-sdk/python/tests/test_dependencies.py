@@ -136,7 +136,7 @@ class DependenciesTest(unittest.TestCase):
         self.assertIsNone(project.world)
         World.derive(build.check(project), {"redis", "http"}).write(self.root / "wit")
         written = World.parse((self.root / "wit/world.wit").read_text())
-        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.2"))
+        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.3"))
         contract = (self.root / "wit/deps/materialize-sink/sink.wit").read_text()
         self.assertIn(f"package materialize:sink@{written.export_version};", contract)
 

@@ -5,6 +5,7 @@ from mz_sink import Change, KeyedSink, View
 class Minimal(KeyedSink):
     name = "minimal"
     settings = {"url": str}
+    typed_values = True
 
     def put(self, rows: list[Change]) -> requests.Response:
         return self.post(set={f"{self.view.name}/{row.id}": row.json_row for row in rows})

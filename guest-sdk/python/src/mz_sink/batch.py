@@ -11,7 +11,6 @@ from mz_sink.chunk import Chunk, Layout
 from mz_sink.keys import digest
 from mz_sink.sink import Context, View
 from mz_sink.transition import Transition
-from mz_sink.values import Value
 
 CHUNK = 1 << 20
 """How much is pulled at once by default, in bytes."""
@@ -131,9 +130,10 @@ class Change:
     _chunk: Chunk
 
     @property
-    def row(self) -> dict[str, Value]:
+    def row(self) -> dict[str, Any]:
         """The exact values by column name: `int`, `float`, `Decimal`, `bytes`, and `date`, `time`
-        or `datetime` for years that Python supports. Everything else is text."""
+        or `datetime` for years that Python supports. With typed values, arrays, lists, maps,
+        records and `jsonb` are `list` and `dict`. Everything else is text."""
         chunk = self._chunk
         row = chunk.values[self._index].copy()
         for name, read in chunk.layout.readers:
@@ -144,7 +144,8 @@ class Change:
     @property
     def json_row(self) -> dict[str, Any]:
         """`json`, parsed. Unlike `row`, any JSON encoder accepts it. It is exact too: `numeric`,
-        integers beyond 2^53, dates and bytes are strings."""
+        integers beyond 2^53, dates and bytes are strings. Encoders other than the SDK's round a
+        fraction in typed `jsonb` to a float."""
         return self._chunk.values[self._index].copy()
 
     @property

@@ -18,7 +18,7 @@ from pathlib import Path
 from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
 from mz_sink.dependencies import HTTP_CLIENTS, Dependencies
-from mz_sink.world import Refusal, World, import_line
+from mz_sink.world import CONTRACTS, Refusal, World, import_line
 
 APP = """\
 import os
@@ -117,6 +117,12 @@ def check(project: Project) -> Calls:
 
 
 def _check_world(world: World, calls: Calls) -> None:
+    is_old = CONTRACTS.index(world.export_version) < CONTRACTS.index("0.1.3")
+    if is_old and calls.description.config.get("mz:typed-values"):
+        raise Refusal(
+            "typed values need contract 0.1.3: delete the folder wit, or export that version in "
+            "wit/world.wit"
+        )
     for name in sorted(host.needed - set(world.capabilities)):
         raise Refusal(
             f"the sink uses {name}, which its world does not have: add `{import_line(name)}` to "

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
-from mz_sink import cursor, exchanges, host
+from mz_sink import cursor, exact_json, exchanges, host, typed
 from mz_sink.batch import Batch, HostBatch
 from mz_sink.errors import Permanent, SinkError, report_traceback, sink_error
 from mz_sink.http_errors import library_error
@@ -35,6 +34,8 @@ class Calls:
 
     def open(self, context: Context) -> str | None:
         self._context = context
+        columns = (column for view in context.views for column in view.columns)
+        exact_json.is_enabled = any(typed.has_json(column.value_type) for column in columns)
         return self._call("open", lambda: _text_or_none(self._sink.open(context)))
 
     def checkpoint(self) -> str | None:
@@ -118,7 +119,7 @@ def _page(page: object) -> tuple[str, bytes | None]:
     if not isinstance(page.next, bytes | str | None):
         found = type(page.next).__name__
         raise Permanent("exception", f"Page.next must be bytes, a str or None, not a {found}")
-    rows = page.rows if isinstance(page.rows, str) else json.dumps(list(page.rows))
+    rows = page.rows if isinstance(page.rows, str) else exact_json.dumps(list(page.rows))
     return rows, cursor.encode(page.next)
 
 

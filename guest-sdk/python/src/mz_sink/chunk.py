@@ -14,18 +14,23 @@ from functools import cached_property
 from itertools import accumulate
 from typing import Any
 
+from mz_sink import exact_json, typed
 from mz_sink.errors import Permanent
 from mz_sink.keys import key_text
 from mz_sink.sink import View
 from mz_sink.values import FLOATS, READERS, text_of
 
-# What precedes a row's values. It cannot occur within them: quotes are escaped in strings, and no
-# value is an object.
+# What precedes a row's values. In the text form, it cannot occur within them: quotes are escaped in
+# strings, and no value is an object.
 HEAD = re.compile(
-    r'\{"i":"?(\d++)"?,"view":(\d++),"ts":"?(\d++)"?,"ord":(\d++),"op":"\w++","n":"?(\d++)"?,"row":\{'
+    r'\{"i":"?(\d++)"?,"view":(\d++),"ts":"?(\d++)"?,"ord":(\d++),"op":"\w++","n":"?(\d++)"?,'
+    r'(?:"key":(\[.*?\]),)?"row":\{'
 )
 # A cheaper match for the same, from the end of the previous row. The first `p` is that of "op".
 SEPARATOR = r'\},\{"i":[^p]*+p":"(put|delete)[^{]*+'
+# Typed values can contain both, so each row begins a line.
+TYPED_HEAD = re.compile(r"\n" + HEAD.pattern)
+TYPED_SEPARATOR = r'\},\n\{"i":[^p]*+p":"(put|delete).*?,"row":'
 
 STRING = r'"[^"\\]*+(?:\\.[^"\\]*+)*+"'
 VALUE = rf"(?:{STRING}|[^,]++)"
@@ -44,20 +49,26 @@ class Layout:
         self.is_resync = is_resync
         types = {column.name: column.type for column in view.columns}
         self.key = [(name, types[name]) for name in view.key]
-        self.readers = [
-            (column.name, READERS[column.type]) for column in view.columns if column.type in READERS
-        ]
+        self.is_typed = any(column.value_type for column in view.columns)
+        readers = (
+            typed.reader(column.value_type) if column.value_type else READERS.get(column.type)
+            for column in view.columns
+        )
+        self.readers = [(column.name, read) for column, read in zip(view.columns, readers) if read]
 
     @cached_property
     def separator(self) -> tuple[re.Pattern[str], list[int]]:
         """A pattern that splits rows and captures their ops and keys, and the groups of the key in
         its order. There are none if the JSON of a key column differs from its text form."""
+        separator = TYPED_SEPARATOR if self.is_typed else SEPARATOR
         if not self.key or any(kind in ("boolean", *FLOATS) for _, kind in self.key):
-            return re.compile(SEPARATOR), []
+            return re.compile(separator), []
         names = [column.name for column in self.view.columns]
         positions = [names.index(name) for name in self.view.key]
         fields = []
         for position, column in enumerate(self.view.columns[: max(positions) + 1]):
+            if typed.differs_from_text(column.value_type):
+                return re.compile(separator), []
             if position not in positions:
                 value = VALUE
             else:
@@ -65,7 +76,7 @@ class Layout:
             fields.append(f"{re.escape(json.dumps(column.name, ensure_ascii=False))}:{value}")
         captured = sorted(set(positions))
         groups = [captured.index(position) + 2 for position in positions]
-        return re.compile(SEPARATOR + r"(?=\{" + ",".join(fields) + "|)"), groups
+        return re.compile(separator + r"(?=\{" + ",".join(fields) + "|)"), groups
 
 
 class Chunk:
@@ -82,7 +93,8 @@ class Chunk:
         self.layout = layouts[int(first[2])]
         pattern, key_groups = self.layout.separator
         # Each row yields its groups, and then its values.
-        parts, stride = pattern.split("}," + text[1:-2]), pattern.groups + 1
+        start = "},\n" if self.layout.is_typed else "},"
+        parts, stride = pattern.split(start + text[1:-2]), pattern.groups + 1
         self.ops: list[str] = parts[1::stride]
         self.texts: list[str] = parts[stride::stride]
         """Each row's values as a JSON object."""
@@ -90,14 +102,18 @@ class Chunk:
 
     @cached_property
     def values(self) -> list[dict[str, Any]]:
-        return json.loads(f"[{','.join(self.texts)}]")
+        return exact_json.loads(f"[{','.join(self.texts)}]")
 
     @cached_property
     def heads(self) -> list[tuple[str, ...]]:
-        """Each row's position, view, time, ordinal and count."""
+        """Each row's position, view, time, ordinal and count, and its key if the host sends one."""
+        if self.layout.is_typed:
+            return TYPED_HEAD.findall("\n" + self._text[1:])
         return HEAD.findall(self._text)
 
     def key(self, index: int) -> list[str | None]:
+        if self.layout.is_typed and (key := self.heads[index][5]):
+            return json.loads(key)
         row = self.values[index]
         return [text_of(row[name], column_type) for name, column_type in self.layout.key]
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from itertools import zip_longest
 from typing import Any, TypeVar
 
 from componentize_py_types import Err
 from wit_world import exports
 from wit_world.exports import sink as contract
-from wit_world.imports import types
+from wit_world.imports import changes, types
 
 from mz_sink import runtime
 from mz_sink.calls import Calls
@@ -98,13 +99,15 @@ def _context(context: contract.Context) -> Context:
     """Converts the contract's context for authors: settings are parsed, and types and keys are
     names."""
     views = []
-    for view in context.views:
-        columns = tuple(_column(column) for column in view.columns)
+    for position, view in enumerate(context.views):
+        # Before contract 0.1.3, the host does not have the function.
+        typed = hasattr(changes, "value_types") and changes.value_types(position)
+        columns = tuple(_column(*pair) for pair in zip_longest(view.columns, typed or ()))
         views.append(View(view.name, columns, tuple(columns[index].name for index in view.key)))
     return Context(context.sink_id, json.loads(context.config), tuple(views))
 
 
-def _column(column: Any) -> Column:
+def _column(column: Any, value_type: Any) -> Column:
     # For example, `ColumnType_TimestampTz` becomes `timestamp-tz`.
     words = re.findall("[A-Z][a-z0-9]*", type(column.ty).__name__.partition("_")[2])
     kind = "-".join(words).lower()
@@ -115,6 +118,7 @@ def _column(column: Any) -> Column:
         column.nullable,
         scale=argument if kind == "numeric" else None,
         sql_type=argument if kind == "other" else None,
+        value_type=json.loads(value_type.shape) if value_type else None,
     )
 
 

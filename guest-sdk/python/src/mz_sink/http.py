@@ -6,13 +6,12 @@ arrive, `Unknown` if it may have arrived.
 
 from __future__ import annotations
 
-import json as _json
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 from urllib.parse import urlencode
 
-from mz_sink import host
+from mz_sink import exact_json, host
 from mz_sink.errors import Permanent, Unknown
 from mz_sink.exchanges import REFUSALS as REFUSALS
 from mz_sink.exchanges import Pending, origin
@@ -59,7 +58,7 @@ class Response:
         return self.content.decode("utf-8", "replace")
 
     def json(self) -> Any:
-        return _json.loads(self.content)
+        return exact_json.loads(self.content)
 
     @property
     def retry_after_ms(self) -> int | None:
@@ -110,7 +109,7 @@ def start(
     if params:
         url += ("&" if "?" in url else "?") + urlencode(params)
     if json is not None:
-        data = _json.dumps(json, ensure_ascii=False)
+        data = exact_json.dumps(json, ensure_ascii=False)
         if not any(name.lower() == "content-type" for name in sent):
             sent["content-type"] = "application/json"
     # The runtime ends the component without a word when it is given another type.

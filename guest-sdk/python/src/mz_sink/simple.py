@@ -35,6 +35,8 @@ class _SimpleSink:
     version: ClassVar[str] = "0.1.0"
     settings: ClassVar[Mapping[str, type | Mapping[str, Any]]] = {}
     """The type or JSON Schema of each setting in `[sink]`. Those without a `default` are required."""
+    typed_values: ClassVar[bool] = False
+    """Whether the sink accepts typed values, which `source.typed_values` turns on."""
 
     config: dict[str, Any]
     """The values of the settings."""
@@ -95,7 +97,7 @@ class _SimpleSink:
             "properties": properties,
             "required": [name for name, schema in properties.items() if "default" not in schema],
             "additionalProperties": False,
-        }
+        } | ({"mz:typed-values": True} if self.typed_values else {})
 
     def _call(self, method: str, view: View, *arguments: object) -> Any:
         """Calls a method of the author. Raises the error for what it raises or returns."""

@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 
 Guarantee = Literal["transactional", "convergent", "at-least-once"]
 Envelope = Literal["upsert", "diff"]
+ValueType = str | dict[str, Any]
+"""A name as in `Column.type`, or `{"array": T}`, `{"list": T}`, `{"map": T}` or
+`{"record": [[field, T], ...]}`."""
 
 NO_SETTINGS = {"type": "object", "additionalProperties": False}
 
@@ -45,6 +48,8 @@ class Column:
     """The scale of a `numeric`, if its type has a fixed one."""
     sql_type: str | None = None
     """The SQL type, for `other`: arrays, lists, maps, ranges and so on."""
+    value_type: ValueType | None = field(default=None, hash=False)
+    """The type with those of its elements. None unless the sink gets typed values."""
 
 
 @dataclass(frozen=True)

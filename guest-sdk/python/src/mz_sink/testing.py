@@ -20,7 +20,8 @@ from mz_sink.fake_postgres import Sent as Sent
 from mz_sink.fake_postgres import connection_lost as connection_lost
 from mz_sink.fake_redis import FakeRedis as FakeRedis
 from mz_sink.fake_redis import redis_failure as redis_failure
-from mz_sink.sink import Column, Context, Sink, View
+from mz_sink.sink import Column, Context, Sink, ValueType, View
+from mz_sink.typed import differs_from_text
 from mz_sink.values import FLOATS, float_text
 
 INTEGERS = ("int16", "int32", "int64", "uint16", "uint32", "uint64", "mz-timestamp")
@@ -32,9 +33,20 @@ OF_THE_HOST = re.compile(
 )
 
 
-def view(name: str, columns: Mapping[str, str], key: Sequence[str] = ()) -> View:
-    """Makes a view from the types of its columns: `view("items", {"id": "int64"}, key=["id"])`."""
-    made = (Column(column, kind, column not in key) for column, kind in columns.items())
+def view(
+    name: str, columns: Mapping[str, ValueType], key: Sequence[str] = (), *, typed: bool = False
+) -> View:
+    """Makes a view from the types of its columns: `view("items", {"id": "int64"}, key=["id"])`.
+    With `typed`, the sink gets typed values, and a type can be `{"array": "text"}`."""
+    made = (
+        Column(
+            column,
+            kind if isinstance(kind, str) else "other",
+            column not in key,
+            value_type=kind if typed else None,
+        )
+        for column, kind in columns.items()
+    )
     return View(name, tuple(made), tuple(key))
 
 
@@ -45,13 +57,15 @@ class TestChange:
     view: str | None = None
     time: int | None = None
     count: int = 1
+    key: Sequence[str | None] | None = None
 
     __test__ = False
 
 
 def put(row: Mapping[str, Any], **about: Any) -> TestChange:
     """A new or changed row. Values are as in `Change.row`, or text in Materialize's form. `about`
-    can contain `view` (the default is the first one), `time` and `count`."""
+    can contain `view` (the default is the first one), `time` and `count`. For a typed view, values
+    are as in `Change.json_row`, and `key` is the text form of a key that differs from it."""
     return TestChange("put", row, **about)
 
 
@@ -161,6 +175,7 @@ class MemoryBatch:
         self.resync_of = [names.index(name) for name in resync_of]
         self.rejected: list[Rejected] = []
         self._next = 0
+        self._is_typed = [any(column.value_type for column in each.columns) for each in views]
         self._texts: list[tuple[int, str]] = []
         ordinals: dict[tuple[int, int], int] = {}
         for position, change in enumerate(changes):
@@ -169,12 +184,13 @@ class MemoryBatch:
             ordinal = ordinals.get((index, at), 0)
             ordinals[index, at] = ordinal + 1
             values = ",".join(
-                f"{host_string(column.name)}:{token(change.row.get(column.name), column.type)}"
+                f"{host_string(column.name)}:{_column_token(change.row.get(column.name), column)}"
                 for column in views[index].columns
             )
             head = f'"i":{position},"view":{index},"ts":{_integer(at)},"ord":{ordinal}'
             count = _integer(change.count)
-            text = f'{{{head},"op":"{change.op}","n":{count},"row":{{{values}}}}}'
+            key = "" if change.key is None else f'"key":{json.dumps(list(change.key))},'
+            text = f'{{{head},"op":"{change.op}","n":{count},{key}"row":{{{values}}}}}'
             self._texts.append((index, text))
 
     def next_json(self, max_bytes: int) -> str | None:
@@ -185,8 +201,11 @@ class MemoryBatch:
             if taken and (size > max_bytes or index != self._texts[self._next][0]):
                 break
             taken.append(text)
+        if not taken:
+            return None
+        separator = ",\n" if self._is_typed[self._texts[self._next][0]] else ","
         self._next += len(taken)
-        return f"[{','.join(taken)}]" if taken else None
+        return f"[{separator.join(taken)}]"
 
     def origin(self, view: int) -> str | None:
         return f"origin-{view}"
@@ -199,6 +218,12 @@ class MemoryBatch:
 
     def reject(self, row: int, category: str, message: str) -> None:
         self.rejected.append(Rejected(row, category, message))
+
+
+def _column_token(value: Any, column: Column) -> str:
+    if differs_from_text(column.value_type):
+        return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+    return token(value, column.type)
 
 
 def token(value: Any, column_type: str) -> str:

@@ -11,7 +11,7 @@ from pathlib import Path
 from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
 
-CONTRACTS = ("0.1.0", "0.1.1", "0.1.2")
+CONTRACTS = ("0.1.0", "0.1.1", "0.1.2", "0.1.3")
 """The versions of the contract that this SDK is for. A world may mix them."""
 ADDED_IN = {"redis": "0.1.1"}
 """The first version of each interface that the oldest one does not have."""

@@ -6,6 +6,7 @@ from mz_sink import Change, EventSink, http
 class Sink(EventSink):
     name = "__name__"
     settings = {"url": str}
+    typed_values = True
 
     def send(self, events: list[Change]) -> http.Response:
         body = [

@@ -11,7 +11,8 @@ from mz_sink.http import VersionedStore
 class Sink:
     def describe(self) -> Description:
         text = {"type": "string"}
-        config = {"type": "object", "properties": {"url": text, "store": text}}
+        properties = {"url": text, "store": text}
+        config = {"type": "object", "properties": properties, "mz:typed-values": True}
         return Description("__name__", "0.1.0", "convergent", "upsert", netted=True, config=config)
 
     def open(self, context: Context) -> str | None:

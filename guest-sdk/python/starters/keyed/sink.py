@@ -6,6 +6,7 @@ from mz_sink import Change, KeyedSink, View, http
 class Sink(KeyedSink):
     name = "__name__"
     settings = {"url": str}
+    typed_values = True
 
     def put(self, rows: list[Change]) -> http.Response:
         return self.post(set={f"{self.view.name}/{row.id}": row.json_row for row in rows})

@@ -7,6 +7,7 @@ export!(DocumentSink<Imports, Meilisearch>, ReadBack, Retire);
 
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
+#[schemars(extend("mz:typed-values" = true))]
 pub struct Meilisearch {
     url: String,
 }

@@ -6,6 +6,7 @@ export!(DocumentSink<Imports, Minimal>);
 
 /// The settings in `[sink]`.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
+#[schemars(extend("mz:typed-values" = true))]
 pub struct Minimal {
     url: String,
 }

@@ -16,6 +16,7 @@ export default class Sink {
         type: 'object',
         properties: { url: text, store: text },
         required: ['url', 'store'],
+        'mz:typed-values': true,
       },
     };
   }

@@ -22,6 +22,7 @@ export default class implements Sink<Config> {
         type: 'object',
         properties: { url: text, store: text },
         required: ['url', 'store'],
+        'mz:typed-values': true,
       },
     };
   }
