@@ -1,12 +1,14 @@
 //! `mz-wasm-sink tail`.
 
+mod resumable;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::live::{Live, LiveConfig};
@@ -24,11 +26,24 @@ use crate::telemetry::{self, LogFormat};
 /// Arguments of `tail`.
 #[derive(Args)]
 pub struct Arguments {
-    /// A query, such as "SELECT * FROM orders WHERE total > 100", or the name of a table, source,
-    /// view or materialized view. Values from a query are printed as strings in Materialize's text
-    /// format; values from an object are typed.
-    #[arg(value_name = "QUERY | OBJECT")]
-    of: String,
+    /// A query, such as "SELECT * FROM orders WHERE total > 100", or the names of tables, sources,
+    /// views or materialized views, which are read at common timestamps. Without --resumable, all
+    /// values from a query are strings in Materialize's text format.
+    #[arg(value_name = "QUERY | OBJECT", required = true)]
+    of: Vec<String>,
+    /// Print a token with each batch, and reconnect, read large views and follow swaps as a sink does.
+    /// Several objects, --resume and --format parts-v1 imply this.
+    #[arg(long)]
+    resumable: bool,
+    /// Continue after the batch with this token, or with a new snapshot if its history has expired.
+    #[arg(long, value_name = "TOKEN")]
+    resume: Option<String>,
+    /// The output format. parts-v1 has typed columns, and is what the Python and npm packages read.
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+    /// Exit when standard input is closed, so that the process does not outlive its parent.
+    #[arg(long)]
+    until_stdin_closes: bool,
     #[command(flatten)]
     connection: Connection,
     /// Columns that identify a row, separated by commas. Shows the new row or the delete for each
@@ -58,6 +73,24 @@ pub struct Arguments {
     spill_dir: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum Format {
+    #[default]
+    Rows,
+    PartsV1,
+}
+
+impl Arguments {
+    /// Otherwise one plain SUBSCRIBE is used, which also accepts queries that a session refuses.
+    fn is_resumable(&self) -> bool {
+        self.resumable || self.resume.is_some() || self.of.len() > 1 || self.format != Format::Rows
+    }
+
+    fn spill_dir(&self) -> PathBuf {
+        self.spill_dir.clone().unwrap_or_else(std::env::temp_dir)
+    }
+}
+
 /// Where Materialize is.
 #[derive(Args)]
 pub struct Connection {
@@ -83,7 +116,15 @@ const STOP_WITHIN: Duration = Duration::from_secs(20);
 /// # Errors
 /// With the exit code that fits.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    crate::allocator::share_arena();
     telemetry::start(LogFormat::Text);
+    if arguments.until_stdin_closes {
+        // There is nothing to clean up: spill files are unlinked, and the server ends the sessions.
+        std::thread::spawn(|| {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            std::process::exit(0);
+        });
+    }
     let runtime = tokio::runtime::Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
     let outcome = runtime.block_on(tail(arguments));
     // An output that is never read must not keep the process alive.
@@ -93,11 +134,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let shutdown = signals::watch(STOP_WITHIN)?;
+    if arguments.is_resumable() {
+ return resumable::tail(arguments, shutdown).await;
+}
     let (mut source, cluster) = arguments.connection.open()?;
     let cluster = look_up::connect(&mut source, cluster.as_deref())
         .await
         .map_err(failure)?;
-    let (of, columns) = live::resolve(&mut source, &arguments.of, &cluster)
+    let (of, columns) = live::resolve(&mut source, &arguments.of[0], &cluster)
         .await
         .map_err(failure)?;
     let live = Live::new(LiveConfig {
@@ -111,18 +155,13 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         memory_bytes: arguments.memory.as_u64() as usize,
         spill_bytes: arguments.spill.as_u64(),
     });
-    let folder = arguments.spill_dir.clone();
-    let folder = folder.unwrap_or_else(std::env::temp_dir);
     let spill =
-        SpillFiles::open(folder).map_err(|e| Failure::failed("spill", LiveFailure::Spill(e)))?;
+        SpillFiles::open(arguments.spill_dir()).map_err(|e| Failure::failed("spill", LiveFailure::Spill(e)))?;
     let shown = mz_sink_driver::tail(source, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match error {
         LiveFailure::Server(error) => failure(error),
         LiveFailure::Live(error) => Failure::failed("live", error),
-        LiveFailure::Output(error) => Failure::failed(
-            "output",
-            format!("cannot write to standard output: {error}"),
-        ),
+        LiveFailure::Output(error) => output_failure(&error),
         other => Failure::failed("spill", other),
     })
 }
@@ -172,7 +211,11 @@ fn show(line: &[u8]) -> io::Result<()> {
     out.flush()
 }
 
-/// `tail` cannot resume, so its advice differs from that for a sink.
+fn output_failure(error: &io::Error) -> Failure {
+    Failure::failed("output", format!("cannot write to standard output: {error}"))
+}
+
+/// A plain `tail` cannot resume, so its advice differs from that for a sink.
 fn failure(error: SessionError) -> Failure {
     let code = error.code();
     let SessionError::Server { class, .. } = error else {
@@ -186,7 +229,7 @@ fn failure(error: SessionError) -> Failure {
              history"
         }
         ErrorClass::Transient | ErrorClass::FellBehind => {
-            "; run the command again: `tail` cannot resume"
+            "; run the command again: `tail` cannot resume without --resumable"
         }
         ErrorClass::ResultTooLarge => "; narrow the query, or raise max_result_size in Materialize",
         ErrorClass::StreamPoisoned => {

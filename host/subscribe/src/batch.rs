@@ -1,0 +1,140 @@
+//! What a consumer receives.
+
+use std::fmt;
+use std::sync::Arc;
+
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::{Op, View};
+use mz_sink_text::Type;
+use serde::Deserialize;
+
+use crate::error::{Error, Kind};
+use crate::row;
+
+/// Changes at closed timestamps. A large transaction, such as a snapshot, arrives as several parts.
+///
+/// To apply one, clear the views in [`replace`](Self::replace), and then apply the
+/// [`changes`](Self::changes) in order. After a part with a [`token`](Self::token), the result equals
+/// all views at the time just before its [`frontier`](Self::frontier).
+#[derive(Clone, Debug)]
+pub struct Batch {
+    pub(crate) info: BatchInfo,
+    pub(crate) schemas: Arc<[Schema]>,
+    pub(crate) is_first: bool,
+    /// The number of rows in the earlier parts.
+    pub(crate) offset: u64,
+    /// Each has at least one row, and only one timestamp.
+    pub(crate) chunks: Vec<Arc<Chunk>>,
+    pub(crate) token: Option<String>,
+}
+
+/// A view with the parsed types of its columns.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    pub(crate) view: View,
+    pub(crate) types: Vec<Type>,
+}
+
+impl Schema {
+    pub(crate) fn new(view: &View) -> Self {
+        Self {
+            types: view.columns.iter().map(|it| it.ty.value_type()).collect(),
+            view: view.clone(),
+        }
+    }
+}
+
+impl Batch {
+    /// Whether this part begins a transaction. It cancels any parts since the last token. Those have
+    /// touched only views that this one replaces, so they need no undoing.
+    pub fn is_first(&self) -> bool {
+        self.is_first
+    }
+
+    /// The views to clear because a snapshot of them begins, even an empty one. Only a first part has any.
+    pub fn replace(&self) -> impl Iterator<Item = &str> {
+        let views = self.info.snapshot_of.iter().filter(|_| self.is_first);
+        views.map(|view| self.schemas[*view as usize].view.name.as_str())
+    }
+
+    /// The changes, view by view in timestamp order. Within a timestamp, retractions come first, also
+    /// across parts.
+    pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+        self.chunks.iter().flat_map(|chunk| self.changes_in(chunk))
+    }
+
+    pub(crate) fn changes_in<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = Change<'a>> {
+        let schema = &self.schemas[chunk.view as usize];
+        (0..chunk.rows()).map(move |index| Change { schema, chunk, index })
+    }
+
+    /// In the last part, the time before which all changes have been delivered, in milliseconds since
+    /// the epoch. It is `u64::MAX` for constant views, and can move back only when all views are replaced.
+    pub fn frontier(&self) -> Option<u64> {
+        self.token.as_ref().map(|_| self.info.upper)
+    }
+
+    /// In the last part, the token to [resume](crate::Subscribe::resume) from. Store it atomically
+    /// with the changes of all parts.
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+}
+
+/// A row that was added or retracted.
+#[derive(Clone, Copy)]
+pub struct Change<'a> {
+    pub(crate) schema: &'a Schema,
+    pub(crate) chunk: &'a Chunk,
+    pub(crate) index: usize,
+}
+
+impl<'a> Change<'a> {
+    /// The view's name as it was given to [`Subscribe`](crate::Subscribe), or `query`.
+    #[inline]
+    pub fn view(&self) -> &'a str {
+        &self.schema.view.name
+    }
+
+    /// The logical time, in milliseconds since the epoch.
+    #[inline]
+    pub fn timestamp(&self) -> u64 {
+        self.chunk.timestamps[self.index]
+    }
+
+    /// How many copies of the row were added, or retracted if it is negative.
+    #[inline]
+    pub fn diff(&self) -> i64 {
+        let count = self.chunk.count(self.index).cast_signed();
+        match self.chunk.op(self.index) {
+            Op::Put => count,
+            Op::Delete => count.wrapping_neg(),
+        }
+    }
+
+    /// Deserializes the row into a struct or map by column name, or into a tuple by position.
+    ///
+    /// Times are RFC 3339 strings. A `numeric` is a string with all of its digits, and a `bytea` a
+    /// base64 string, unless the field asks for a number or for bytes. Arrays, lists, maps, records and
+    /// `jsonb` are nested values. A `&str` can borrow a `text`, `uuid` or `numeric` column.
+    ///
+    /// # Errors
+    /// `row-mismatch` if the row does not fit `T`. The message can quote the value.
+    pub fn row<T: Deserialize<'a>>(&self) -> Result<T, Error> {
+        T::deserialize(row::Row::new(*self)).map_err(|error| {
+            Error::new(Kind::Row, format!("cannot deserialize a row of {}: {error}", self.view()))
+        })
+    }
+}
+
+/// Omits the row's values.
+impl fmt::Debug for Change<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Change")
+            .field("view", &self.view())
+            .field("timestamp", &self.timestamp())
+            .field("diff", &self.diff())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,116 @@
+//! Runs the session of a transactional sink on behalf of a consumer.
+
+use std::sync::{Arc, LazyLock};
+
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::{Holds, Resync, Settings, SinkSpec};
+use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionError};
+use mz_sink_driver::budget::BudgetShare;
+use mz_sink_driver::{HistoryHolds, LogDeadLetters, NameWatch, Options, Services, SpillFiles};
+use mz_sink_source::materialize::Materialize;
+use tokio::sync::{mpsc, watch};
+
+use crate::sink::ChannelSink;
+use crate::token::SINK_ID;
+use crate::{Batch, Error, Subscribe};
+
+/// The subscriptions of a process share one budget for the server's memory.
+static BUDGET: LazyLock<BudgetShare> = LazyLock::new(BudgetShare::default);
+
+pub(crate) async fn run(
+    request: Subscribe,
+    source: Materialize,
+    mut checkpoint: Option<String>,
+    consumer: mpsc::Sender<Batch>,
+) -> Result<(), Error> {
+    loop {
+        let sink = ChannelSink {
+            checkpoint: checkpoint.take(),
+            schemas: Arc::new([]),
+            consumer: consumer.clone(),
+        };
+        match run_session(&request, source.unconnected(), sink).await {
+            // A sink stops here until an operator asks for a snapshot, because its target may need a migration.
+            Err(error @ SessionError::Catalog(
+                CatalogError::Narrowed { .. }
+                | CatalogError::ConfigurationChanged { .. }
+                | CatalogError::CheckpointAhead { .. }
+                | CatalogError::GoesOn(_),
+            )) => tracing::warn!(code = error.code(), "cannot resume; taking a new snapshot"),
+            result => return result.map_err(|error| Error::session(&error)),
+        }
+    }
+}
+
+fn spec(request: &Subscribe) -> SinkSpec {
+    let settings = Settings {
+        objects: request.objects.clone(),
+        resync: Resync::Auto,
+        on_view_error: OnViewError::Wait,
+        schema: SchemaPolicy::following(),
+        holds: Holds::Auto,
+        key_check: KeyCheck::Watch,
+        keeps_duplicated_keys: true,
+        stream_above: Some(request.config.memory_bytes as u64 / 2),
+        memory_budget: Some(MemoryBudget::default()),
+        ..Settings::default()
+    };
+    SinkSpec::resolve(settings, request.config.guarantee, Vec::new())
+}
+
+async fn run_session(request: &Subscribe, source: Materialize, sink: ChannelSink) -> Result<(), SessionError> {
+    let (spec, config) = (spec(request), &request.config);
+    let spill = SpillFiles::open(request.spill_dir.clone());
+    let spill = spill.map_err(|error| SessionError::Spill(error.to_string()))?;
+    let (report, mut view_errors) = mpsc::unbounded_channel();
+    let options = Options {
+        session: config.clone(),
+        seed: mz_sink_source::random_seed(),
+        spill: Arc::new(spill),
+        dead_letters: Arc::new(LogDeadLetters { sink_id: SINK_ID.into(), log_key: false }),
+        progress: Arc::default(),
+        tell: Box::new(observer(report)),
+        shutdown: watch::channel(false).1,
+        sink_threads: None,
+    };
+    let sources: Vec<_> = (0..spec.peak_connections(config)).map(|_| source.unconnected()).collect();
+    let names = NameWatch::spawn(source.unconnected());
+    let holds = HistoryHolds::spawn(move || source.unconnected(), config.cluster.clone());
+    let services = Services {
+        lease: Some(holds.lease()),
+        names: Some(names),
+        budget: BUDGET.clone(),
+        ..Services::default()
+    };
+    tokio::select! {
+        outcome = mz_sink_driver::run_spec(sources, sink, options, spec, services) => match outcome {
+            Outcome::Finished | Outcome::ShutDown => Ok(()),
+            Outcome::Failed(error) => Err(error),
+        },
+        Some(error) = view_errors.recv() => Err(error),
+    }
+}
+
+/// Logs retries, and reports a view that is still broken when it is read again. Its first error may lie
+/// in the past. The session would wait for a fix, but a consumer has no status page to show that.
+fn observer(view_errors: mpsc::UnboundedSender<SessionError>) -> impl FnMut(&Notice) + Send {
+    let mut is_first_error = false;
+    move |notice| match notice {
+        Notice::ViewFailed { .. } => is_first_error = true,
+        Notice::Retrying { error, wait, .. } => {
+            let is_view_error = matches!(error, SessionError::Server { class: ErrorClass::StreamPoisoned, .. });
+            if is_view_error && !std::mem::take(&mut is_first_error) {
+                drop(view_errors.send(error.clone()));
+            } else {
+                tracing::warn!(code = error.code(), "retrying in {wait:.1?}: {}", Error::session(error));
+            }
+        }
+        Notice::HistoryLost { object, .. } => {
+            tracing::warn!("the history of {object} has expired; taking a new snapshot");
+        }
+        _ => {}
+    }
+}

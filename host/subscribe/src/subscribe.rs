@@ -1,0 +1,176 @@
+//! The builder and the stream.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::Stream;
+use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::session::{OnKeyViolation, SessionConfig, ViewConfig};
+use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_source::materialize::Materialize;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::batch::Batch;
+use crate::error::{Error, Kind};
+use crate::session;
+use crate::token::{self, SINK_ID};
+
+/// Parts that are prepared ahead of the consumer.
+const QUEUED_PARTS: usize = 4;
+
+/// Describes a subscription. Begin with [`views`](Self::views) or [`query`](Self::query), and end with
+/// [`start`](Self::start).
+#[derive(Clone)]
+#[must_use]
+pub struct Subscribe {
+    pub(crate) objects: Vec<ObjectRef>,
+    pub(crate) config: SessionConfig,
+    pub(crate) spill_dir: PathBuf,
+    password: Option<String>,
+    token: Option<String>,
+}
+
+impl Subscribe {
+    /// Reads tables, sources, views or materialized views at common timestamps. Each name is
+    /// `object`, `schema.object` or `database.schema.object`.
+    pub fn views(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self::new(names.into_iter().map(|name| ObjectRef::Named(name.into())).collect())
+    }
+
+    /// Reads one SELECT, as a view named `query`.
+    pub fn query(sql: &str) -> Self {
+        Self::new(vec![ObjectRef::query(sql)])
+    }
+
+    fn new(objects: Vec<ObjectRef>) -> Self {
+        let views = objects.iter().map(|object| ViewConfig {
+            object: object.label().into(),
+            name: Some(object.label().into()),
+            key: Vec::new(),
+        });
+        let config = SessionConfig {
+            guarantee: Guarantee::Transactional,
+            allow_short_retention: true,
+            on_key_violation: OnKeyViolation::Stall,
+            memory_bytes: 32 << 20,
+            ..SessionConfig::new(SINK_ID.into(), String::new(), views.collect(), Envelope::Diff)
+        };
+        Self { objects, config, spill_dir: std::env::temp_dir(), password: None, token: None }
+    }
+
+    /// Continues after the batch with this [token](Batch::token). A view that cannot be resumed is
+    /// replaced by a new snapshot, and so is every view with `None`.
+    pub fn resume(mut self, token: Option<&str>) -> Self {
+        self.token = token.map(Into::into);
+        self
+    }
+
+    /// Asks for upserts by these columns, which every view must have. A diff of 1 then sets the key's
+    /// row, and -1 deletes it and has NULL in the other columns. A duplicate ends the subscription with
+    /// `key-violation`.
+    pub fn key(mut self, columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let key: Vec<String> = columns.into_iter().map(Into::into).collect();
+        self.config.envelope = if key.is_empty() { Envelope::Diff } else { Envelope::Upsert };
+        for view in &mut self.config.views {
+            view.key.clone_from(&key);
+        }
+        self
+    }
+
+    /// Overrides the password in the URL.
+    pub fn password(mut self, password: impl Into<String>) -> Self {
+        self.password = Some(password.into());
+        self
+    }
+
+    /// Sets the cluster that runs the subscription. The default is that of the role.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.config.cluster = Some(name.into());
+        self
+    }
+
+    /// Ends the stream at this frontier, in milliseconds since the epoch.
+    pub fn up_to(mut self, frontier: u64) -> Self {
+        self.config.up_to = Some(frontier);
+        self
+    }
+
+    /// Sets how often an empty batch reports progress while nothing changes. The default is 10 s.
+    pub fn idle_interval(mut self, interval: Duration) -> Self {
+        self.config.idle_commit_interval = interval;
+        self
+    }
+
+    /// Sets how much is buffered for a slow consumer before reading pauses. The defaults are 32 MiB of
+    /// memory, and 4 GiB in the system's temporary directory.
+    pub fn buffer(mut self, memory_bytes: usize, disk_bytes: u64, dir: impl Into<PathBuf>) -> Self {
+        self.config.memory_bytes = memory_bytes;
+        self.config.spill_bytes = disk_bytes;
+        self.spill_dir = dir.into();
+        self
+    }
+
+    /// Starts to read in the background from a URL such as `postgres://user@host:6875/materialize`.
+    ///
+    /// # Errors
+    /// `arguments` for an invalid URL or list of views, or outside of a Tokio runtime, and `bad-token`.
+    /// The stream reports everything else, including a failure to connect.
+    pub fn start(mut self, url: &str) -> Result<Subscription, Error> {
+        let names = Names { url: "the URL".into(), password: "Subscribe::password".into() };
+        let options = ConnectOptions::parse(names, url, self.password.take());
+        let options = options.map_err(|error| Error::new(Kind::Arguments, error))?;
+        self.start_with(Materialize::new(options, None))
+    }
+
+    /// Starts with a source that is already configured. Internal.
+    #[doc(hidden)]
+    pub fn start_with(self, source: Materialize) -> Result<Subscription, Error> {
+        let names: Vec<_> = self.objects.iter().map(ObjectRef::label).collect();
+        if names.is_empty() || (1..names.len()).any(|at| names[..at].contains(&names[at])) {
+            return Err(Error::new(Kind::Arguments, "name at least one view, and each only once"));
+        }
+        let checkpoint = self.token.as_ref().map(|it| token::decode(it, &names)).transpose()?;
+        let runtime = tokio::runtime::Handle::try_current();
+        let runtime = runtime.map_err(|error| Error::new(Kind::Arguments, error))?;
+        let (consumer, batches) = mpsc::channel(QUEUED_PARTS);
+        let mut task = JoinSet::new();
+        task.spawn_on(session::run(self, source, checkpoint, consumer), &runtime);
+        Ok(Subscription { batches, task })
+    }
+}
+
+/// Omits the password and the text of a query.
+impl fmt::Debug for Subscribe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscribe").field("views", &self.config.views).finish_non_exhaustive()
+    }
+}
+
+/// A [`Stream`] of batches, which ends after an error or at [`Subscribe::up_to`]. It retries temporary
+/// errors itself. Waiting for a batch is cancel safe, and dropping the stream closes its connections.
+#[derive(Debug)]
+#[must_use]
+pub struct Subscription {
+    batches: mpsc::Receiver<Batch>,
+    task: JoinSet<Result<(), Error>>,
+}
+
+impl Stream for Subscription {
+    type Item = Result<Batch, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(batch) = ready!(self.batches.poll_recv(context)) {
+            return Poll::Ready(Some(Ok(batch)));
+        }
+        Poll::Ready(match ready!(self.task.poll_join_next(context)) {
+            None | Some(Ok(Ok(()))) => None,
+            Some(Ok(Err(error))) => Some(Err(error)),
+            Some(Err(error)) => Some(Err(Error::new(Kind::Internal, error))),
+        })
+    }
+}
