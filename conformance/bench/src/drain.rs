@@ -32,12 +32,7 @@ pub async fn measure(binaries: &Path, rows: u64) -> anyhow::Result<Drained> {
     let per_second = |started: Instant| rows as f64 / started.elapsed().as_secs_f64();
 
     let started = Instant::now();
-    let address = url
-        .rsplit('@')
-        .next()
-        .and_then(|rest| rest.split('/').next());
-    let address = address.context("the server has no address")?.to_owned();
-    tokio::task::spawn_blocking(move || copy(&address, rows)).await??;
+    copy_snapshot(&url, rows).await?;
     let copy = per_second(started);
 
     let started = Instant::now();
@@ -63,6 +58,16 @@ pub async fn measure(binaries: &Path, rows: u64) -> anyhow::Result<Drained> {
     let host = per_second(started);
     running.abort();
     Ok(Drained { host, copy })
+}
+
+/// Reads the snapshot with `COPY (SUBSCRIBE ...)`, and discards its bytes.
+pub async fn copy_snapshot(url: &str, rows: u64) -> anyhow::Result<()> {
+    let address = url
+        .rsplit('@')
+        .next()
+        .and_then(|rest| rest.split('/').next());
+    let address = address.context("the server has no address")?.to_owned();
+    tokio::task::spawn_blocking(move || copy(&address, rows)).await?
 }
 
 /// The end of a response: the server waits for the next statement.

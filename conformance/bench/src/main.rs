@@ -41,6 +41,7 @@ mod redis;
 mod resync;
 mod secrets;
 mod start;
+mod subscribe;
 mod target;
 mod tenants;
 mod turbopuffer;
@@ -95,6 +96,8 @@ enum Command {
     Secrets(secrets::Arguments),
     /// Measure the comparison of a target with its view.
     Verify(verify::Arguments),
+    /// Measure the Rust library beside COPY, and the Python package beside psycopg.
+    Subscribe(subscribe::Arguments),
     /// Be the native contender.
     #[command(hide = true)]
     Native(native::Arguments),
@@ -152,6 +155,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,
+        Command::Subscribe(arguments) => subscribe::measure(&arguments).await,
         Command::Verify(arguments) => verify::measure(&arguments).await,
         Command::Catalog(arguments) => catalog::measure(&arguments).await,
         Command::Crowd(arguments) => crowd::measure(&arguments).await,

@@ -28,28 +28,62 @@ pub struct Arguments {
 }
 
 /// All columns of the table.
-type Row<'a> = (i64, i32, i64, &'a str, &'a str, Option<&'a str>, bool, String);
+type Row<'a> = (
+    i64,
+    i32,
+    i64,
+    &'a str,
+    &'a str,
+    Option<&'a str>,
+    bool,
+    String,
+);
 
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let rows = arguments.rows;
     let mut server = Command::new(arguments.binaries.join("materialize-sim"));
     let (_server, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
-    println!("{:<34} {:>10} {:>6} {:>9}", format!("{rows} rows"), "rows/s", "ratio", "peak MiB");
+    // The baselines cannot read in slices.
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    client
+        .batch_execute("ALTER SYSTEM SET max_result_size = '100GB'")
+        .await?;
+    println!(
+        "{:<34} {:>10} {:>6} {:>9}",
+        format!("{rows} rows"),
+        "rows/s",
+        "ratio",
+        "peak MiB"
+    );
     let report = |name: &str, (seconds, peak): (f64, u64), baseline: f64| {
         let (rate, ratio) = (rows as f64 / seconds, baseline / seconds);
         println!("{name:<34} {rate:>10.0} {ratio:>6.2} {:>9.0}", mib(peak));
     };
-    let copy = timed(drain::copy_snapshot(&url, rows)).await?;
-    report("COPY (SUBSCRIBE), bytes discarded", copy, copy.0);
-    report("Rust, changes counted", timed(rust(&url, rows, false)).await?, copy.0);
-    report("Rust, rows deserialized", timed(rust(&url, rows, true)).await?, copy.0);
+    // Python goes first, because a child inherits the peak memory of this process.
     if let Some(interpreter) = &arguments.python {
         let run = |contender| python(interpreter, contender, &url, arguments);
         let psycopg = run("psycopg")?;
         report("psycopg FETCH loop", psycopg, psycopg.0);
-        report("Python subscribe(), with its child", run("subscribe")?, psycopg.0);
+        report(
+            "Python subscribe(), with its child",
+            run("subscribe")?,
+            psycopg.0,
+        );
     }
+    let copy = timed(drain::copy_snapshot(&url, rows)).await?;
+    report("COPY (SUBSCRIBE), bytes discarded", copy, copy.0);
+    report(
+        "Rust, changes counted",
+        timed(rust(&url, rows, false)).await?,
+        copy.0,
+    );
+    report(
+        "Rust, rows deserialized",
+        timed(rust(&url, rows, true)).await?,
+        copy.0,
+    );
     println!("\ngoals: Rust 0.7 of COPY, Python 1.0 of psycopg, each under 200 MiB");
     Ok(())
 }
@@ -58,7 +92,10 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
 async fn timed(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<(f64, u64)> {
     let started = Instant::now();
     work.await?;
-    Ok((started.elapsed().as_secs_f64(), process::usage(std::process::id())?.peak_bytes))
+    Ok((
+        started.elapsed().as_secs_f64(),
+        process::usage(std::process::id())?.peak_bytes,
+    ))
 }
 
 async fn rust(url: &str, rows: u64, deserializes: bool) -> anyhow::Result<()> {
@@ -79,19 +116,32 @@ async fn rust(url: &str, rows: u64, deserializes: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn python(interpreter: &Path, contender: &str, url: &str, arguments: &Arguments) -> anyhow::Result<(f64, u64)> {
+fn python(
+    interpreter: &Path,
+    contender: &str,
+    url: &str,
+    arguments: &Arguments,
+) -> anyhow::Result<(f64, u64)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(interpreter)
         .arg(folder.join("python/subscribe.py"))
         .args([contender, "bench", &arguments.rows.to_string()])
         .env("MATERIALIZE_URL", url)
-        .env("MZ_WASM_SINK_PROGRAM", arguments.binaries.join("mz-wasm-sink"))
+        .env(
+            "MZ_WASM_SINK_PROGRAM",
+            arguments.binaries.join("mz-wasm-sink"),
+        )
         .env("PYTHONPATH", folder.join("../../host/packages/python"))
         .stderr(Stdio::inherit())
         .output()?;
     ensure!(output.status.success(), "{contender} failed");
     let result: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(result["rows"] == arguments.rows, "{contender} reported {result}");
-    let measured = result["seconds"].as_f64().zip(result["peak_rss_bytes"].as_u64());
+    ensure!(
+        result["rows"] == arguments.rows,
+        "{contender} reported {result}"
+    );
+    let measured = result["seconds"]
+        .as_f64()
+        .zip(result["peak_rss_bytes"].as_u64());
     measured.with_context(|| format!("{contender} reported {result}"))
 }

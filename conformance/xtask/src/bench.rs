@@ -31,6 +31,9 @@ const QUEUES: &str = "queues";
 /// With this one, the PostgreSQL and Redis sinks run with network delay.
 const DISTANCE: &str = "distance";
 
+/// With this one, subscriptions are compared with COPY and psycopg.
+const SUBSCRIBE: &str = "subscribe";
+
 /// With this one, a resync is compared with a snapshot.
 const RESYNC: &str = "resync";
 
@@ -92,7 +95,9 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.args(arguments).arg("--binaries").arg(folder);
             command
         }
-        Some((first, others)) if first == QUEUES => queues(others)?,
+        Some((first, others)) if first == QUEUES || first == SUBSCRIBE => {
+            with_python(first, others)?
+        }
         Some((first, others)) if first == SCALE => alone(SCALE, POSTGRES, others)?,
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
@@ -151,11 +156,11 @@ fn alone(what: &str, sink: &str, arguments: &[String]) -> Result<Command> {
     Ok(command)
 }
 
-/// It runs the sinks that are embedded in the program.
-fn queues(arguments: &[String]) -> Result<Command> {
+/// Prepares a benchmark that needs Python, and no component that is not embedded.
+fn with_python(what: &str, arguments: &[String]) -> Result<Command> {
     let folder = build()?;
     let mut command = Command::new(folder.join("bench"));
-    command.arg(QUEUES).arg("--binaries").arg(&folder);
+    command.arg(what).arg("--binaries").arg(&folder);
     command.arg("--python").arg(packages::bench_python()?);
     command.args(arguments);
     Ok(command)

@@ -66,7 +66,11 @@ impl Batch {
 
     pub(crate) fn changes_in<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = Change<'a>> {
         let schema = &self.schemas[chunk.view as usize];
-        (0..chunk.rows()).map(move |index| Change { schema, chunk, index })
+        (0..chunk.rows()).map(move |index| Change {
+            schema,
+            chunk,
+            index,
+        })
     }
 
     /// In the last part, the time before which all changes have been delivered, in milliseconds since
@@ -123,7 +127,10 @@ impl<'a> Change<'a> {
     /// `row-mismatch` if the row does not fit `T`. The message can quote the value.
     pub fn row<T: Deserialize<'a>>(&self) -> Result<T, Error> {
         T::deserialize(row::Row::new(*self)).map_err(|error| {
-            Error::new(Kind::Row, format!("cannot deserialize a row of {}: {error}", self.view()))
+            Error::new(
+                Kind::Row,
+                format!("cannot deserialize a row of {}: {error}", self.view()),
+            )
         })
     }
 }

@@ -49,10 +49,12 @@ fn describe(error: &SessionError) -> String {
         SessionError::RetriesSpent { last, tries, .. } => {
             format!("{}; gave up after {tries} retries", describe(last))
         }
-        SessionError::KeyViolation { object, .. } | SessionError::TooManyDuplicates(object) => format!(
-            "{object} has several rows with the same key; remove the key, or make it unique and \
+        SessionError::KeyViolation { object, .. } | SessionError::TooManyDuplicates(object) => {
+            format!(
+                "{object} has several rows with the same key; remove the key, or make it unique and \
              subscribe without the token"
-        ),
+            )
+        }
         SessionError::Spill(cause) => format!(
             "changes could not be spilled to disk: {cause}; check the directory, which is TMPDIR by default"
         ),
@@ -63,7 +65,11 @@ fn describe(error: &SessionError) -> String {
             "the earlier batches came from the Materialize environment {then}, but the URL points to \
              {now}; correct the URL, or subscribe without the token"
         ),
-        SessionError::Catalog(CatalogError::NoKeyColumn { object, column, columns }) => {
+        SessionError::Catalog(CatalogError::NoKeyColumn {
+            object,
+            column,
+            columns,
+        }) => {
             format!("{object} has no key column {column:?}; choose from {columns}")
         }
         other => [
@@ -75,6 +81,8 @@ fn describe(error: &SessionError) -> String {
             ("source.up_to", "the end"),
         ]
         .iter()
-        .fold(other.cause(), |message, (from, to)| message.replace(from, to)),
+        .fold(other.cause(), |message, (from, to)| {
+            message.replace(from, to)
+        }),
     }
 }

@@ -10,7 +10,13 @@ use crate::row::is_nested;
 
 /// Appends a line with the members of [`mz_sink_core::live::line`], and those needed to resume.
 pub fn write_rows(batch: &Batch, out: &mut Vec<u8>) {
-    let exact = |time: u64| if time > 1 << 53 { json!(time.to_string()) } else { json!(time) };
+    let exact = |time: u64| {
+        if time > 1 << 53 {
+            json!(time.to_string())
+        } else {
+            json!(time)
+        }
+    };
     let views: Vec<_> = batch.schemas.iter().map(|it| &it.view.name).collect();
     let head = json!({
         "format": 1,
@@ -46,7 +52,9 @@ pub fn write_part(batch: &Batch, out: &mut Vec<u8>) {
         "token": batch.token,
     });
     open_object(&head, "changes", out);
-    write_array(&batch.chunks, out, |chunk, out| write_chunk(batch, chunk, out));
+    write_array(&batch.chunks, out, |chunk, out| {
+        write_chunk(batch, chunk, out)
+    });
     out.extend_from_slice(b"}\n");
 }
 
@@ -60,17 +68,21 @@ fn write_chunk(batch: &Batch, chunk: &Chunk, out: &mut Vec<u8>) {
     });
     open_object(&head, "values", out);
     let (writer, mut nested) = (RowWriter::new(view, true), Vec::new());
-    write_array(chunk.columns.iter().enumerate(), out, |(index, column), out| {
-        write_array(0..chunk.rows(), out, |row, out| match column.get(row) {
-            // In a string, its numbers survive the reader's fast parser.
-            value @ Value::Text(_) if is_nested(&types[index]) => {
-                nested.clear();
-                writer.write_value(index, value, &mut nested);
-                write_json_string(&nested, out);
-            }
-            value => writer.write_value(index, value, out),
-        });
-    });
+    write_array(
+        chunk.columns.iter().enumerate(),
+        out,
+        |(index, column), out| {
+            write_array(0..chunk.rows(), out, |row, out| match column.get(row) {
+                // In a string, its numbers survive the reader's fast parser.
+                value @ Value::Text(_) if is_nested(&types[index]) => {
+                    nested.clear();
+                    writer.write_value(index, value, &mut nested);
+                    write_json_string(&nested, out);
+                }
+                value => writer.write_value(index, value, out),
+            });
+        },
+    );
     out.push(b'}');
 }
 
@@ -101,7 +113,9 @@ fn describe(ty: &Type) -> serde_json::Value {
 }
 
 fn describe_fields<'a>(fields: impl Iterator<Item = (&'a String, &'a Type)>) -> serde_json::Value {
-    fields.map(|(name, ty)| json!({ "name": name, "type": describe(ty) })).collect()
+    fields
+        .map(|(name, ty)| json!({ "name": name, "type": describe(ty) }))
+        .collect()
 }
 
 /// Appends the members of `head` and the name of one more.
@@ -111,7 +125,11 @@ fn open_object(head: &serde_json::Value, member: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(format!(",\"{member}\":").as_bytes());
 }
 
-fn write_array<T>(items: impl IntoIterator<Item = T>, out: &mut Vec<u8>, mut write: impl FnMut(T, &mut Vec<u8>)) {
+fn write_array<T>(
+    items: impl IntoIterator<Item = T>,
+    out: &mut Vec<u8>,
+    mut write: impl FnMut(T, &mut Vec<u8>),
+) {
     out.push(b'[');
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {

@@ -19,7 +19,11 @@ pub(crate) struct Row<'a> {
 impl<'a> Row<'a> {
     #[inline]
     pub(crate) fn new(change: Change<'a>) -> Self {
-        Self { change, column: 0, scratch: Vec::new() }
+        Self {
+            change,
+            column: 0,
+            scratch: Vec::new(),
+        }
     }
 }
 
@@ -38,11 +42,20 @@ impl<'de> Deserializer<'de> for Row<'de> {
         visitor.visit_seq(self)
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, _: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
         visitor.visit_seq(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -56,7 +69,11 @@ impl<'de> SeqAccess<'de> for Row<'de> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
-        let Change { schema, chunk, index } = self.change;
+        let Change {
+            schema,
+            chunk,
+            index,
+        } = self.change;
         let Some(column) = schema.view.columns.get(self.column) else {
             return Ok(None);
         };
@@ -77,11 +94,14 @@ impl<'de> MapAccess<'de> for Row<'de> {
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
         let column = self.change.schema.view.columns.get(self.column);
-        column.map(|it| seed.deserialize(BorrowedStrDeserializer::new(&it.name))).transpose()
+        column
+            .map(|it| seed.deserialize(BorrowedStrDeserializer::new(&it.name)))
+            .transpose()
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
-        self.next_element_seed(seed)?.ok_or_else(|| Error::custom("there are no more columns"))
+        self.next_element_seed(seed)?
+            .ok_or_else(|| Error::custom("there are no more columns"))
     }
 }
 
@@ -94,7 +114,10 @@ struct Cell<'de, 'a> {
 /// Whether the typed form is a JSON document rather than a scalar.
 #[inline]
 pub(crate) fn is_nested(ty: &Type) -> bool {
-    matches!(ty, Type::Json | Type::Array(_) | Type::List(_) | Type::Map(_) | Type::Record(_))
+    matches!(
+        ty,
+        Type::Json | Type::Array(_) | Type::List(_) | Type::Map(_) | Type::Record(_)
+    )
 }
 
 #[inline]
@@ -112,9 +135,13 @@ impl<'a> Cell<'_, 'a> {
             }
             Some(())
         };
-        let written = self.ty.write_json_with(utf8(text)?, self.scratch, &mut write_leaf);
+        let written = self
+            .ty
+            .write_json_with(utf8(text)?, self.scratch, &mut write_leaf);
         written.ok_or_else(|| Error::custom("the value does not have the column's type"))?;
-        Ok(serde_json::Deserializer::from_reader(self.scratch.as_slice()))
+        Ok(serde_json::Deserializer::from_reader(
+            self.scratch.as_slice(),
+        ))
     }
 }
 
@@ -153,7 +180,9 @@ impl<'de> Deserializer<'de> for Cell<'de, '_> {
             (Value::Boolean(value), _) => return visitor.visit_bool(value),
             (Value::Int(value), _) => return visitor.visit_i64(value),
             (Value::Uint(value), _) => return visitor.visit_u64(value),
-            (Value::Text(text), ty) if is_nested(ty) => return self.nested(text)?.deserialize_any(visitor),
+            (Value::Text(text), ty) if is_nested(ty) => {
+                return self.nested(text)?.deserialize_any(visitor);
+            }
             (Value::Text(text), _) => return visitor.visit_borrowed_str(utf8(text)?),
             _ => return Err(Error::custom("the type is not supported")),
         }
@@ -185,17 +214,30 @@ impl<'de> Deserializer<'de> for Cell<'de, '_> {
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value> {
         match self.value {
             // This is how `Box<RawValue>` gets the exact JSON.
-            Value::Text(text) if is_nested(self.ty) => self.nested(text)?.deserialize_newtype_struct(name, visitor),
+            Value::Text(text) if is_nested(self.ty) => {
+                self.nested(text)?.deserialize_newtype_struct(name, visitor)
+            }
             _ => visitor.visit_newtype_struct(self),
         }
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, name: &'static str, variants: &'static [&'static str], visitor: V) -> Result<V::Value> {
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
         match self.value {
-            Value::Text(text) if is_nested(self.ty) => self.nested(text)?.deserialize_enum(name, variants, visitor),
+            Value::Text(text) if is_nested(self.ty) => {
+                self.nested(text)?.deserialize_enum(name, variants, visitor)
+            }
             Value::Text(text) => visitor.visit_enum(BorrowedStrDeserializer::new(utf8(text)?)),
             _ => self.deserialize_any(visitor),
         }

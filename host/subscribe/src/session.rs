@@ -8,6 +8,7 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::recovery::{Holds, Resync, Settings, SinkSpec};
 use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionError};
+use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{HistoryHolds, LogDeadLetters, NameWatch, Options, Services, SpillFiles};
 use mz_sink_source::materialize::Materialize;
@@ -34,23 +35,27 @@ pub(crate) async fn run(
         };
         match run_session(&request, source.unconnected(), sink).await {
             // A sink stops here until an operator asks for a snapshot, because its target may need a migration.
-            Err(error @ SessionError::Catalog(
-                CatalogError::Narrowed { .. }
-                | CatalogError::ConfigurationChanged { .. }
-                | CatalogError::CheckpointAhead { .. }
-                | CatalogError::GoesOn(_),
-            )) => tracing::warn!(code = error.code(), "cannot resume; taking a new snapshot"),
+            Err(
+                error @ SessionError::Catalog(
+                    CatalogError::Narrowed { .. }
+                    | CatalogError::ConfigurationChanged { .. }
+                    | CatalogError::CheckpointAhead { .. }
+                    | CatalogError::GoesOn(_),
+                ),
+            ) => tracing::warn!(code = error.code(), "cannot resume; taking a new snapshot"),
             result => return result.map_err(|error| Error::session(&error)),
         }
     }
 }
 
 fn spec(request: &Subscribe) -> SinkSpec {
+    let mut schema = SchemaPolicy::following();
+    schema.set_value_form(ValueForm::Typed);
     let settings = Settings {
         objects: request.objects.clone(),
         resync: Resync::Auto,
         on_view_error: OnViewError::Wait,
-        schema: SchemaPolicy::following(),
+        schema,
         holds: Holds::Auto,
         key_check: KeyCheck::Watch,
         keeps_duplicated_keys: true,
@@ -61,7 +66,11 @@ fn spec(request: &Subscribe) -> SinkSpec {
     SinkSpec::resolve(settings, request.config.guarantee, Vec::new())
 }
 
-async fn run_session(request: &Subscribe, source: Materialize, sink: ChannelSink) -> Result<(), SessionError> {
+async fn run_session(
+    request: &Subscribe,
+    source: Materialize,
+    sink: ChannelSink,
+) -> Result<(), SessionError> {
     let (spec, config) = (spec(request), &request.config);
     let spill = SpillFiles::open(request.spill_dir.clone());
     let spill = spill.map_err(|error| SessionError::Spill(error.to_string()))?;
@@ -70,13 +79,18 @@ async fn run_session(request: &Subscribe, source: Materialize, sink: ChannelSink
         session: config.clone(),
         seed: mz_sink_source::random_seed(),
         spill: Arc::new(spill),
-        dead_letters: Arc::new(LogDeadLetters { sink_id: SINK_ID.into(), log_key: false }),
+        dead_letters: Arc::new(LogDeadLetters {
+            sink_id: SINK_ID.into(),
+            log_key: false,
+        }),
         progress: Arc::default(),
         tell: Box::new(observer(report)),
         shutdown: watch::channel(false).1,
         sink_threads: None,
     };
-    let sources: Vec<_> = (0..spec.peak_connections(config)).map(|_| source.unconnected()).collect();
+    let sources: Vec<_> = (0..spec.peak_connections(config))
+        .map(|_| source.unconnected())
+        .collect();
     let names = NameWatch::spawn(source.unconnected());
     let holds = HistoryHolds::spawn(move || source.unconnected(), config.cluster.clone());
     let services = Services {
@@ -101,11 +115,21 @@ fn observer(view_errors: mpsc::UnboundedSender<SessionError>) -> impl FnMut(&Not
     move |notice| match notice {
         Notice::ViewFailed { .. } => is_first_error = true,
         Notice::Retrying { error, wait, .. } => {
-            let is_view_error = matches!(error, SessionError::Server { class: ErrorClass::StreamPoisoned, .. });
+            let is_view_error = matches!(
+                error,
+                SessionError::Server {
+                    class: ErrorClass::StreamPoisoned,
+                    ..
+                }
+            );
             if is_view_error && !std::mem::take(&mut is_first_error) {
                 drop(view_errors.send(error.clone()));
             } else {
-                tracing::warn!(code = error.code(), "retrying in {wait:.1?}: {}", Error::session(error));
+                tracing::warn!(
+                    code = error.code(),
+                    "retrying in {wait:.1?}: {}",
+                    Error::session(error)
+                );
             }
         }
         Notice::HistoryLost { object, .. } => {

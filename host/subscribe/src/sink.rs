@@ -37,7 +37,12 @@ impl mz_sink_driver::Sink for ChannelSink {
         Ok(self.checkpoint.clone())
     }
 
-    async fn write(&mut self, mut rows: Box<dyn BatchRows>, _expected: Option<String>, next: String) -> Result<(), SinkError> {
+    async fn write(
+        &mut self,
+        mut rows: Box<dyn BatchRows>,
+        _expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
         let info = rows.info().clone();
         // Claims and heartbeats change nothing that the consumer has.
         if info.lower != info.upper || !info.snapshot_of.is_empty() {
@@ -89,7 +94,10 @@ struct Parts<'a> {
 
 impl Parts<'_> {
     /// Returns the positions of the other rows, as one run for each view and timestamp.
-    async fn push_snapshots(&mut self, rows: &mut dyn BatchRows) -> Result<Vec<Range<u64>>, PullError> {
+    async fn push_snapshots(
+        &mut self,
+        rows: &mut dyn BatchRows,
+    ) -> Result<Vec<Range<u64>>, PullError> {
         let mut runs: Vec<Range<u64>> = Vec::new();
         let mut previous = None;
         while let Some((first, chunk)) = pull(rows).await? {
@@ -111,7 +119,11 @@ impl Parts<'_> {
 
     /// Reads each run twice, to put its retractions first. In the server's order, a consumer that keeps
     /// rows by key could delete a row that was just updated.
-    async fn push_changes(&mut self, rows: &mut dyn BatchRows, runs: Vec<Range<u64>>) -> Result<(), PullError> {
+    async fn push_changes(
+        &mut self,
+        rows: &mut dyn BatchRows,
+        runs: Vec<Range<u64>>,
+    ) -> Result<(), PullError> {
         let (mut first, mut chunk) = (0, Arc::new(Chunk::new(0, [])));
         for run in runs {
             for op in [Op::Delete, Op::Put] {

@@ -39,7 +39,12 @@ impl Subscribe {
     /// Reads tables, sources, views or materialized views at common timestamps. Each name is
     /// `object`, `schema.object` or `database.schema.object`.
     pub fn views(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self::new(names.into_iter().map(|name| ObjectRef::Named(name.into())).collect())
+        Self::new(
+            names
+                .into_iter()
+                .map(|name| ObjectRef::Named(name.into()))
+                .collect(),
+        )
     }
 
     /// Reads one SELECT, as a view named `query`.
@@ -58,9 +63,20 @@ impl Subscribe {
             allow_short_retention: true,
             on_key_violation: OnKeyViolation::Stall,
             memory_bytes: 32 << 20,
-            ..SessionConfig::new(SINK_ID.into(), String::new(), views.collect(), Envelope::Diff)
+            ..SessionConfig::new(
+                SINK_ID.into(),
+                String::new(),
+                views.collect(),
+                Envelope::Diff,
+            )
         };
-        Self { objects, config, spill_dir: std::env::temp_dir(), password: None, token: None }
+        Self {
+            objects,
+            config,
+            spill_dir: std::env::temp_dir(),
+            password: None,
+            token: None,
+        }
     }
 
     /// Continues after the batch with this [token](Batch::token). A view that cannot be resumed is
@@ -75,7 +91,11 @@ impl Subscribe {
     /// `key-violation`.
     pub fn key(mut self, columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let key: Vec<String> = columns.into_iter().map(Into::into).collect();
-        self.config.envelope = if key.is_empty() { Envelope::Diff } else { Envelope::Upsert };
+        self.config.envelope = if key.is_empty() {
+            Envelope::Diff
+        } else {
+            Envelope::Upsert
+        };
         for view in &mut self.config.views {
             view.key.clone_from(&key);
         }
@@ -121,7 +141,10 @@ impl Subscribe {
     /// `arguments` for an invalid URL or list of views, or outside of a Tokio runtime, and `bad-token`.
     /// The stream reports everything else, including a failure to connect.
     pub fn start(mut self, url: &str) -> Result<Subscription, Error> {
-        let names = Names { url: "the URL".into(), password: "Subscribe::password".into() };
+        let names = Names {
+            url: "the URL".into(),
+            password: "Subscribe::password".into(),
+        };
         let options = ConnectOptions::parse(names, url, self.password.take());
         let options = options.map_err(|error| Error::new(Kind::Arguments, error))?;
         self.start_with(Materialize::new(options, None))
@@ -132,9 +155,16 @@ impl Subscribe {
     pub fn start_with(self, source: Materialize) -> Result<Subscription, Error> {
         let names: Vec<_> = self.objects.iter().map(ObjectRef::label).collect();
         if names.is_empty() || (1..names.len()).any(|at| names[..at].contains(&names[at])) {
-            return Err(Error::new(Kind::Arguments, "name at least one view, and each only once"));
+            return Err(Error::new(
+                Kind::Arguments,
+                "name at least one view, and each only once",
+            ));
         }
-        let checkpoint = self.token.as_ref().map(|it| token::decode(it, &names)).transpose()?;
+        let checkpoint = self
+            .token
+            .as_ref()
+            .map(|it| token::decode(it, &names))
+            .transpose()?;
         let runtime = tokio::runtime::Handle::try_current();
         let runtime = runtime.map_err(|error| Error::new(Kind::Arguments, error))?;
         let (consumer, batches) = mpsc::channel(QUEUED_PARTS);
@@ -147,7 +177,9 @@ impl Subscribe {
 /// Omits the password and the text of a query.
 impl fmt::Debug for Subscribe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscribe").field("views", &self.config.views).finish_non_exhaustive()
+        f.debug_struct("Subscribe")
+            .field("views", &self.config.views)
+            .finish_non_exhaustive()
     }
 }
 

@@ -32,8 +32,15 @@ pub(crate) fn decode(token: &str, views: &[&str]) -> Result<String, Error> {
     let checkpoint = verify(payload).ok_or_else(|| refuse("is truncated or corrupt"))?;
     let stored = Checkpoint::parse(&checkpoint, SINK_ID).map_err(|_| unknown())?;
     // The consumer would keep rows that are no longer updated.
-    match stored.views.iter().find(|view| !views.contains(&view.name.as_str())) {
-        Some(view) => Err(refuse(&format!("covers {:?}, which is not in this subscription", view.name))),
+    match stored
+        .views
+        .iter()
+        .find(|view| !views.contains(&view.name.as_str()))
+    {
+        Some(view) => Err(refuse(&format!(
+            "covers {:?}, which is not in this subscription",
+            view.name
+        ))),
         None => Ok(checkpoint),
     }
 }
@@ -42,5 +49,7 @@ fn verify(payload: &str) -> Option<String> {
     let bytes = URL_SAFE_NO_PAD.decode(payload).ok()?;
     let (checkpoint, checksum) = bytes.split_last_chunk()?;
     let is_intact = xxh3_64(checkpoint) == u64::from_be_bytes(*checksum);
-    String::from_utf8(checkpoint.into()).ok().filter(|_| is_intact)
+    String::from_utf8(checkpoint.into())
+        .ok()
+        .filter(|_| is_intact)
 }

@@ -135,8 +135,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let shutdown = signals::watch(STOP_WITHIN)?;
     if arguments.is_resumable() {
- return resumable::tail(arguments, shutdown).await;
-}
+        return resumable::tail(arguments, shutdown).await;
+    }
     let (mut source, cluster) = arguments.connection.open()?;
     let cluster = look_up::connect(&mut source, cluster.as_deref())
         .await
@@ -155,8 +155,8 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         memory_bytes: arguments.memory.as_u64() as usize,
         spill_bytes: arguments.spill.as_u64(),
     });
-    let spill =
-        SpillFiles::open(arguments.spill_dir()).map_err(|e| Failure::failed("spill", LiveFailure::Spill(e)))?;
+    let spill = SpillFiles::open(arguments.spill_dir())
+        .map_err(|e| Failure::failed("spill", LiveFailure::Spill(e)))?;
     let shown = mz_sink_driver::tail(source, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match error {
         LiveFailure::Server(error) => failure(error),
@@ -212,7 +212,10 @@ fn show(line: &[u8]) -> io::Result<()> {
 }
 
 fn output_failure(error: &io::Error) -> Failure {
-    Failure::failed("output", format!("cannot write to standard output: {error}"))
+    Failure::failed(
+        "output",
+        format!("cannot write to standard output: {error}"),
+    )
 }
 
 /// A plain `tail` cannot resume, so its advice differs from that for a sink.

@@ -44,6 +44,7 @@ mod search;
 mod serve;
 mod source;
 mod stale_workers;
+mod subscribe;
 mod tail;
 mod turbopuffer_account;
 mod turbopuffer_targets;

@@ -286,3 +286,32 @@ async fn a_constant_collection_is_shown_at_the_requested_time() {
     assert_eq!(batch["upper"], 6);
     assert_eq!(tail.end(None).0, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_objects_share_their_batches_and_resume_from_a_token() {
+    let world = World::start().await.unwrap();
+    let (a, b) = (table(&world).await, table(&world).await);
+    let mut tail = Tail::start(&world, &[&a.name, &b.name]);
+    let snapshot = tail.next().unwrap();
+    assert_eq!(snapshot["replace"], serde_json::json!([a.name, b.name]));
+    assert_eq!(snapshot["rows"].as_array().unwrap().len(), 4);
+    assert_eq!(tail.end(Some(nix::sys::signal::SIGTERM)).0, Some(0));
+
+    insert(&world, &b, 3).await;
+    let token = snapshot["token"].as_str().unwrap();
+    let rows = Tail::start(&world, &[&a.name, &b.name, "--resume", token]).until("k", 3.into());
+    assert_eq!((rows.len(), &rows[0]["view"]), (1, &1.into()));
+
+    for (arguments, code) in [
+        (&["t", "--resume", ""][..], "bad-token"),
+        (&["t", "--resumable", "--no-snapshot"], "arguments"),
+        (&["t", "SELECT 1"], "arguments"),
+        (&["t", "t"], "arguments"),
+    ] {
+        let (exit, said) = Tail::start(&world, arguments).end(None);
+        assert!(
+            exit == Some(2) && said.contains(&format!("error[{code}]")),
+            "{said}"
+        );
+    }
+}

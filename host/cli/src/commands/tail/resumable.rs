@@ -11,7 +11,10 @@ use tokio::sync::watch;
 use super::{Arguments, Format, output_failure, show};
 use crate::output;
 
-pub async fn tail(arguments: &Arguments, mut shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+pub async fn tail(
+    arguments: &Arguments,
+    mut shutdown: watch::Receiver<bool>,
+) -> Result<(), Failure> {
     let result = tokio::select! {
         biased;
         // Without a final line, so that a reader does not take the stream for complete.
@@ -39,7 +42,11 @@ async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
             Format::PartsV1 => lines::write_part(&batch, &mut line),
         }
         // This blocks only the main thread. The session runs on the runtime's workers.
-        let written = if escapes { show(&line) } else { io::stdout().write_all(&line) };
+        let written = if escapes {
+            show(&line)
+        } else {
+            io::stdout().write_all(&line)
+        };
         match written {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
             written => written.map_err(|error| output_failure(&error))?,
@@ -57,12 +64,16 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
         return Err(Failure::usage("arguments", message));
     }
     let is_query = |text: &String| {
-        live::is_query(text) || ["--", "/*"].iter().any(|it| text.trim_start().starts_with(it))
+        live::is_query(text)
+            || ["--", "/*"]
+                .iter()
+                .any(|it| text.trim_start().starts_with(it))
     };
     let request = match arguments.of.as_slice() {
         [sql] if is_query(sql) => Subscribe::query(sql),
         names if names.iter().any(is_query) => {
-            let message = "a query cannot be combined with other objects or queries; create a view of it";
+            let message =
+                "a query cannot be combined with other objects or queries; create a view of it";
             return Err(Failure::usage("arguments", message));
         }
         names => Subscribe::views(names),
@@ -71,7 +82,11 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
         .key(&arguments.key)
         .resume(arguments.resume.as_deref())
         .idle_interval(arguments.idle_interval)
-        .buffer(arguments.memory.as_u64() as usize, arguments.spill.as_u64(), arguments.spill_dir());
+        .buffer(
+            arguments.memory.as_u64() as usize,
+            arguments.spill.as_u64(),
+            arguments.spill_dir(),
+        );
     let (source, cluster) = arguments.connection.open()?;
     if let Some(cluster) = cluster {
         request = request.cluster(cluster);
@@ -79,7 +94,9 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
     if let Some(frontier) = arguments.up_to {
         request = request.up_to(frontier);
     }
-    request.start_with(source).map_err(|error| Failure::usage(error.code(), error))
+    request
+        .start_with(source)
+        .map_err(|error| Failure::usage(error.code(), error))
 }
 
 fn failure(error: mz_sink_subscribe::Error) -> Failure {

@@ -30,8 +30,13 @@ impl Language {
             Self::Python => ("python3", "consumer.py"),
             Self::TypeScript => ("node", "consumer.mjs"),
             Self::Rust => {
-                let request = query.map_or_else(|| Subscribe::views(sources.to_vec()), Subscribe::query);
-                return match request.idle_interval(Duration::from_millis(100)).resume(token).start(url) {
+                let request =
+                    query.map_or_else(|| Subscribe::views(sources.to_vec()), Subscribe::query);
+                return match request
+                    .idle_interval(Duration::from_millis(100))
+                    .resume(token)
+                    .start(url)
+                {
                     Ok(batches) => batches.map(echo).boxed(),
                     Err(error) => stream::iter([echo(Err(error))]).boxed(),
                 };
@@ -44,13 +49,16 @@ impl Language {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        stream::unfold((child, lines, false), |(mut child, mut lines, is_waiting)| async move {
-            if is_waiting {
-                child.stdin.as_mut()?.write_all(b"\n").await.unwrap();
-            }
-            let line = lines.next_line().await.unwrap()?;
-            Some((serde_json::from_str(&line).unwrap(), (child, lines, true)))
-        })
+        stream::unfold(
+            (child, lines, false),
+            |(mut child, mut lines, is_waiting)| async move {
+                if is_waiting {
+                    child.stdin.as_mut()?.write_all(b"\n").await.unwrap();
+                }
+                let line = lines.next_line().await.unwrap()?;
+                Some((serde_json::from_str(&line).unwrap(), (child, lines, true)))
+            },
+        )
         .boxed()
     }
 }
@@ -90,7 +98,10 @@ fn quote_numbers(value: Value) -> Value {
     match value {
         Value::Number(number) => number.to_string().into(),
         Value::Array(items) => items.into_iter().map(quote_numbers).collect(),
-        Value::Object(members) => members.into_iter().map(|(name, it)| (name, quote_numbers(it))).collect(),
+        Value::Object(members) => members
+            .into_iter()
+            .map(|(name, it)| (name, quote_numbers(it)))
+            .collect(),
         other => other,
     }
 }

@@ -32,10 +32,17 @@ async fn watch_revenue(url: &str, show: impl Fn(i64)) -> Result<(), Error> {
 
 pub async fn check(language: Language) {
     let (world, _) = e2e::World::controlled().await.unwrap();
-    let setup = ["CREATE TABLE orders (cents bigint)", "INSERT INTO orders VALUES (5), (5), (32)"];
+    let setup = [
+        "CREATE TABLE orders (cents bigint)",
+        "INSERT INTO orders VALUES (5), (5), (32)",
+    ];
     world.sql(&setup).await.unwrap();
     let page = std::fs::read_to_string(root().join("host/docs/subscribe.md")).unwrap();
-    let block = |name: &str| page.split("```").find_map(|it| it.strip_prefix(name)).unwrap();
+    let block = |name: &str| {
+        page.split("```")
+            .find_map(|it| it.strip_prefix(name))
+            .unwrap()
+    };
     let (program, arguments) = match language {
         Language::Python => ("python3", ["-u", "-c", block("python\n")]),
         Language::TypeScript => ("node", ["--input-type=module", "-e", block("ts\n")]),

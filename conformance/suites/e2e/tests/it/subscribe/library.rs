@@ -15,7 +15,10 @@ use super::{in_time, root, until};
 const HOUR: Option<u64> = Some(3_600_000);
 
 fn create(control: &Control, table: &str, retention: Option<u64>) {
-    let columns = vec![Column::new("k", "int").unwrap(), Column::new("v", "text").unwrap()];
+    let columns = vec![
+        Column::new("k", "int").unwrap(),
+        Column::new("v", "text").unwrap(),
+    ];
     control.create_table(table, columns, retention).unwrap();
 }
 
@@ -39,7 +42,13 @@ async fn read_past(batches: &mut Subscription, time: u64) -> Vec<Batch> {
 #[test]
 fn the_library_is_built_without_wasmtime_and_the_embedded_sinks() {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--package=mz-sink-subscribe", "--edges=no-dev", "--format={lib}"])
+        .args([
+            "tree",
+            "--frozen",
+            "--package=mz-sink-subscribe",
+            "--edges=no-dev",
+            "--format={lib}",
+        ])
         .current_dir(root())
         .output()
         .unwrap();
@@ -66,14 +75,25 @@ async fn a_row_takes_the_types_that_its_fields_ask_for() {
         ("jsonb", "[0.12345678901234567890123]"),
         ("real", "Infinity"),
     ];
-    let columns = values.iter().zip('a'..).map(|(it, name)| Column::new(name, it.0).unwrap());
+    let columns = values
+        .iter()
+        .zip('a'..)
+        .map(|(it, name)| Column::new(name, it.0).unwrap());
     control.create_table("t", columns.collect(), None).unwrap();
-    control.apply("t", vec![(values.map(|it| Some(it.1.into())).into(), 1)]).unwrap();
+    control
+        .apply("t", vec![(values.map(|it| Some(it.1.into())).into(), 1)])
+        .unwrap();
     let batch = next(&mut Subscribe::views(["t"]).start(world.url()).unwrap()).await;
     let change = batch.changes().next().unwrap();
     let row: (i128, f64, State, Vec<u8>, [i64; 1], Box<RawValue>, f32) = change.row().unwrap();
-    assert_eq!((row.0, row.1, row.2, row.3), (1 << 64, 1.5, State::Paid, vec![0, 255]));
-    assert_eq!((row.4, row.5.get(), row.6), ([(1 << 53) + 1], values[5].1, f32::INFINITY));
+    assert_eq!(
+        (row.0, row.1, row.2, row.3),
+        (1 << 64, 1.5, State::Paid, vec![0, 255])
+    );
+    assert_eq!(
+        (row.4, row.5.get(), row.6),
+        ([(1 << 53) + 1], values[5].1, f32::INFINITY)
+    );
     let error = change.row::<(&str, i64)>().unwrap_err();
     assert_eq!(error.code(), "row-mismatch");
     assert!(error.to_string().contains("of t: column \"b\""), "{error}");
@@ -128,17 +148,28 @@ async fn an_interrupted_snapshot_is_cancelled_and_repeats_no_change_of_another_v
     insert(&control, "large", 2000, &"x".repeat(4000));
     control.set_max_result_size(Some(1 << 20));
     let request = Subscribe::views(["small", "large"]).resume(first.token());
-    let mut batches = request.buffer(1 << 20, 1 << 30, world.file("")).start(world.url()).unwrap();
+    let mut batches = request
+        .buffer(1 << 20, 1 << 30, world.file(""))
+        .start(world.url())
+        .unwrap();
     let mut parts = vec![next(&mut batches).await];
     control.drop_object("large").unwrap();
     create(&control, "large", HOUR);
     parts.extend(read_past(&mut batches, insert(&control, "large", 3, "b")).await);
 
-    let restart = parts.iter().rposition(|it| it.replace().eq(["large"])).unwrap();
+    let restart = parts
+        .iter()
+        .rposition(|it| it.replace().eq(["large"]))
+        .unwrap();
     let (cancelled, kept) = parts.split_at(restart);
     assert!(restart > 0 && kept[0].is_first());
     assert!(cancelled.iter().all(|it| it.token().is_none()));
-    assert!(cancelled.iter().flat_map(Batch::changes).all(|it| it.view() == "large"));
+    assert!(
+        cancelled
+            .iter()
+            .flat_map(Batch::changes)
+            .all(|it| it.view() == "large")
+    );
     assert_eq!(kept.iter().flat_map(Batch::changes).count(), 4);
 }
 
@@ -149,9 +180,16 @@ async fn a_backlog_larger_than_memory_arrives_whole_and_the_stream_ends_at_its_b
     let request = Subscribe::views(["t"]).buffer(64 << 10, 1 << 30, world.file(""));
     let first = next(&mut request.clone().start(world.url()).unwrap()).await;
     let times = ["a", "b", "c"].map(|it| insert(&control, "t", 500, &it.repeat(4000)));
-    let batches = request.resume(first.token()).up_to(times[2]).start(world.url()).unwrap();
+    let batches = request
+        .resume(first.token())
+        .up_to(times[2])
+        .start(world.url())
+        .unwrap();
     let parts: Vec<_> = in_time(batches.try_collect()).await.unwrap();
-    let found = parts.iter().flat_map(Batch::changes).map(|it| it.timestamp());
+    let found = parts
+        .iter()
+        .flat_map(Batch::changes)
+        .map(|it| it.timestamp());
     assert!(found.eq([[times[0]; 500], [times[1]; 500]].concat()));
     assert_eq!(parts.last().unwrap().frontier(), Some(times[2]));
 }
@@ -161,13 +199,19 @@ async fn a_key_gives_upserts_and_a_duplicate_is_an_error() {
     let (world, control) = World::controlled().await.unwrap();
     create(&control, "t", HOUR);
     insert(&control, "t", 2, "a");
-    let request = Subscribe::views(["t"]).key(["k"]).idle_interval(Duration::ZERO);
+    let request = Subscribe::views(["t"])
+        .key(["k"])
+        .idle_interval(Duration::ZERO);
     let mut batches = request.start(world.url()).unwrap();
     next(&mut batches).await;
-    world.sql(&["DELETE FROM t WHERE k = 1", "UPDATE t SET v = 'b'"]).await.unwrap();
+    world
+        .sql(&["DELETE FROM t WHERE k = 1", "UPDATE t SET v = 'b'"])
+        .await
+        .unwrap();
     let parts = read_past(&mut batches, control.frontier("t").unwrap().unwrap()).await;
     let changes = parts.iter().flat_map(Batch::changes);
-    let changes: Vec<(_, (i32, Option<&str>))> = changes.map(|it| (it.diff(), it.row().unwrap())).collect();
+    let changes: Vec<(_, (i32, Option<&str>))> =
+        changes.map(|it| (it.diff(), it.row().unwrap())).collect();
     assert_eq!(changes, [(-1, (1, None)), (1, (0, Some("b")))]);
     insert(&control, "t", 1, "c");
     let error = in_time(batches.try_collect::<Vec<_>>()).await.unwrap_err();

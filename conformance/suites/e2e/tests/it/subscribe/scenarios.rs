@@ -89,7 +89,10 @@ struct Play {
 }
 
 pub async fn play_all(language: Language) {
-    for (sources, views, scenarios) in [(BOTH, BOTH, SCENARIOS), (QUERY, &["query"], QUERY_SCENARIOS)] {
+    for (sources, views, scenarios) in [
+        (BOTH, BOTH, SCENARIOS),
+        (QUERY, &["query"], QUERY_SCENARIOS),
+    ] {
         for (name, steps) in scenarios {
             let (world, control) = e2e::World::controlled().await.unwrap();
             let mut play = Play {
@@ -105,7 +108,10 @@ pub async fn play_all(language: Language) {
             };
             play.create(A, "int");
             play.create(B, "int");
-            for step in [Write(A, 3), Start(sources), CatchUp(views)].iter().chain(*steps) {
+            for step in [Write(A, 3), Start(sources), CatchUp(views)]
+                .iter()
+                .chain(*steps)
+            {
                 println!("{name}: {step:?}");
                 in_time(play.step(*step)).await;
             }
@@ -119,7 +125,11 @@ impl Play {
         match step {
             Start(sources) => {
                 (self.state, self.is_unfinished) = (self.stored.clone(), false);
-                self.consumer = Some(self.language.subscribe(&self.url, sources, self.token.as_deref()));
+                self.consumer = Some(self.language.subscribe(
+                    &self.url,
+                    sources,
+                    self.token.as_deref(),
+                ));
             }
             Kill => {
                 self.consumer = None;
@@ -160,14 +170,24 @@ impl Play {
 
     fn create(&self, table: &str, ty: &str) {
         self.control.create_schema(table.split_once('.').unwrap().0);
-        let columns = vec![Column::new("k", ty).unwrap(), Column::new("v", "text").unwrap()];
-        self.control.create_table(table, columns, Some(3_600_000)).unwrap();
+        let columns = vec![
+            Column::new("k", ty).unwrap(),
+            Column::new("v", "text").unwrap(),
+        ];
+        self.control
+            .create_table(table, columns, Some(3_600_000))
+            .unwrap();
     }
 
     fn write(&mut self, table: &str, count: u32) {
         let old = self.control.fold(table, self.last_write).unwrap();
         let value = format!("{:2048}", self.last_write);
-        let new = (0..count).map(|k| (vec![Some(k.to_string()), Some(value.clone())], if k == 0 { 3 } else { 1 }));
+        let new = (0..count).map(|k| {
+            (
+                vec![Some(k.to_string()), Some(value.clone())],
+                if k == 0 { 3 } else { 1 },
+            )
+        });
         let changes = new.chain(old.into_iter().map(|(row, count)| (row, -count)));
         self.last_write = self.control.apply(table, changes.collect()).unwrap();
     }
@@ -182,15 +202,24 @@ impl Play {
         let replaced: Vec<String> = serde_json::from_value(part["replace"].clone()).unwrap();
         assert_eq!(part["first"], !self.is_unfinished);
         assert!(replaced.is_empty() || !self.is_unfinished);
-        self.state.extend(replaced.iter().map(|view| (view.clone(), Rows::new())));
+        self.state
+            .extend(replaced.iter().map(|view| (view.clone(), Rows::new())));
         let changes = part["changes"].as_array().unwrap();
         assert!(changes.len() <= 128, "a part has at most 256 KiB");
         for change in changes {
-            let rows = self.state.get_mut(change["view"].as_str().unwrap()).unwrap();
-            let row = ["k", "v"].map(|it| change["row"][it].as_str().map(String::from)).to_vec();
+            let rows = self
+                .state
+                .get_mut(change["view"].as_str().unwrap())
+                .unwrap();
+            let row = ["k", "v"]
+                .map(|it| change["row"][it].as_str().map(String::from))
+                .to_vec();
             let count = rows.remove(&row).unwrap_or(0) + change["diff"].as_i64().unwrap();
             if count != 0 {
-                assert!(rows.keys().take(1).all(|it| it[1] == row[1]), "retractions come first");
+                assert!(
+                    rows.keys().take(1).all(|it| it[1] == row[1]),
+                    "retractions come first"
+                );
                 rows.insert(row, count);
             }
         }
@@ -215,7 +244,10 @@ impl Play {
             let time = frontier.parse::<u64>().unwrap() - 1;
             for (view, rows) in &self.state {
                 let table = if view == "query" { A } else { view };
-                assert!(*rows == self.control.fold(table, time).unwrap(), "{view} differs at {time}");
+                assert!(
+                    *rows == self.control.fold(table, time).unwrap(),
+                    "{view} differs at {time}"
+                );
             }
             if time >= self.last_write {
                 return;

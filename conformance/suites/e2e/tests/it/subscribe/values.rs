@@ -7,6 +7,8 @@ use serde_json::Value;
 use super::consumer::Language;
 use super::in_time;
 
+const RECORD_OID: u32 = 2249;
+
 /// The type, the server's text, and the native value as a consumer prints it.
 #[rustfmt::skip]
 const VALUES: &[(&str, &str, &str)] = &[
@@ -45,15 +47,30 @@ const VALUES: &[(&str, &str, &str)] = &[
 
 pub async fn check(language: Language) {
     let (world, control) = e2e::World::controlled().await.unwrap();
-    let columns = VALUES.iter().enumerate().map(|(at, it)| Column::new(format!("c{at}"), it.0).unwrap());
+    let columns = VALUES.iter().enumerate().map(|(at, (ty, ..))| {
+        if ty.starts_with("record") {
+            Column::exact(format!("c{at}"), ty, RECORD_OID, -1)
+        } else {
+            Column::new(format!("c{at}"), ty).unwrap()
+        }
+    });
     control.create_table("t", columns.collect(), None).unwrap();
     let values = VALUES.iter().map(|it| Some(it.1.into())).collect();
-    control.apply("t", vec![(values, 1), (vec![None; VALUES.len()], 2)]).unwrap();
-    let snapshot = in_time(language.subscribe(world.url(), &["t"], None).next()).await.unwrap();
+    control
+        .apply("t", vec![(values, 1), (vec![None; VALUES.len()], 2)])
+        .unwrap();
+    let snapshot = in_time(language.subscribe(world.url(), &["t"], None).next())
+        .await
+        .unwrap();
     let changes = snapshot["changes"].as_array().unwrap();
-    let [values, nulls] = [1, 2].map(|diff| &changes.iter().find(|it| it["diff"] == diff).unwrap()["row"]);
+    let [values, nulls] =
+        [1, 2].map(|diff| &changes.iter().find(|it| it["diff"] == diff).unwrap()["row"]);
     for (at, (ty, _, expected)) in VALUES.iter().enumerate() {
         let (name, expected) = (format!("c{at}"), expected.parse::<Value>().unwrap());
-        assert_eq!((&values[&name], nulls.get(&name)), (&expected, Some(&Value::Null)), "{ty}");
+        assert_eq!(
+            (&values[&name], nulls.get(&name)),
+            (&expected, Some(&Value::Null)),
+            "{ty}"
+        );
     }
 }
