@@ -57,6 +57,12 @@ impl Budget {
         &self.0.usage
     }
 
+    /// The size of the budget, in bytes. Internal.
+    #[doc(hidden)]
+    pub fn allowed(&self) -> usize {
+        self.0.allowed
+    }
+
     /// Bytes that have a permit now.
     pub fn held(&self) -> usize {
         self.0.held.load(Relaxed)
@@ -118,6 +124,12 @@ impl<T> Held<T> {
     /// Puts the two together.
     pub fn new(permit: Permit, value: T) -> Self {
         Self { value, permit }
+    }
+
+    /// The bytes of its permit. Internal.
+    #[doc(hidden)]
+    pub fn charged(&self) -> usize {
+        self.permit.bytes
     }
 
     /// Takes them apart again. The permit has to live for as long as the value.

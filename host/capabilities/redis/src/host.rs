@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use mz_sink_sandbox::HostState;
-use mz_sink_sandbox::budget::{Budget, Held, Permit};
-use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer};
+use mz_sink_sandbox::budget::{Held, Permit};
 use redis::Value;
-use tokio::task::JoinSet;
 use wasmtime::component::HasData;
 
 use crate::bindings::wire::{self, RedisError};
 use crate::config::Endpoint;
+use crate::link::Link;
+use crate::queue::Queue;
 use crate::reply;
-use crate::request::{Request, argument};
+use crate::request::{self, Request};
 use crate::session::Session;
 
-/// A connection's buffers never shrink, and are not charged between calls. So it is closed after a
-/// request or reply of more bytes.
-const MAX_RETAINED: usize = 8 << 20;
+/// A queued pipeline waits for earlier ones rather than raise the sink's host memory above this, or above a
+/// quarter of its limit.
+const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 const MAX_ACL_RULES: usize = 256;
 const MAX_ACL_RULE_BYTES: usize = 512;
@@ -30,7 +30,7 @@ pub struct Sessions(HashMap<String, Slot>);
 impl Sessions {
     pub(crate) fn abort_started(&mut self) {
         for slot in self.0.values_mut() {
-            (slot.running, slot.finished) = Default::default();
+            slot.queue = Queue::default();
         }
     }
 }
@@ -38,25 +38,7 @@ impl Sessions {
 #[derive(Default)]
 struct Slot {
     session: Option<Session>,
-    /// The started pipeline, which has the session until it ends. Dropping this aborts it.
-    running: JoinSet<(Option<Session>, Replies)>,
-    /// Its replies.
-    finished: Option<Replies>,
-}
-
-impl Slot {
-    async fn wait(&mut self) {
-        if let Some(joined) = self.running.join_next().await {
-            let lost = || {
-                (
-                    None,
-                    Err(RedisError::OutcomeUnknown("the request was aborted".into())),
-                )
-            };
-            let (session, replies) = joined.unwrap_or_else(|_| lost());
-            (self.session, self.finished) = (session, Some(replies));
-        }
-    }
+    queue: Queue,
 }
 
 /// What the host functions borrow from an instance.
@@ -70,123 +52,8 @@ impl HasData for RedisHost<'static> {
     type Data<'a> = RedisHost<'a>;
 }
 
-type Replies = Result<Held<Vec<Value>>, RedisError>;
-
-/// One connection of one instance.
-struct Link<'a> {
-    endpoint: Arc<Endpoint>,
-    budget: Budget,
-    session: &'a mut Option<Session>,
-}
-
-impl Link<'_> {
-    /// The caller puts it back if it is still usable, so a failed or cancelled call closes it.
-    async fn take_session(&mut self) -> Result<Session, RedisError> {
-        match self.session.take().filter(|session| !session.is_closed()) {
-            Some(session) => Ok(session),
-            None => Session::connect(&self.endpoint, &self.budget)
-                .await
-                .map_err(RedisError::NotSent),
-        }
-    }
-
-    async fn run(&mut self, request: &Request) -> Replies {
-        let mut session = self.take_session().await?;
-        let before = self.budget.held();
-        let replies = session.run(request).await?;
-        let largest = request.bytes.max(self.budget.held().saturating_sub(before));
-        if largest <= MAX_RETAINED && !replies.iter().any(reply::is_demoted) {
-            *self.session = Some(session);
-        }
-        Ok(replies)
-    }
-
-    async fn is_sharded(&mut self) -> Result<bool, RedisError> {
-        let session = self.take_session().await?;
-        let is_sharded = session.is_sharded(&self.endpoint).await;
-        let is_sharded = is_sharded.map_err(RedisError::NotSent)?;
-        *self.session = Some(session);
-        Ok(is_sharded)
-    }
-
-    /// Runs the request, or fails it as the test kit says.
-    async fn run_with_faults(&mut self, request: Request, interposer: &dyn Interposer) -> Replies {
-        let commands = || request.commands.cmd_iter();
-        let name = commands()
-            .next()
-            .and_then(|command| argument(command, 0))
-            .unwrap_or_default();
-        let operation = format!(
-            "{} ({} in all)",
-            String::from_utf8_lossy(name),
-            commands().count()
-        );
-        let arguments = commands().flat_map(|command| {
-            command.args_iter().filter_map(|argument| match argument {
-                redis::Arg::Simple(bytes) => Some(bytes),
-                _ => None,
-            })
-        });
-        let body = arguments.collect::<Vec<_>>().join(&b'\n');
-        let (number, action) = interposer.before(Call::Other {
-            capability: "redis",
-            operation: &operation,
-            body: &body,
-        });
-        let closed = || "the connection was closed".to_owned();
-        let result = match action.await {
-            FaultAction::Passes => self.run(&request).await,
-            FaultAction::Refused => Err(RedisError::NotSent(closed())),
-            FaultAction::Lost => Err(RedisError::OutcomeUnknown(closed())),
-            FaultAction::AnswerLost => self
-                .run(&request)
-                .await
-                .and(Err(RedisError::OutcomeUnknown(closed()))),
-            FaultAction::Twice => {
-                drop(self.run(&request).await);
-                self.run(&request).await
-            }
-            FaultAction::Late(pause) => {
-                let (endpoint, budget) = (self.endpoint.clone(), self.budget.clone());
-                tokio::spawn(async move {
-                    let _arrived = pause.await;
-                    drop(
-                        Link {
-                            endpoint,
-                            budget,
-                            session: &mut None,
-                        }
-                        .run(&request)
-                        .await,
-                    );
-                });
-                Err(RedisError::OutcomeUnknown(closed()))
-            }
-            FaultAction::Status(_) => {
-                let loading = redis::parse_redis_value(
-                    b"-LOADING Redis is loading the dataset in memory\r\n",
-                );
-                Ok(Held::new(
-                    self.budget.nothing(),
-                    vec![loading.unwrap_or_default(); request.commands.len()],
-                ))
-            }
-        };
-        let outcome = match &result {
-            Ok(replies) => replies
-                .iter()
-                .find_map(reply::code)
-                .map_or(CallOutcome::Done, CallOutcome::Failed),
-            Err(RedisError::OutcomeUnknown(_)) => CallOutcome::Failed("outcome unknown"),
-            Err(_) => CallOutcome::Failed("not sent"),
-        };
-        interposer.after(number, outcome).await;
-        result
-    }
-}
-
 impl RedisHost<'_> {
-    async fn link(&mut self, name: &str) -> Result<Link<'_>, RedisError> {
+    fn slot(&mut self, name: &str) -> Result<(Link<'_>, &mut Queue), RedisError> {
         let Some(endpoint) = self.endpoints.get(name) else {
             let name: String = name.escape_debug().take(64).collect();
             let message = format!(
@@ -195,53 +62,59 @@ impl RedisHost<'_> {
             return Err(RedisError::Denied(message));
         };
         let slot = self.sessions.0.entry(name.into()).or_default();
-        slot.wait().await;
-        Ok(Link {
+        let link = Link {
             endpoint: endpoint.clone(),
             budget: self.host.budget().clone(),
             session: &mut slot.session,
-        })
+        };
+        Ok((link, &mut slot.queue))
+    }
+
+    /// Waits until no pipeline is running on the connection.
+    async fn link(&mut self, name: &str) -> Result<Link<'_>, RedisError> {
+        let (link, queue) = self.slot(name)?;
+        queue.drain(link.session).await;
+        Ok(link)
     }
 
     async fn start(&mut self, name: &str, commands: Vec<wire::Command>) -> Result<(), RedisError> {
+        let (link, queue) = self.slot(name)?;
+        std::mem::take(queue).drain(link.session).await;
+        self.queue(name, commands).await
+    }
+
+    async fn queue(&mut self, name: &str, commands: Vec<wire::Command>) -> Result<(), RedisError> {
         let (interposer, is_empty) = (self.host.interposer(), commands.is_empty());
-        let mut link = self.link(name).await?;
+        let (mut link, queue) = self.slot(name)?;
+        queue.check_capacity()?;
+        let room = MAX_QUEUED_BYTES.min(link.budget.allowed() / 4);
+        let needed = request::size(&commands) * request::COPIES;
+        while link.budget.held() + needed > room && queue.receive().await {}
         let request = Request::new(commands, false, &link.endpoint, &link.budget)?;
-        let finished = match interposer {
-            _ if is_empty => Some(Ok(Held::new(link.budget.nothing(), Vec::new()))),
+        let result = match interposer {
+            _ if queue.has_failed() => {
+                Err(RedisError::NotSent("an earlier pipeline failed".into()))
+            }
+            _ if is_empty => Ok(Held::new(link.budget.nothing(), Vec::new())),
             // The test kit needs calls in a repeatable order.
-            Some(interposer) => Some(link.run_with_faults(request, &*interposer).await),
+            Some(interposer) => link.run_with_faults(request, &*interposer).await,
             None => {
-                let (endpoint, budget, mut session) =
-                    (link.endpoint, link.budget, link.session.take());
-                let slot = self.sessions.0.entry(name.into()).or_default();
-                slot.running.spawn(async move {
-                    let mut link = Link {
-                        endpoint,
-                        budget,
-                        session: &mut session,
-                    };
-                    let replies = link.run(&request).await;
-                    (session, replies)
-                });
-                // Otherwise the task would wait for this thread, which the guest is about to occupy.
+                queue.send(link, request);
+                // Otherwise the worker would wait for this thread, which the guest is about to occupy.
                 tokio::task::yield_now().await;
-                None
+                return Ok(());
             }
         };
-        self.sessions.0.entry(name.into()).or_default().finished = finished;
+        queue.push(result, &link.budget).await;
         Ok(())
     }
 
     async fn finish(&mut self, name: &str) -> Result<Vec<wire::Value>, RedisError> {
-        self.link(name).await?;
-        let finished = self
-            .sessions
-            .0
-            .get_mut(name)
-            .and_then(|slot| slot.finished.take());
-        let replies =
-            finished.unwrap_or_else(|| Err(RedisError::Invalid("no pipeline was started".into())));
+        let (link, queue) = self.slot(name)?;
+        let replies = queue.pop().await;
+        if queue.is_empty() {
+            queue.drain(link.session).await;
+        }
         let (replies, permit) = replies
             .map_err(|error| self.named(name, error))?
             .into_parts();
@@ -324,6 +197,14 @@ impl wire::Host for RedisHost<'_> {
         commands: Vec<wire::Command>,
     ) -> HostResult<()> {
         Ok(self.start(&connection, commands).await)
+    }
+
+    async fn queue_pipeline(
+        &mut self,
+        connection: String,
+        commands: Vec<wire::Command>,
+    ) -> HostResult<()> {
+        Ok(self.queue(&connection, commands).await)
     }
 
     async fn finish_pipeline(&mut self, connection: String) -> HostResult<Vec<wire::Value>> {

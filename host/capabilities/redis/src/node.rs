@@ -3,24 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesOrdered;
 use mz_sink_sandbox::budget::{Budget, Held};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, ErrorKind, Pipeline, Value};
+use redis::{AsyncConnectionConfig, Cmd, ErrorKind, Pipeline, RedisResult, Value};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::{JoinHandle, unconstrained};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::bindings::wire::RedisError;
 use crate::config::{Address, Login};
+use crate::link::Replies;
 use crate::meter::{Meter, Metered};
+use crate::request::Request;
 
 /// Short enough to try the next sentinel or cluster node during a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Less than the capacity of the library's channel, so that the first poll of a request sends it.
+const MAX_IN_FLIGHT: usize = 32;
 
 pub(crate) struct Node {
     connection: MultiplexedConnection,
@@ -92,12 +101,50 @@ impl Node {
 
     /// Returns one reply for each command. The pipeline must not be empty.
     pub(crate) async fn run(&self, pipeline: &Pipeline) -> Result<Held<Vec<Value>>, RedisError> {
+        self.settle(timeout(self.timeout, self.send(pipeline)).await)
+    }
+
+    /// Runs `first`, and sends further requests without waiting for its replies, until none is in flight.
+    /// `each` gets the replies in order, and returns whether more requests may be sent.
+    pub(crate) async fn run_overlapped(
+        &self,
+        first: Request,
+        more: &mut UnboundedReceiver<Request>,
+        mut each: impl FnMut(Request, Held<Vec<Value>>) -> bool,
+    ) -> Result<(), RedisError> {
+        // A cooperative yield before the request is sent would let the next one overtake it.
+        let send = |request: Request| {
+            unconstrained(async move { (self.send(&request.commands).await, request) })
+        };
+        let mut in_flight = FuturesOrdered::from_iter([send(first)]);
+        // The timeout of a request begins when it is the oldest.
+        let (mut since, mut is_open) = (Instant::now(), true);
+        loop {
+            let has_room = is_open && in_flight.len() < MAX_IN_FLIGHT;
+            let left = self.timeout.saturating_sub(since.elapsed());
+            tokio::select! {
+                biased;
+                oldest = timeout(left, in_flight.next()) => match oldest {
+                    Ok(Some((replies, request))) => {
+                        is_open = each(request, self.settle(Ok(replies))?);
+                        since = Instant::now();
+                    }
+                    Ok(None) => return Ok(()),
+                    Err(elapsed) => return self.settle(Err(elapsed)).map(drop),
+                },
+                Some(request) = more.recv(), if has_room => in_flight.push_back(send(request)),
+            }
+        }
+    }
+
+    async fn send(&self, pipeline: &Pipeline) -> RedisResult<Vec<Value>> {
         let mut connection = self.connection.clone();
-        let replies = timeout(
-            self.timeout,
-            connection.send_packed_commands(pipeline, 0, pipeline.len()),
-        )
-        .await;
+        connection
+            .send_packed_commands(pipeline, 0, pipeline.len())
+            .await
+    }
+
+    fn settle(&self, replies: Result<RedisResult<Vec<Value>>, Elapsed>) -> Replies {
         let permit = self
             .meter
             .take()

@@ -48,7 +48,7 @@ const SCRIPTS: [&str; 6] = [
 const ARGUMENT_OVERHEAD: usize = 32;
 
 /// How often the arguments are in memory while they are sent: as commands, routed, packed and buffered.
-const COPIES: usize = 4;
+pub(crate) const COPIES: usize = 4;
 
 /// Commands that may be sent.
 pub(crate) struct Request {
@@ -66,11 +66,7 @@ impl Request {
         endpoint: &Endpoint,
         budget: &Budget,
     ) -> Result<Self, RedisError> {
-        let sizes = commands
-            .iter()
-            .flatten()
-            .map(|argument| argument.bytes().len() + ARGUMENT_OVERHEAD);
-        let (bytes, allowed) = (sizes.sum::<usize>(), endpoint.max_request());
+        let (bytes, allowed) = (size(&commands), endpoint.max_request());
         if bytes > allowed {
             return Err(RedisError::Limit(format!(
                 "the request is {bytes} bytes, but capabilities.redis.{}.max_request allows only {allowed}; raise that limit",
@@ -97,6 +93,14 @@ impl Request {
             _permit: permit,
         })
     }
+}
+
+/// The bytes of one copy of the commands.
+pub(crate) fn size(commands: &[wire::Command]) -> usize {
+    let arguments = commands.iter().flatten();
+    arguments
+        .map(|argument| argument.bytes().len() + ARGUMENT_OVERHEAD)
+        .sum()
 }
 
 fn validated(arguments: &[Argument]) -> Result<Cmd, RedisError> {

@@ -24,36 +24,120 @@ impl Guest {
         )
     }
 
+    fn host(&mut self) -> RedisHost<'_> {
+        RedisHost {
+            endpoints: &self.0.endpoints,
+            sessions: &mut self.1,
+            host: &mut self.2,
+        }
+    }
+
     /// Runs commands whose words are separated by `|`, and shows their replies.
     async fn run(
         &mut self,
         is_transaction: bool,
         commands: &[&str],
     ) -> Result<Vec<String>, RedisError> {
-        let command = |words: &&str| {
-            words
-                .split('|')
-                .map(|word| Argument::Text(word.into()))
-                .collect()
-        };
-        let commands: Vec<Command> = commands.iter().map(command).collect();
-        let mut host = RedisHost {
-            endpoints: &self.0.endpoints,
-            sessions: &mut self.1,
-            host: &mut self.2,
-        };
+        let commands = commands.iter().copied().map(command).collect();
         let values = if is_transaction {
-            host.transaction("main".into(), commands).await
+            self.host().transaction("main".into(), commands).await
         } else {
-            host.pipeline("main".into(), commands).await
-        };
-        let shown = |value| match value {
-            Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-            Value::Error(text) => text,
-            other => format!("{other:?}").replace("Value::", ""),
+            self.host().pipeline("main".into(), commands).await
         };
         Ok(values.expect("no trap")?.into_iter().map(shown).collect())
     }
+
+    async fn queue(&mut self, words: &str) -> Result<(), RedisError> {
+        let queued = self
+            .host()
+            .queue_pipeline("main".into(), vec![command(words)])
+            .await;
+        queued.expect("no trap")
+    }
+
+    async fn finish(&mut self) -> Result<String, RedisError> {
+        let values = self.host().finish_pipeline("main".into()).await;
+        Ok(values.expect("no trap")?.into_iter().map(shown).collect())
+    }
+}
+
+fn command(words: &str) -> Command {
+    let words = words.split('|');
+    words.map(|word| Argument::Text(word.into())).collect()
+}
+
+fn shown(value: Value) -> String {
+    match value {
+        Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        Value::Error(text) => text,
+        other => format!("{other:?}").replace("Value::", ""),
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn queued_pipelines_are_sent_without_waiting_and_run_in_order() {
+    let server = Server::start(&[]).await.expect("a server");
+    let mut guest = Guest::new(&server, "");
+    guest.queue("BLPOP|gate|0").await.expect("queued");
+    for _ in 1..64 {
+        guest.queue("INCR|n").await.expect("queued");
+    }
+    let refused = guest.queue("INCR|n").await;
+    assert!(matches!(refused, Err(RedisError::Limit(_))), "{refused:?}");
+    // The server has received 31 commands of 21 bytes behind the blocked one.
+    let received = server.wait_for(&["CLIENT", "LIST"], "qbuf=651 ").await;
+    received.expect("overlapping requests");
+    server.cli(&["LPUSH", "gate", ""]).await.expect("a reply");
+    guest.finish().await.expect("a reply");
+    assert_eq!(guest.run(false, &["GET|n"]).await.expect("a reply"), ["63"]);
+    for n in 1..64 {
+        assert_eq!(guest.finish().await.expect("a reply"), format!("Int({n})"));
+    }
+    assert!(matches!(guest.finish().await, Err(RedisError::Invalid(_))));
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn pipelines_behind_a_lost_one_do_not_run_on_a_new_connection() {
+    let server = Server::start(&[]).await.expect("a server");
+    let mut guest = Guest::new(&server, "");
+    guest.queue("BLPOP|gate|0").await.expect("queued");
+    guest.queue("INCR|n").await.expect("queued");
+    server
+        .wait_for(&["CLIENT", "LIST"], "cmd=blpop")
+        .await
+        .expect("blocked");
+    server
+        .cli(&["CLIENT", "KILL", "TYPE", "normal"])
+        .await
+        .expect("killed");
+    guest.queue("INCR|n").await.expect("queued");
+    guest.run(false, &["PING"]).await.expect("a new connection");
+    guest.queue("INCR|n").await.expect("queued");
+    for _ in 0..4 {
+        guest.finish().await.expect_err("lost");
+    }
+    guest.queue("INCR|n").await.expect("queued");
+    assert_eq!(guest.finish().await.expect("a reply"), "Int(1)");
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn queued_pipelines_wait_for_memory_instead_of_exceeding_the_limit() {
+    let server = Server::start(&[]).await.expect("a server");
+    let mut guest = Guest::new(&server, "");
+    guest.2 = HostState::detached(Limits {
+        host_memory: 1 << 20,
+        ..Limits::default()
+    });
+    guest.queue("BLPOP|gate|0.2").await.expect("queued");
+    let append = format!("APPEND|k|{}", "x".repeat(200_000));
+    for _ in 0..5 {
+        guest.queue(&append).await.expect("queued");
+    }
+    let length = guest.run(false, &["STRLEN|k"]).await;
+    assert_eq!(length.expect("a reply"), ["Int(1000000)"]);
 }
 
 #[tokio::test]

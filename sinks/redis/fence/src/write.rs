@@ -1,6 +1,6 @@
 //! One attempt to write a batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::redis::{Command, Redis, Reply, StartedPipeline};
@@ -17,6 +17,9 @@ use crate::store::{SLOTS_PER_CALL, Store, not_committed, outcome, state_key, sup
 /// The limits of a piece, which keep its script at a few milliseconds. The first allows 1,000 strings.
 const PIECE_WORDS: usize = 2000;
 const PIECE_BYTES: usize = 512 << 10;
+
+/// Pieces in flight. The server needs longer for them than a round trip between regions takes.
+const WINDOW: usize = 24;
 
 const PIECE: &str = concat!(
     include_str!("lua/guard.lua"),
@@ -59,8 +62,8 @@ pub struct Write<'a, H> {
     /// Why a full server has refused some operations. The others are still sent, since they can free memory.
     refusal: Option<Error>,
     receipt: Receipt,
-    /// The piece that the server is working on while the next one is collected.
-    started: Option<StartedPipeline>,
+    /// The pieces whose replies have not been read, oldest first.
+    started: VecDeque<StartedPipeline>,
     pending: Vec<Operation>,
     words: usize,
     bytes: usize,
@@ -82,7 +85,7 @@ impl<'a, H: Redis> Write<'a, H> {
             has_claimed: false,
             refusal: None,
             receipt: Receipt::default(),
-            started: None,
+            started: VecDeque::new(),
             pending: Vec::new(),
             words: 0,
             bytes: 0,
@@ -123,32 +126,37 @@ impl<'a, H: Redis> Write<'a, H> {
             return self.flush();
         }
         let operations = self.take();
-        let piece = self.piece(["", "", ""], operations, false);
-        self.finish_piece()?;
-        let started = self
-            .store
-            .host
-            .start_pipeline(&self.store.connection, vec![piece]);
-        self.started = Some(started.map_err(not_committed)?);
+        let piece = vec![self.piece(["", "", ""], operations, false)];
+        self.finish_pieces(WINDOW - 1)?;
+        let (host, connection) = (&self.store.host, &self.store.connection);
+        let started = if self.started.is_empty() {
+            // This discards the replies that a failed attempt has left unread.
+            host.start_pipeline(connection, piece)
+        } else {
+            host.queue_pipeline(connection, piece)
+        };
+        self.started.push_back(started.map_err(not_committed)?);
         Ok(())
     }
 
-    /// Waits for the started piece. Otherwise its failure would show only as a gap in the next piece's chain.
-    fn finish_piece(&mut self) -> Result {
-        let Some(started) = self.started.take() else {
-            return Ok(());
-        };
-        let replies = self
-            .store
-            .host
-            .finish_pipeline(&self.store.connection, started);
-        let reply = replies.map_err(not_committed)?.pop().unwrap_or(Reply::Nil);
-        outcome(reply.checked()?).map(drop)
+    /// Waits for all but the latest `keep` pieces. The chain of tokens does not show one that failed halfway,
+    /// so every reply must be read before the commit is sent.
+    fn finish_pieces(&mut self, keep: usize) -> Result {
+        let count = self.started.len().saturating_sub(keep);
+        for started in self.started.drain(..count) {
+            let replies = self
+                .store
+                .host
+                .finish_pipeline(&self.store.connection, started);
+            let reply = replies.map_err(not_committed)?.pop().unwrap_or(Reply::Nil);
+            outcome(reply.checked()?)?;
+        }
+        Ok(())
     }
 
     /// Sends the operations so far.
     pub fn flush(&mut self) -> Result {
-        self.finish_piece()?;
+        self.finish_pieces(0)?;
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -268,7 +276,7 @@ impl<'a, H: Redis> Write<'a, H> {
 
     /// Stores the sink's ownership now, so that a successor knows about keys that were never committed.
     pub(crate) fn store_ownership(&mut self, owned: Option<&[Pattern]>, record: &Record) -> Result {
-        self.finish_piece()?;
+        self.finish_pieces(0)?;
         self.has_changes = true;
         let owned = owned.map(serde_json::to_string).transpose()?;
         let ownership = serde_json::to_string(record)?;
@@ -342,7 +350,7 @@ impl<'a, H: Redis> Write<'a, H> {
     /// Stores the checkpoint and, if given, the patterns that the sink owns. On one primary, this is atomic with the
     /// operations that were not sent yet.
     pub fn commit(&mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
-        self.finish_piece()?;
+        self.finish_pieces(0)?;
         if self.store.tags.is_some() {
             // After the probes, so that the next batch detects a later loss.
             self.confirm()?;
