@@ -7,6 +7,7 @@ mod faults;
 mod layouts;
 mod memory;
 mod ownership;
+mod pipelining;
 mod proxy;
 mod released_acl;
 mod sink;
