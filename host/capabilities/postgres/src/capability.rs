@@ -39,6 +39,11 @@ impl Capability for PostgresClient {
         Transactions::default()
     }
 
+    fn end_call(&self, transactions: &mut Transactions) {
+        *transactions = Transactions::default();
+        self.pools.values().for_each(|pool| pool.end_call());
+    }
+
     fn configure(config: &Config) -> Result<Self, SetupError> {
         Ok(crate::config::client(config, config.postgres_for_sink())?)
     }

@@ -24,8 +24,8 @@ const CANCEL: Duration = Duration::from_secs(5);
 /// How long a read-only connection is reused. After a switchover, only a new one finds the primary.
 const READ_ONLY_LIFETIME: Duration = Duration::from_secs(1);
 
-/// A connection that has responded this recently needs no liveness probe, whose result would be no newer.
-const JUST_USED: Duration = Duration::from_millis(2);
+/// Within one call of the guest, a connection needs no liveness probe for this long after a successful statement.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
 
 /// A running `COPY FROM STDIN`.
 pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
@@ -41,9 +41,8 @@ pub(super) struct Connection {
     is_busy: bool,
     pub(super) session: SessionInfo,
     connected_at: Instant,
-    /// When the session was last found writable, or else opened.
-    probed_at: Instant,
-    responded_at: Instant,
+    /// When its last statement ended, if that succeeded in the current call of the guest.
+    pub(super) succeeded_at: Option<Instant>,
     has_refused_write: bool,
 }
 
@@ -81,8 +80,7 @@ impl Connection {
             is_busy: false,
             session: SessionInfo::default(),
             connected_at: Instant::now(),
-            probed_at: Instant::now(),
-            responded_at: Instant::now(),
+            succeeded_at: None,
             has_refused_write: false,
         };
         connection.session = connection.answered(session.ok())?;
@@ -94,8 +92,9 @@ impl Connection {
         let (false, Ok(client)) = (self.has_refused_write, self.client()) else {
             return false;
         };
-        let is_fresh = self.responded_at.elapsed() < JUST_USED
-            && self.probed_at.elapsed() < READ_ONLY_LIFETIME;
+        let is_fresh = self
+            .succeeded_at
+            .is_some_and(|at| at.elapsed() < PROBE_AFTER);
         if sql.is_empty() && is_fresh && !client.is_closed() {
             return true;
         }
@@ -109,9 +108,6 @@ impl Connection {
         let is_read_only = messages.iter().any(|message| {
             matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))))
         });
-        if !is_read_only {
-            self.probed_at = Instant::now();
-        }
         !is_read_only || self.connected_at.elapsed() < READ_ONLY_LIFETIME
     }
 
@@ -211,7 +207,8 @@ impl Connection {
                  raise postgres.{name}.statement_timeout"
             )));
         };
-        (self.is_busy, self.responded_at) = (false, Instant::now());
+        self.is_busy = false;
+        self.succeeded_at = answer.is_ok().then(Instant::now);
         answer.map_err(|error| {
             if let Some(refusal) = error::refused(&error) {
                 self.has_refused_write |= refusal.code == READ_ONLY;

@@ -119,6 +119,14 @@ impl Pool {
         idle.pop()
     }
 
+    /// Makes the next call of the guest probe the idle connections.
+    pub(super) fn end_call(&self) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        for connection in idle.iter_mut() {
+            connection.succeeded_at = None;
+        }
+    }
+
     /// Keeps a clean connection for the next transaction.
     pub(super) fn put(&self, connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@
 //! ```text
 //!  one primary   piece 1 ─> piece 2 ─> ... ─> last piece + checkpoint
 //!                each is one script, which runs only if the checkpoint is the expected one and the
-//!                previous piece was this attempt's
+//!                previous piece was this attempt's; several are in flight, but the last waits for them
 //!
 //!  cluster       ticket ─> pieces, as one script for each slot ─> probes ─> confirmation ─> checkpoint
 //!                the checkpoint's node issues increasing tickets, and a slot refuses any below the

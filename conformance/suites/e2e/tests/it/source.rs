@@ -511,3 +511,31 @@ fn a_user_may_be_an_address_of_mail_as_it_is() {
         assert_eq!(options.target(), "localhost:6875");
     }
 }
+
+#[tokio::test]
+async fn pipelined_statements_run_once_and_unwanted_responses_are_dropped() {
+    let server = server().await;
+    insert(&server, 1, None);
+    let mut session = Session::connect(&options(&server.url())).await.unwrap();
+    let next = ["SELECT id FROM t", "SHOW cluster"].map(String::from);
+    session
+        .query_pipelined("SELECT * FROM missing", &next)
+        .await
+        .unwrap_err();
+    let ids = session.query_pipelined(&next[0], &next[1..]).await.unwrap();
+    assert_eq!(ids.rows, [[Some("1".to_owned())]]);
+    let begun = session.query_pipelined("BEGIN", &[]).await.unwrap();
+    assert!(begun.rows.is_empty());
+    assert_eq!(
+        server.control().statements()[1..],
+        [&*next[0], &*next[1], "BEGIN"]
+    );
+
+    let declare = "DECLARE c CURSOR FOR SUBSCRIBE t WITH (PROGRESS)";
+    session.query_pipelined(declare, &[]).await.unwrap();
+    session.fetch(FETCH).await.unwrap();
+    assert_eq!(
+        next_data(&mut session).await.unwrap(),
+        [[Some("1".to_owned()), None]]
+    );
+}
