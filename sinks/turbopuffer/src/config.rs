@@ -39,7 +39,7 @@ const STORED_SETTINGS: &[&str] = &[
 /// columns: `"column"` in every view that has it, or `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
+#[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Set either this or `base_url`.
     pub region: Option<String>,
@@ -85,7 +85,8 @@ pub struct Config {
     /// a column is rejected.
     #[serde(default)]
     pub filterable: Vec<String>,
-    /// Attribute types that replace the defaults, such as `float` for a numeric column.
+    /// Attribute types that replace the defaults, such as `float` for a numeric column. For an array
+    /// with typed values, this is the element type, except that `string` stores its JSON.
     #[serde(default)]
     pub types: BTreeMap<String, AttributeType>,
     /// Attribute names that replace the column names.
@@ -203,7 +204,7 @@ fn default_max_request_rows() -> u32 {
 }
 
 fn default_requests_in_flight() -> u32 {
-    4
+    8
 }
 
 fn default_timeout_ms() -> u32 {

@@ -1,12 +1,17 @@
-//! Checks the permissions of the API key, and the settings of active namespaces. `open` has already needed
-//! the read permission.
+//! Checks the permissions of the API key, the attribute types, and the settings of active namespaces. `open`
+//! has already needed the read permission.
 
+use std::collections::BTreeMap;
+
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log, StoredView};
 
 use crate::client::Trouble;
 use crate::config::NATIVE_ENDPOINT;
 use crate::namespace_settings::not_applied;
+use crate::schema::{Attribute, Table};
 use crate::sink::Turbopuffer;
+use crate::types::{AttributeType, Encoding, Rounding};
 
 impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
     fn diagnose(&mut self) -> Result<Vec<String>, Error> {
@@ -34,16 +39,19 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
                 mz_sink_guest::embeddings::check_service(self.client.host(), transform)?;
             }
         }
+        let typed = self.tables.iter().filter(|table| table.has_typed_values);
+        let mut warnings: Vec<_> = typed.flat_map(narrower_types).collect();
         match self.client.list(prefix, None) {
-            Ok(_) => Ok(Vec::new()),
-            Err(trouble) if trouble.is_forbidden() => Ok(vec![
+            Ok(_) => {}
+            Err(trouble) if trouble.is_forbidden() => warnings.push(
                 "the API key lacks the list permission, so the sink can delete only the namespaces that \
                  its control document names; use a key with the list or admin permission to also clean \
                  up after a deleted control document"
                     .into(),
-            ]),
-            Err(trouble) => Err(trouble.of_idempotent()),
+            ),
+            Err(trouble) => return Err(trouble.of_idempotent()),
         }
+        Ok(warnings)
     }
 }
 
@@ -67,4 +75,56 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             }
         }
     }
+}
+
+/// A warning for each way in which attributes are narrower than their columns.
+fn narrower_types(table: &Table) -> impl Iterator<Item = String> {
+    let mut columns = BTreeMap::<_, Vec<_>>::new();
+    for attribute in &table.attributes {
+        let restrictions = restrictions(attribute);
+        if !restrictions.is_empty() {
+            let name = format!("`{}`", table.columns[attribute.column]);
+            columns.entry(restrictions).or_default().push(name);
+        }
+    }
+    columns.into_iter().map(|(restrictions, columns)| {
+        format!(
+            "turbopuffer's type is narrower than {} of `{}`: {}",
+            columns.join(", "),
+            table.view,
+            restrictions.join("; ")
+        )
+    })
+}
+
+fn restrictions(attribute: &Attribute) -> Vec<&'static str> {
+    use AttributeType::{Datetime, Float};
+    let scalar = match &attribute.value_type {
+        Type::Array(element) | Type::List(element) => &**element,
+        scalar => scalar,
+    };
+    let rounding = match attribute.rounding {
+        _ if !attribute.is_verified => {
+            Some("values are rounded to 16-bit floats, which `verify` skips")
+        }
+        Some(Rounding::Float32) if *scalar != Type::Float32 => {
+            Some("values are rounded to 32-bit floats")
+        }
+        Some(Rounding::Float64) => Some("values are rounded to 64-bit floats"),
+        Some(Rounding::Milliseconds) => Some("values are truncated to milliseconds"),
+        _ => None,
+    };
+    let range = match attribute.encoding {
+        Encoding::Float | Encoding::Float32 | Encoding::NumericAsFloat | Encoding::Array(Float) => {
+            Some("a row with NaN or an infinity is a dead letter")
+        }
+        Encoding::Datetime { .. } | Encoding::Midnight | Encoding::Array(Datetime) => {
+            Some("a row outside the years 1 to 9999 is a dead letter")
+        }
+        Encoding::Unsigned => Some("a row with a negative value is a dead letter"),
+        _ => None,
+    };
+    let shape = matches!(attribute.encoding, Encoding::Array(_))
+        .then_some("a row with a NULL element or several dimensions is a dead letter");
+    [rounding, range, shape].into_iter().flatten().collect()
 }

@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 
-use mz_sink_guest::json::{push_bool, push_text};
-use mz_sink_guest::{Chunk, ColumnData, Error, Op, ValueRef, Values};
+use mz_sink_guest::json::{PlainText, push_bool, push_text};
+use mz_sink_guest::{Chunk, ColumnData, Error, Op, ValueRef, Values, text};
 use sha2::{Digest, Sha256};
 
-use crate::ids;
+use crate::scalar::{MICROS_PER_DAY, push_datetime, push_decimal, push_float, push_integer};
 use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::transform::{EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::Encoding;
 use crate::vector::ColumnVectors;
+use crate::{array, ids};
 
 /// Values that are the same for all rows of a batch.
 #[derive(Debug, Clone, Copy)]
@@ -64,7 +65,7 @@ pub(crate) fn body(
             let placeholder = table.placeholder(&attribute.name);
             separated(rows, &mut out, |row, out| {
                 let vector = vectors.get(&(attribute.column, row));
-                push_quoted(vector.map_or(placeholder, String::as_str), out);
+                push_quoted(vector.map_or(placeholder.as_bytes(), Vec::as_slice), out);
             });
         } else if table.embedded_columns.contains(&attribute.column) {
             push_embedded(table, attribute, chunk, rows, &mut out)?;
@@ -80,7 +81,7 @@ pub(crate) fn body(
                 .map(|(bit, &column)| u8::from(is_empty(&chunk.columns()[column], row)) << bit);
             match bits.sum::<u8>() {
                 0 => out.extend_from_slice(b"null"),
-                bits => out.extend_from_slice(itoa::Buffer::new().format(bits).as_bytes()),
+                bits => push_integer(bits, out),
             }
         });
     }
@@ -201,7 +202,7 @@ fn is_empty(column: &ColumnData, row: usize) -> bool {
 fn push_source_hash(table: &Table, chunk: &Chunk, rows: &[u32], out: &mut Vec<u8>) {
     open_column(SOURCE_HASH, out);
     separated(rows, out, |row, out| match source_hash(table, chunk, row) {
-        Some(hash) => push_quoted(&hash, out),
+        Some(hash) => push_quoted(hash, out),
         None => out.extend_from_slice(b"null"),
     });
 }
@@ -236,9 +237,9 @@ pub(crate) fn source_hash(table: &Table, chunk: &Chunk, row: usize) -> Option<St
 }
 
 /// For text that needs no escapes.
-fn push_quoted(text: &str, out: &mut Vec<u8>) {
+fn push_quoted(text: impl AsRef<[u8]>, out: &mut Vec<u8>) {
     out.push(b'"');
-    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(text.as_ref());
     out.push(b'"');
 }
 
@@ -298,27 +299,35 @@ fn open(
     if !sound {
         return Err(mismatch(table));
     }
-    let mut digits = itoa::Buffer::new();
     out.extend_from_slice(br#"],"mz_timestamp":["#);
-    separated(rows, out, |row, out| {
-        out.extend_from_slice(digits.format(chunk.timestamps()[row]).as_bytes());
-    });
+    push_runs(rows, out, |row| chunk.timestamps()[row], push_integer);
     out.extend_from_slice(br#"],"deleted":["#);
-    separated(rows, out, |row, out| {
-        out.extend_from_slice(match (kind, chunk.op(row)) {
-            (Kind::Hide, _) | (_, Op::Delete) => b"true",
-            (_, Op::Put) => b"false",
-        });
-    });
-    for (name, value) in [
-        (&br#"],"generation":["#[..], stamp.generation),
-        (br#"],"written_at":["#, stamp.written_at_ms),
-    ] {
-        out.extend_from_slice(name);
-        let text = digits.format(value).as_bytes();
-        separated(rows, out, |_, out| out.extend_from_slice(text));
-    }
+    let is_deleted = |row| kind == Kind::Hide || chunk.op(row) == Op::Delete;
+    push_runs(rows, out, is_deleted, push_bool);
+    out.extend_from_slice(br#"],"generation":["#);
+    push_runs(rows, out, |_| stamp.generation, push_integer);
+    out.extend_from_slice(br#"],"written_at":["#);
+    push_runs(rows, out, |_| stamp.written_at_ms, push_integer);
     Ok(())
+}
+
+/// Writes a column whose value rarely changes. Each run is formatted once, and then doubled.
+fn push_runs<T: PartialEq>(
+    rows: &[u32],
+    out: &mut Vec<u8>,
+    value: impl Fn(usize) -> T,
+    push: impl Fn(T, &mut Vec<u8>),
+) {
+    for run in rows.chunk_by(|&a, &b| value(a as usize) == value(b as usize)) {
+        let start = out.len();
+        push(value(run[0] as usize), out);
+        out.push(b',');
+        let end = start + (out.len() - start) * run.len();
+        while out.len() < end {
+            out.extend_from_within(start..out.len().min(start + end - out.len()));
+        }
+    }
+    out.pop_if(|last| *last == b',');
 }
 
 pub(crate) fn close(table: &Table, out: &mut Vec<u8>) {
@@ -368,23 +377,23 @@ fn push_column(
         }),
         (Encoding::Integer | Encoding::Unsigned, Values::Ints(values)) => {
             push_values(column, rows, out, |row, out| {
-                out.extend_from_slice(itoa::Buffer::new().format(values[row]).as_bytes());
+                push_integer(values[row], out);
             });
         }
         (Encoding::Integer, Values::Uints(values)) => push_values(column, rows, out, |row, out| {
-            out.extend_from_slice(itoa::Buffer::new().format(values[row]).as_bytes());
+            push_integer(values[row], out);
         }),
         (Encoding::Float, Values::Floats(values)) => push_values(column, rows, out, |row, out| {
-            push_number(values[row], out);
+            push_float(values[row], out);
         }),
         (Encoding::Float32, Values::Floats(values)) => {
             push_values(column, rows, out, |row, out| {
-                push_number32(values[row] as f32, out);
+                push_float(values[row] as f32, out);
             });
         }
         (Encoding::NumericAsFloat, Values::Texts(texts)) => {
             push_values(column, rows, out, |row, out| {
-                push_number(texts.get(row).parse().unwrap_or(f64::NAN), out);
+                push_decimal(texts.get(row), out);
             });
         }
         (Encoding::Text, Values::Texts(texts)) => push_values(column, rows, out, |row, out| {
@@ -394,6 +403,36 @@ fn push_column(
             push_values(column, rows, out, |row, out| {
                 push_datetime(values[row], out);
             })
+        }
+        (Encoding::Midnight, Values::Ints(days)) => push_values(column, rows, out, |row, out| {
+            push_datetime(days[row] * MICROS_PER_DAY, out);
+        }),
+        (Encoding::IsoText(plain), Values::Ints(values)) => {
+            push_values(column, rows, out, |row, out| {
+                out.push(b'"');
+                match plain {
+                    PlainText::Date => text::write_iso_date(values[row], out),
+                    _ => {
+                        text::write_iso_timestamp(values[row], plain == PlainText::TimestampTz, out)
+                    }
+                }
+                out.push(b'"');
+            })
+        }
+        (Encoding::JsonText, Values::Texts(texts)) => {
+            let mut json = Vec::new();
+            push_values(column, rows, out, |row, out| {
+                json.clear();
+                attribute.value_type.write_json(texts.get(row), &mut json);
+                push_text(&json, out);
+            });
+        }
+        (Encoding::Array(element), Values::Texts(texts)) => {
+            let (ty, mut sound) = (&attribute.value_type, true);
+            push_values(column, rows, out, |row, out| {
+                sound &= array::push(ty, element, attribute.max_len, texts.get(row), out).is_ok();
+            });
+            return sound;
         }
         (Encoding::Plain(plain), _) => {
             let mut sound = true;
@@ -426,34 +465,5 @@ fn push_values(
         });
     } else {
         separated(rows, out, push);
-    }
-}
-
-/// ISO 8601 in UTC. Rows with years before 1 or after 9999 were rejected before.
-fn push_datetime(micros: i64, out: &mut Vec<u8>) {
-    const DATE_LEN: usize = "2024-03-02".len();
-    out.push(b'"');
-    let start = out.len();
-    mz_sink_guest::text::write_timestamp(micros, false, out);
-    if let Some(separator) = out.get_mut(start + DATE_LEN) {
-        *separator = b'T';
-    }
-    out.extend_from_slice(b"Z\"");
-}
-
-/// Rows with a value that is not finite were rejected before, because JSON cannot represent it.
-fn push_number(value: f64, out: &mut Vec<u8>) {
-    if value.is_finite() {
-        out.extend_from_slice(ryu::Buffer::new().format_finite(value).as_bytes());
-    } else {
-        out.extend_from_slice(b"null");
-    }
-}
-
-fn push_number32(value: f32, out: &mut Vec<u8>) {
-    if value.is_finite() {
-        out.extend_from_slice(ryu::Buffer::new().format_finite(value).as_bytes());
-    } else {
-        out.extend_from_slice(b"null");
     }
 }

@@ -24,6 +24,7 @@
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
 //! code is a component and a native library.
 
+mod array;
 mod checkpoint;
 mod client;
 mod config;
@@ -39,6 +40,7 @@ mod read_back;
 mod requests;
 mod retire;
 mod row_limit;
+mod scalar;
 mod schema;
 mod screen;
 mod setting;

@@ -1,14 +1,18 @@
 //! Reads the documents of a view back as rows, so that they can be compared with the view.
 //!
-//! Columns that `types` makes lossy are left out, with vectors, because their values are not those of
-//! the view. A lossy key column is restored from `mz_key` or the id.
+//! With typed values, the host is told how each attribute rounds. Without them, rounded columns and vectors
+//! are left out. A lossy key column is restored from `mz_key` or the id.
+
+use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::PlainText;
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Clock, Error, Http, Log, Page, ReadBack};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;
@@ -17,10 +21,13 @@ use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::sink::Turbopuffer;
 use crate::tenants::{self, template};
 use crate::transform::EMPTY_TEXTS;
-use crate::types::Encoding;
+use crate::types::{AttributeType, Encoding};
 
 /// The maximum number of documents that turbopuffer returns at once.
 const MAX_PAGE: u32 = 10_000;
+
+/// The maximum number of vector elements in one page: about 6 MB of JSON.
+const MAX_PAGE_ELEMENTS: u32 = 500_000;
 
 /// The maximum number of further tenants in one page, because each costs a query.
 const MAX_TENANTS: usize = 100;
@@ -38,6 +45,14 @@ struct Found {
     rows: Vec<Document>,
 }
 
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Cell {
+    Value(Value),
+    /// Parsing it would round its numbers.
+    Json(Box<RawValue>),
+}
+
 /// Returns the rows in the order of their tenants' digests, and then of the documents' ids.
 impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
@@ -51,7 +66,12 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 next: None,
             });
         };
-        let limit = max.clamp(1, MAX_PAGE) as usize;
+        let elements = table.attributes.iter().map(|a| match a.encoding {
+            Encoding::Vector { dimensions } if a.is_verified => dimensions,
+            _ => 0,
+        });
+        let fitting = MAX_PAGE_ELEMENTS / elements.sum::<u32>().max(1);
+        let limit = max.min(fitting).clamp(1, MAX_PAGE) as usize;
         let after = after
             .map(serde_json::from_slice)
             .transpose()
@@ -64,9 +84,12 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 None => return Err(missing(self, view, namespace)),
             }
         };
-        let rows: Value = documents.iter().map(|d| row(table, d)).collect();
+        let mut rows: Vec<_> = documents.into_iter().map(|d| row(table, d)).collect();
+        if let Some(first) = rows.first_mut().filter(|_| table.has_typed_values) {
+            first.insert("mz:normalize", Cell::Value(normalizations(table)));
+        }
         Ok(Page {
-            rows: rows.to_string(),
+            rows: serde_json::to_string(&rows)?,
             next: next.map(|cursor| cursor.to_string().into_bytes()),
         })
     }
@@ -127,23 +150,24 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     ) -> Result<Option<Documents>, Error> {
         let mut filters = vec![json!(["deleted", "Eq", false])];
         filters.extend(after.iter().map(|id| json!(["id", "Gt", id])));
-        let (projection, names): (_, Value) = if !table.embedded_columns.is_empty() {
-            // Naming `mz_empty_texts` would fail in a namespace that predates it.
-            let vectors = table.placeholders.iter().map(|(name, _)| name.as_str());
-            ("exclude_attributes", vectors.collect())
-        } else if table.exact_key.is_some() {
-            // Naming `mz_key` would fail in a namespace that predates it.
-            ("include_attributes", json!(true))
-        } else {
-            let compared = table
-                .attributes
-                .iter()
-                .filter(|a| !matches!(a.encoding, Encoding::Vector { .. }));
-            (
-                "include_attributes",
-                compared.map(|a| a.name.as_str()).collect(),
-            )
-        };
+        let verified = || table.attributes.iter().filter(|a| a.is_verified);
+        let (projection, names): (_, Value) =
+            if !table.embedded_columns.is_empty() || table.exact_key.is_some() {
+                // Naming `mz_empty_texts` or `mz_key` would fail in a namespace that predates it.
+                let vectors = table.placeholders.iter().map(|(name, _)| name.as_str());
+                let skipped = vectors.filter(|name| verified().all(|a| a.name != *name));
+                (
+                    "exclude_attributes",
+                    skipped.chain(["written_at"]).collect(),
+                )
+            } else {
+                let is_needed = |a: &&Attribute| a.is_verified || table.key.contains(&a.column);
+                let needed = table.attributes.iter().filter(is_needed);
+                (
+                    "include_attributes",
+                    needed.map(|a| a.name.as_str()).collect(),
+                )
+            };
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", filters],
@@ -173,55 +197,68 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 }
 
-fn row(table: &Table, document: &Map<String, Value>) -> Value {
-    let mut row = Map::new();
+fn normalizations(table: &Table) -> Value {
+    let of_column = |attribute: &Attribute| {
+        let normalization = match attribute.value_type {
+            Type::Json => json!(["text"]),
+            _ => json!([attribute.rounding?]),
+        };
+        Some((table.columns[attribute.column].as_str(), normalization))
+    };
+    table.attributes.iter().filter_map(of_column).collect()
+}
+
+fn row(table: &Table, mut document: Document) -> BTreeMap<&str, Cell> {
+    let mut row = BTreeMap::new();
     if let IdRule::Uint { column } | IdRule::NonNegative { column } | IdRule::Uuid { column } =
         table.id
         && let (Some(name), Some(id)) = (table.columns.get(column), document.get("id"))
     {
         // The document's id may be the only place where the key is stored.
-        row.insert(name.clone(), exact(id.clone()));
+        row.insert(name.as_str(), Cell::Value(exact(id.clone())));
     }
     let empty_texts = document
         .get(EMPTY_TEXTS)
         .and_then(Value::as_u64)
         .unwrap_or(0);
-    for attribute in table.attributes.iter().filter(|a| !a.is_lossy) {
-        if let Some(name) = table.columns.get(attribute.column) {
-            let bit = table
-                .embedded_columns
-                .iter()
-                .position(|it| *it == attribute.column);
-            let empty = bit
-                .filter(|bit| empty_texts >> bit & 1 == 1)
-                .map(|_| json!(""));
-            let stored = document.get(&attribute.name).cloned().or(empty);
-            let value = stored.map_or(Value::Null, |stored| of_column(attribute, stored));
-            row.insert(name.clone(), value);
+    for attribute in &table.attributes {
+        let name = table.columns[attribute.column].as_str();
+        let position = |columns: &[usize]| columns.iter().position(|it| *it == attribute.column);
+        let is_empty =
+            position(&table.embedded_columns).is_some_and(|bit| empty_texts >> bit & 1 == 1);
+        let stored = document
+            .remove(&attribute.name)
+            .or(is_empty.then(|| json!("")))
+            .unwrap_or_default();
+        if let Some(position) = position(&table.key).filter(|_| attribute.is_lossy()) {
+            let string = |name| document.get(name).and_then(Value::as_str);
+            let id = table
+                .exact_key
+                .as_ref()
+                .and(string(EXACT_KEY))
+                .or(string("id"));
+            row.entry(name).or_insert(
+                match id.and_then(|id| key_part(id, position, table.key.len())) {
+                    Some(text) => Cell::Value(json!(text)),
+                    // The attribute is right unless this value was rounded.
+                    None => cell(attribute, stored),
+                },
+            );
+        } else if attribute.is_verified {
+            row.insert(name, cell(attribute, stored));
         }
     }
-    for attribute in table.attributes.iter().filter(|a| a.is_lossy) {
-        if let Some(position) = table.key.iter().position(|key| *key == attribute.column) {
-            row.entry(&table.columns[attribute.column])
-                .or_insert_with(|| {
-                    let string = |name| document.get(name).and_then(Value::as_str);
-                    let id = table
-                        .exact_key
-                        .as_ref()
-                        .and(string(EXACT_KEY))
-                        .or(string("id"));
-                    match id.and_then(|id| key_part(id, position, table.key.len())) {
-                        Some(text) => json!(text),
-                        // The attribute is right unless this value was rounded.
-                        None => of_column(
-                            attribute,
-                            document.get(&attribute.name).cloned().unwrap_or_default(),
-                        ),
-                    }
-                });
-        }
+    row
+}
+
+fn cell(attribute: &Attribute, stored: Value) -> Cell {
+    let json = stored
+        .as_str()
+        .filter(|_| attribute.encoding == Encoding::JsonText);
+    match json.map(serde_json::from_str) {
+        Some(Ok(json)) => Cell::Json(json),
+        _ => Cell::Value(of_column(attribute.encoding, &attribute.value_type, stored)),
     }
-    Value::Object(row)
 }
 
 /// One of the `count` values in an id such as `3:abc2:42`. `None` if the id is a hash.
@@ -238,9 +275,9 @@ fn key_part(mut id: &str, position: usize, count: usize) -> Option<&str> {
 }
 
 /// The value in the form of the contract's JSON rows.
-fn of_column(attribute: &Attribute, stored: Value) -> Value {
-    let (Encoding::Plain(plain), Value::String(text)) = (attribute.encoding, &stored) else {
-        return match (attribute.encoding, &stored) {
+fn of_column(encoding: Encoding, ty: &Type, stored: Value) -> Value {
+    let (Encoding::Plain(plain), Value::String(text)) = (encoding, &stored) else {
+        return match (encoding, &stored) {
             // A float attribute returns 5 as 5.0.
             (Encoding::Integer | Encoding::NumericAsFloat, number) if number.is_f64() => {
                 json!(number.as_f64().map(|number| number.to_string()))
@@ -249,6 +286,27 @@ fn of_column(attribute: &Attribute, stored: Value) -> Value {
             (Encoding::Datetime { has_zone }, Value::String(iso)) => {
                 let millis = iso.trim_end_matches('Z').replace('T', " ");
                 json!(format!("{millis:.23}{}", if has_zone { "+00" } else { "" }))
+            }
+            (Encoding::Midnight, Value::String(iso)) => match iso.split_once('T') {
+                Some((date, time)) if time.chars().all(|it| "0:.Z".contains(it)) => json!(date),
+                _ => stored,
+            },
+            (Encoding::Array(_) | Encoding::Vector { .. }, Value::Array(items)) => {
+                let (Type::Array(ty) | Type::List(ty)) = ty else {
+                    return stored;
+                };
+                let element = match (encoding, &**ty) {
+                    (_, Type::Float32 | Type::Float64) => return stored,
+                    (_, Type::Date) => Encoding::Midnight,
+                    (Encoding::Array(AttributeType::Float) | Encoding::Vector { .. }, _) => {
+                        Encoding::NumericAsFloat
+                    }
+                    _ => return stored,
+                };
+                items
+                    .iter()
+                    .map(|item| of_column(element, ty, item.clone()))
+                    .collect()
             }
             _ => stored,
         };

@@ -3,16 +3,17 @@
 
 use mz_sink_guest::convergent::TextKey;
 use mz_sink_guest::embeddings::Embedder;
+use mz_sink_guest::text::Type;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
-use crate::config::{Config, DistanceMetric, FullText, invalid};
+use crate::config::{Config, DistanceMetric, Element, FullText, invalid};
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
 use crate::setting::Setting;
 use crate::tenants::template;
 use crate::transform::{self, EMPTY_TEXTS, SOURCE_HASH};
-use crate::types::{AttributeType, Encoding, encoding, is_lossy, is_number, type_name, usual};
+use crate::types::{AttributeType, Encoding, Mapping, Rounding, is_number, type_name};
 use crate::vector::MAX_VECTORS;
 
 /// Attributes that every document has in addition to the view's columns.
@@ -30,7 +31,7 @@ pub(crate) const EXACT_KEY: &str = "mz_key";
 /// turbopuffer's limits in bytes: attribute name, filterable value, any value.
 const MAX_NAME_LEN: usize = 128;
 const MAX_FILTERABLE_LEN: usize = 4 << 10;
-const MAX_VALUE_LEN: usize = 8 << 20;
+pub(crate) const MAX_VALUE_LEN: usize = 8 << 20;
 
 /// turbopuffer's limit of attributes in a namespace.
 const MAX_ATTRIBUTES: usize = 1024;
@@ -44,12 +45,22 @@ pub(crate) struct Attribute {
     pub(crate) column: usize,
     pub(crate) name: String,
     pub(crate) encoding: Encoding,
-    /// Whether the operator has chosen a type that cannot keep every value.
-    pub(crate) is_lossy: bool,
+    /// The column's full type; `Other` without typed values.
+    pub(crate) value_type: Type,
+    pub(crate) rounding: Option<Rounding>,
+    /// Whether `verify` compares it.
+    pub(crate) is_verified: bool,
     /// Whether it is a filterable number that is stored, and so compared, as a string.
     pub(crate) sorts_as_string: bool,
-    /// The maximum length of a text or byte string, in bytes; a row with a longer one is rejected.
+    /// The maximum length of a text, byte string or element, in bytes; a row with a longer one is rejected.
     pub(crate) max_len: usize,
+}
+
+impl Attribute {
+    /// Whether the column's text form cannot be restored. Containers lose their lower bounds.
+    pub(crate) fn is_lossy(&self) -> bool {
+        self.rounding.is_some() || matches!(self.encoding, Encoding::Array(_) | Encoding::JsonText)
+    }
 }
 
 /// Everything that is known about one view.
@@ -59,10 +70,11 @@ pub(crate) struct Table {
     /// The names of its columns.
     pub(crate) columns: Vec<String>,
     pub(crate) key: Vec<usize>,
+    pub(crate) has_typed_values: bool,
     /// The key column that selects the namespace, if `namespace` is a template.
     pub(crate) tenant_column: Option<usize>,
     pub(crate) id: IdRule,
-    /// Set if `types` rounds a key column, because a hashed id cannot restore it for `verify`.
+    /// Set if a key column's attribute is lossy, because a hashed id cannot restore it for `verify`.
     pub(crate) exact_key: Option<TextKey>,
     pub(crate) attributes: Vec<Attribute>,
     /// The schema as a JSON object, as it is written into requests.
@@ -147,6 +159,7 @@ fn check_names<'a>(
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {
+    let value_types = view.value_types();
     let id = ids::rule(config, view)?;
     let id_type = match id {
         IdRule::Uint { .. } | IdRule::NonNegative { .. } => "uint",
@@ -164,6 +177,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     let mut attributes: Vec<Attribute> = Vec::with_capacity(view.columns.len());
     for (index, column) in view.columns.iter().enumerate() {
         let setting = Setting { view, column };
+        let typed = value_types.as_ref().and_then(|types| types.get(index));
+        let value_type = typed.cloned().unwrap_or(Type::Other);
         let name = match setting.of(|name| config.rename.get(name)) {
             Some(name) => name.clone(),
             // The id is the number or uuid itself, so the column is not stored again. A text may be
@@ -204,18 +219,16 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                 encoding: Encoding::Vector {
                     dimensions: vector.dimensions,
                 },
-                is_lossy: true,
+                value_type,
+                rounding: Some(Rounding::Float32),
+                is_verified: typed.is_some() && vector.element == Element::F32,
                 sorts_as_string: false,
                 max_len: MAX_VALUE_LEN,
             });
             continue;
         }
-        let (usual, long) = usual(&column.ty);
-        let ty = setting
-            .of(|name| config.types.get(name))
-            .copied()
-            .unwrap_or(usual);
-        let encoding = encoding(&column.ty, ty).ok_or_else(|| {
+        let configured = setting.of(|name| config.types.get(name)).copied();
+        let mapping = Mapping::new(&column.ty, typed, configured).map_err(|ty| {
             invalid(format!(
                 "`types` sets {setting} to `{}`, but its type cannot be converted to that: \
                  remove this setting",
@@ -223,8 +236,15 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             ))
         })?;
         let asked = setting.of(|name| config.filterable.iter().find(|entry| *entry == name));
-        let filterable = !long || asked.is_some();
-        let mut entry = json!({ "type": type_name(ty), "filterable": filterable });
+        let is_typed_key = typed.is_some() && view.key.contains(&index);
+        let filterable = !mapping.may_be_long || is_typed_key || asked.is_some();
+        let Mapping {
+            ty,
+            encoding,
+            rounding,
+            ..
+        } = mapping;
+        let mut entry = json!({ "type": mapping.schema_type(), "filterable": filterable });
         match setting.of(|name| config.full_text_search.get(name)) {
             None | Some(FullText::Switch(false)) => {}
             Some(_) if ty != AttributeType::String => {
@@ -242,7 +262,9 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             column: index,
             name,
             encoding,
-            is_lossy: is_lossy(&column.ty, ty),
+            value_type,
+            rounding,
+            is_verified: typed.is_some() || rounding.is_none(),
             sorts_as_string: filterable && ty == AttributeType::String && is_number(&column.ty),
             max_len: if filterable {
                 MAX_FILTERABLE_LEN
@@ -311,7 +333,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     }
     let rounds_key = attributes
         .iter()
-        .any(|a| a.is_lossy && view.key.contains(&a.column));
+        .any(|a| a.is_lossy() && view.key.contains(&a.column));
     let exact_key = TextKey::new(view, &view.key, MAX_VALUE_LEN)
         .filter(|_| rounds_key && id_type == "string" && !schema.contains_key(EXACT_KEY));
     if exact_key.is_some() {
@@ -340,6 +362,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         view: view.name.clone(),
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),
         key: view.key.clone(),
+        has_typed_values: value_types.is_some(),
         id,
         exact_key,
         attributes,

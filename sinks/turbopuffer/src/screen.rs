@@ -6,13 +6,39 @@ use std::collections::BTreeSet;
 use mz_sink_guest::json::PlainText;
 use mz_sink_guest::{Batch, Chunk, Error, Op, Values};
 
+use crate::array;
 use crate::ids::IdRule;
+use crate::scalar::{self, DATETIME_MICROS, MICROS_PER_DAY};
 use crate::schema::{Attribute, Table};
 use crate::types::Encoding;
 use crate::vector::{self, ColumnVectors};
 
-/// Years 1 to 9999, in microseconds since 1970-01-01. ISO 8601 writes these with four digits.
-const DATETIME_MICROS: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+/// Why an attribute cannot hold a value, or one of its elements.
+#[derive(Clone, Copy)]
+pub(crate) enum InvalidValue {
+    Negative,
+    NotFinite,
+    YearOutOfRange,
+    TooLong(usize),
+    NotFlat,
+}
+
+impl InvalidValue {
+    /// The category of the dead letter, and the end of its message.
+    fn describe(self) -> (&'static str, String) {
+        let keep = |why: &str| format!("{why}: declare it as string in `types` to keep it");
+        match self {
+            Self::Negative => ("negative-value", "is negative and declared as uint".into()),
+            Self::NotFinite => ("not-finite", keep("is NaN or infinite")),
+            Self::YearOutOfRange => ("year-out-of-range", keep("is outside the years 1 to 9999")),
+            Self::TooLong(max) => ("value-too-long", format!("is longer than {max} bytes")),
+            Self::NotFlat => (
+                "not-a-flat-array",
+                keep("has a NULL element or several dimensions"),
+            ),
+        }
+    }
+}
 
 /// Why a row is rejected.
 struct Refusal {
@@ -113,42 +139,66 @@ fn screen_attribute(
     vectors: &mut ColumnVectors,
 ) {
     let column = &chunk.columns()[attribute.column];
-    let mut refuse = |rows: &mut dyn Iterator<Item = usize>, category, why: &str| {
+    let mut refuse = |rows: &mut dyn Iterator<Item = usize>,
+                      (category, why): (&'static str, String)| {
         refusals.extend(rows.filter(|&row| !column.is_null(row)).map(|row| Refusal {
             row,
             category,
             message: format!("attribute `{}` {why}", attribute.name),
         }));
     };
+    let mut scratch = Vec::new();
     match (attribute.encoding, column.values()) {
         (Encoding::Unsigned, Values::Ints(values)) => refuse(
             &mut matching(values, |value| *value < 0),
-            "negative-value",
-            "is negative and declared as uint",
+            InvalidValue::Negative.describe(),
         ),
         (Encoding::Float | Encoding::Float32, Values::Floats(values)) => refuse(
             &mut matching(values, |value| !value.is_finite()),
-            "not-finite",
-            "is NaN or infinite: declare it as string in `types` to keep it",
+            InvalidValue::NotFinite.describe(),
         ),
         (Encoding::NumericAsFloat, Values::Texts(texts)) => refuse(
-            &mut (0..chunk.len()).filter(|&row| {
-                let value: Result<f64, _> = texts.get(row).parse();
-                !value.is_ok_and(f64::is_finite)
-            }),
-            "not-finite",
-            "does not fit a float: declare it as string in `types` to keep it",
+            &mut (0..chunk.len()).filter(|&row| !scalar::is_finite(texts.get(row))),
+            (
+                "not-finite",
+                "does not fit a float: declare it as string in `types` to keep it".into(),
+            ),
         ),
         (Encoding::Datetime { .. }, Values::Ints(values)) => refuse(
             &mut matching(values, |value| !DATETIME_MICROS.contains(value)),
-            "year-out-of-range",
-            "is outside the years 1 to 9999: declare it as string in `types` to keep it",
+            InvalidValue::YearOutOfRange.describe(),
+        ),
+        (Encoding::Midnight, Values::Ints(days)) => refuse(
+            &mut matching(days, |days| {
+                !DATETIME_MICROS.contains(&days.saturating_mul(MICROS_PER_DAY))
+            }),
+            InvalidValue::YearOutOfRange.describe(),
         ),
         (Encoding::Text, Values::Texts(texts)) if texts.longest() > attribute.max_len => refuse(
             &mut (0..chunk.len()).filter(|&row| texts.get(row).len() > attribute.max_len),
-            "value-too-long",
-            &format!("is longer than {} bytes", attribute.max_len),
+            InvalidValue::TooLong(attribute.max_len).describe(),
         ),
+        (Encoding::JsonText, Values::Texts(texts)) => refuse(
+            &mut (0..chunk.len()).filter(|&row| {
+                scratch.clear();
+                attribute
+                    .value_type
+                    .write_json(texts.get(row), &mut scratch);
+                scratch.len() > attribute.max_len
+            }),
+            InvalidValue::TooLong(attribute.max_len).describe(),
+        ),
+        (Encoding::Array(element), Values::Texts(texts)) => {
+            let (ty, max_len) = (&attribute.value_type, attribute.max_len);
+            for row in (0..chunk.len()).filter(|&row| !column.is_null(row)) {
+                scratch.clear();
+                if let Err(invalid) =
+                    array::push(ty, element, max_len, texts.get(row), &mut scratch)
+                {
+                    refuse(&mut std::iter::once(row), invalid.describe());
+                }
+            }
+        }
         (Encoding::Vector { dimensions }, Values::Texts(texts)) => {
             for row in 0..chunk.len() {
                 let numbers = (!column.is_null(row)).then(|| vector::parsed(texts.get(row)));
@@ -157,7 +207,7 @@ fn screen_attribute(
                     None if is_deleted => continue,
                     None => "is null, and every document must have a vector",
                     Some(Some(numbers)) if numbers.len() == dimensions as usize => {
-                        vectors.insert((attribute.column, row), vector::encoded(&numbers));
+                        vectors.insert((attribute.column, row), vector::base64(&numbers));
                         continue;
                     }
                     Some(Some(_)) => "does not have the number of dimensions set in `vectors`",
@@ -176,8 +226,10 @@ fn screen_attribute(
             refuse(
                 &mut (0..chunk.len())
                     .filter(|&row| base64_len(bytes.get(row).len()) > attribute.max_len),
-                "value-too-long",
-                &format!("is longer than {} bytes in base64", attribute.max_len),
+                (
+                    "value-too-long",
+                    format!("is longer than {} bytes in base64", attribute.max_len),
+                ),
             );
         }
         _ => {}

@@ -232,13 +232,7 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
         }
         let sent = sent?;
         self.is_long_snapshot = sent.is_long_snapshot;
-        for (view, loads) in sent.loads.into_iter().enumerate() {
-            if let Some(Place { name, is_new: true }) = &places[view] {
-                self.await_index(name, loads)
-                    .map_err(|_| Unsent::Missing(view))?;
-            }
-        }
-        Ok(())
+        self.await_index(places, sent.loads)
     }
 
     /// A late write cannot create the namespace again: rows are sent with `create_namespace = false`.

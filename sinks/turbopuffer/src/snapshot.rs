@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use mz_sink_guest::convergent::abandoned;
+use mz_sink_guest::convergent::{Place, Unsent, abandoned};
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::Value;
 
@@ -91,20 +91,30 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         namespaces.iter().map(count).sum()
     }
 
-    /// Waits until a loaded incarnation is indexed. An index that stays behind makes searches slower, which
+    /// Waits until the new incarnations are indexed. An index that stays behind makes searches slower, which
     /// is no reason to load the snapshot again.
     ///
     /// turbopuffer reports a backlog late, so one reading without it suffices only after a single request.
-    pub(crate) fn await_index(&self, incarnation: &str, loads: Loads) -> Result<(), Trouble> {
-        let (host, fields) = (self.client.host(), [("namespace", incarnation)]);
-        let mut loads = Vec::from_iter(loads);
-        loads.sort_by_key(|(_, load)| Reverse(load.rows));
-        loads.truncate(MAX_AWAITED);
+    /// All views share the wait for the second reading.
+    pub(crate) fn await_index(
+        &self,
+        places: &[Option<Place>],
+        loads: Vec<Loads>,
+    ) -> Result<(), Unsent> {
+        let loaded = places.iter().flatten().filter(|place| place.is_new);
+        let names = Vec::from_iter(loaded.map(|place| place.name.as_str())).join(",");
+        let (host, fields) = (self.client.host(), [("namespace", names.as_str())]);
+        let mut awaited = Vec::new();
+        for (view, loads) in loads.into_iter().enumerate() {
+            let mut loads = Vec::from_iter(loads);
+            loads.sort_by_key(|(_, load)| Reverse(load.rows));
+            awaited.extend(loads.into_iter().take(MAX_AWAITED).map(|load| (view, load)));
+        }
         let (mut backlog, mut changed_ms, mut quiet_since_ms) = (u64::MAX, 0, None);
         let (started_ns, mut waited_ms) = (host.monotonic_ns(), 0);
         'polls: while waited_ms < MAX_INDEX_WAIT_MS {
             let (mut unindexed, mut required_ms) = (None, 0);
-            for (namespace, load) in &loads {
+            for (view, (namespace, load)) in &awaited {
                 let read = || self.client.metadata(namespace);
                 let response = if self.is_long_snapshot {
                     self.client.retrying(read)
@@ -113,7 +123,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 };
                 let metadata = match response {
                     Ok(metadata) => metadata,
-                    Err(error @ Trouble::NoNamespace(_)) => return Err(error),
+                    Err(Trouble::NoNamespace(_)) => return Err(Unsent::Missing(*view)),
                     Err(_) => break 'polls,
                 };
                 if metadata["index"]["status"] == "updating" {

@@ -2,8 +2,9 @@
 
 use mz_sink_guest::ColumnType;
 use mz_sink_guest::json::PlainText;
+use mz_sink_guest::text::Type;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// An attribute's type in turbopuffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -46,14 +47,112 @@ pub(crate) enum Encoding {
     Datetime {
         has_zone: bool,
     },
+    /// A date as its midnight in UTC.
+    Midnight,
+    /// A date or timestamp as its string in typed JSON.
+    IsoText(PlainText),
+    /// A container as a string that holds its typed JSON.
+    JsonText,
+    /// An array or list with elements of this type.
+    Array(AttributeType),
     /// An array or list with this many numbers.
     Vector {
         dimensions: u32,
     },
 }
 
-/// The default attribute type, which keeps every value exactly, and whether values may be long.
-pub(crate) fn usual(ty: &ColumnType) -> (AttributeType, bool) {
+/// How a column that is not a vector is stored.
+pub(crate) struct Mapping {
+    /// The type of the attribute, or of its elements.
+    pub(crate) ty: AttributeType,
+    pub(crate) encoding: Encoding,
+    pub(crate) rounding: Option<Rounding>,
+    /// Whether values may be too long to be filterable.
+    pub(crate) may_be_long: bool,
+}
+
+/// What an attribute keeps of a more precise value. The names are those of `mz:normalize`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Rounding {
+    Float32,
+    Float64,
+    Milliseconds,
+}
+
+impl Mapping {
+    /// `typed` is the column's full type if the view has typed values. Fails with the `configured` type if
+    /// values cannot be converted to it.
+    pub(crate) fn new(
+        column: &ColumnType,
+        typed: Option<&Type>,
+        configured: Option<AttributeType>,
+    ) -> Result<Self, AttributeType> {
+        let element = typed
+            .and_then(element_type)
+            .filter(|_| configured != Some(AttributeType::String));
+        let scalar = element.as_ref().unwrap_or(column);
+        let (exact, may_be_long) = usual(scalar);
+        let ty = configured.unwrap_or(match scalar {
+            _ if typed.is_none() => exact,
+            ColumnType::Numeric(_) => AttributeType::Float,
+            ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz => {
+                AttributeType::Datetime
+            }
+            _ => exact,
+        });
+        let encoding = match (encoding(scalar, ty).ok_or(ty)?, typed) {
+            _ if element.is_some() => Encoding::Array(ty),
+            (Encoding::Plain(plain), Some(Type::Date | Type::Timestamp | Type::TimestampTz)) => {
+                Encoding::IsoText(plain)
+            }
+            (_, Some(Type::Array(_) | Type::List(_) | Type::Map(_) | Type::Record(_))) => {
+                Encoding::JsonText
+            }
+            (encoding, _) => encoding,
+        };
+        Ok(Self {
+            ty,
+            encoding,
+            rounding: rounding(scalar, ty),
+            // Arrays of text are usually tags or groups, and the limit applies to each element.
+            may_be_long: may_be_long && element != Some(ColumnType::Text),
+        })
+    }
+
+    /// The attribute's type in a schema.
+    pub(crate) fn schema_type(&self) -> String {
+        match self.encoding {
+            Encoding::Array(element) => format!("[]{}", type_name(element)),
+            _ => type_name(self.ty).to_owned(),
+        }
+    }
+}
+
+/// The type of the elements of an array or list, unless they can be nested.
+fn element_type(ty: &Type) -> Option<ColumnType> {
+    let (Type::Array(element) | Type::List(element)) = ty else {
+        return None;
+    };
+    Some(match **element {
+        Type::Boolean => ColumnType::Boolean,
+        Type::Int16 | Type::Int32 => ColumnType::Int32,
+        Type::Int64 => ColumnType::Int64,
+        Type::Uint16 | Type::Uint32 => ColumnType::Uint32,
+        Type::Uint64 | Type::MzTimestamp => ColumnType::Uint64,
+        Type::Float32 | Type::Float64 => ColumnType::Float64,
+        Type::Numeric => ColumnType::Numeric(None),
+        Type::Uuid => ColumnType::Uuid,
+        Type::Date => ColumnType::Date,
+        Type::Timestamp | Type::TimestampTz => ColumnType::Timestamp,
+        Type::Bytes => ColumnType::Bytes,
+        Type::Text | Type::Time | Type::Interval | Type::Other => ColumnType::Text,
+        _ => return None,
+    })
+}
+
+/// The attribute type that keeps every value exactly, and whether values may be long.
+fn usual(ty: &ColumnType) -> (AttributeType, bool) {
     match ty {
         ColumnType::Boolean => (AttributeType::Bool, false),
         ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64 => (AttributeType::Int, false),
@@ -75,7 +174,7 @@ pub(crate) fn usual(ty: &ColumnType) -> (AttributeType, bool) {
 }
 
 /// How values of a column type are written into an attribute type; `None` if that is not possible.
-pub(crate) fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Encoding> {
+fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Encoding> {
     use AttributeType as To;
     Some(match (ty, attribute) {
         (_, To::String) => PlainText::of(ty).map_or(Encoding::Text, Encoding::Plain),
@@ -87,6 +186,7 @@ pub(crate) fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Enco
         (ColumnType::Float64, To::Float) => Encoding::Float,
         (ColumnType::Float32, To::Float) => Encoding::Float32,
         (ColumnType::Numeric(_), To::Float) => Encoding::NumericAsFloat,
+        (ColumnType::Date, To::Datetime) => Encoding::Midnight,
         (ColumnType::Uuid, To::Uuid) => Encoding::Text,
         (ColumnType::Timestamp | ColumnType::TimestampTz, To::Datetime) => Encoding::Datetime {
             has_zone: *ty == ColumnType::TimestampTz,
@@ -95,16 +195,14 @@ pub(crate) fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Enco
     })
 }
 
-/// Whether an attribute type rounds or cuts values of a column type.
-pub(crate) fn is_lossy(ty: &ColumnType, attribute: AttributeType) -> bool {
-    use ColumnType as From;
-    match attribute {
-        AttributeType::Datetime => true,
-        AttributeType::Float => matches!(
-            ty,
-            From::Numeric(_) | From::Int64 | From::Uint64 | From::MzTimestamp
-        ),
-        _ => false,
+fn rounding(ty: &ColumnType, attribute: AttributeType) -> Option<Rounding> {
+    use ColumnType::{Int64, MzTimestamp, Numeric, Timestamp, TimestampTz, Uint64};
+    match (ty, attribute) {
+        (Timestamp | TimestampTz, AttributeType::Datetime) => Some(Rounding::Milliseconds),
+        (Numeric(_) | Int64 | Uint64 | MzTimestamp, AttributeType::Float) => {
+            Some(Rounding::Float64)
+        }
+        _ => None,
     }
 }
 

@@ -14,7 +14,7 @@ const MAX_DIMENSIONS: u32 = 10_752;
 pub(crate) const MAX_VECTORS: usize = 8;
 
 /// The encoded vectors of a chunk, by column and row.
-pub(crate) type ColumnVectors = HashMap<(usize, usize), String>;
+pub(crate) type ColumnVectors = HashMap<(usize, usize), Vec<u8>>;
 
 impl Vector {
     /// The attribute's entry in a schema; an error when the dimensions are out of range.
@@ -49,14 +49,23 @@ pub(crate) fn encoded(numbers: &[f32]) -> String {
     STANDARD.encode(words.as_flattened())
 }
 
-/// The numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
-/// all of them are finite.
-pub(crate) fn parsed(text: &str) -> Option<Vec<f32>> {
+/// Like [`encoded`] for the result of [`parsed`]. A `String` would cost a pass that validates it.
+pub(crate) fn base64(numbers: &[[u8; 4]]) -> Vec<u8> {
+    let bytes = numbers.as_flattened();
+    let mut out = vec![0; bytes.len().div_ceil(3) * 4];
+    let written = STANDARD.encode_slice(bytes, &mut out);
+    debug_assert_eq!(written, Ok(out.len()));
+    out
+}
+
+/// The little-endian numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
+/// all of them are finite. The shared decoder would scan each number once more, to find its end.
+pub(crate) fn parsed(text: &str) -> Option<Vec<[u8; 4]>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.as_bytes();
     let mut numbers = Vec::with_capacity(rest.len() / 8);
     while !rest.is_empty() {
         let (number, len) = parse_f32(rest)?;
-        numbers.push(number);
+        numbers.push(number.to_le_bytes());
         rest = match &rest[len..] {
             [] => break,
             [b',', rest @ ..] if !rest.is_empty() => rest,
@@ -122,7 +131,10 @@ mod tests {
     #[test]
     fn arrays_and_lists_of_finite_numbers_are_vectors() {
         assert_eq!(parsed("{}"), Some(vec![]));
-        assert_eq!(parsed("{0.25,-1e-3,7}"), Some(vec![0.25, -1e-3, 7.0]));
+        assert_eq!(
+            parsed("{0.25,-1e-3,7}"),
+            Some([0.25, -1e-3, 7.0].map(f32::to_le_bytes).to_vec())
+        );
         for text in [
             "",
             "{",
