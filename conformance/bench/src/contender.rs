@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use crate::delay::DelayProxy;
 use crate::process::Process;
 use crate::target;
 
@@ -26,6 +27,9 @@ pub enum Table {
 /// The dimensions of a vector.
 const DIMENSIONS: usize = 768;
 
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+const WRITE_DELAY_MS: u64 = 200;
+
 /// A program that moves rows.
 pub struct Contender {
     /// Its name in the printed table.
@@ -33,6 +37,10 @@ pub struct Contender {
     program: PathBuf,
     arguments: Vec<PathBuf>,
     ends_by_itself: bool,
+    /// Whether the sink gets typed values.
+    pub is_typed: bool,
+    /// Whether both servers are [`ROUND_TRIP`] away, and writes take [`WRITE_DELAY_MS`].
+    pub is_distant: bool,
 }
 
 /// The measurements of one run.
@@ -73,6 +81,8 @@ impl Contender {
                 .chain([component.into(), "--config".into()])
                 .collect(),
             ends_by_itself: false,
+            is_typed: false,
+            is_distant: false,
         }
     }
 
@@ -83,6 +93,8 @@ impl Contender {
             program: binaries.join("bench"),
             arguments: vec!["native".into(), "--config".into()],
             ends_by_itself: false,
+            is_typed: false,
+            is_distant: false,
         }
     }
 
@@ -94,6 +106,8 @@ impl Contender {
             program: python.into(),
             arguments: vec![script],
             ends_by_itself: true,
+            is_typed: false,
+            is_distant: false,
         }
     }
 
@@ -121,12 +135,25 @@ impl Contender {
         if let Table::Tenants { count, .. } = table {
             server.args(["--bench-tenants", &count.to_string()]);
         }
-        let (materialize, materialize_url) = Process::server(&mut server)?;
+        let (materialize, mut materialize_url) = Process::server(&mut server)?;
         let (turbopuffer, turbopuffer_url) =
             Process::server(&mut Command::new(binaries.join("turbopuffer-sim")))?;
+        let client = reqwest::Client::new();
+        let (mut target_url, mut proxies) = (turbopuffer_url.clone(), Vec::new());
+        if self.is_distant {
+            target::delay_writes(&client, &turbopuffer_url, WRITE_DELAY_MS).await?;
+            for url in [&mut materialize_url, &mut target_url] {
+                let proxy = DelayProxy::start(url, ROUND_TRIP).await?;
+                *url = proxy.url();
+                proxies.push(proxy);
+            }
+        }
         let folder = tempfile::tempdir()?;
         let config = folder.path().join("bench.toml");
-        let mut text = configuration(&materialize_url, &turbopuffer_url);
+        let mut text = configuration(&materialize_url, &target_url);
+        if self.is_typed {
+            text = e2e::edited(&text, "[source]", "[source]\ntyped_values = true");
+        }
         if table == Table::Vectors {
             text += &format!("vectors = {{ embedding = {{ dimensions = {DIMENSIONS} }} }}\n");
         }
@@ -139,7 +166,6 @@ impl Contender {
             }
         }
         std::fs::write(&config, text)?;
-        let client = reqwest::Client::new();
 
         let started = Instant::now();
         let mut command = Command::new(&self.program);
@@ -153,7 +179,7 @@ impl Contender {
         if self.ends_by_itself {
             command
                 .env("MATERIALIZE_URL", &materialize_url)
-                .env("TURBOPUFFER_BASE_URL", &turbopuffer_url)
+                .env("TURBOPUFFER_BASE_URL", &target_url)
                 .env("ROWS", rows.to_string())
                 .env(
                     "TABLE",

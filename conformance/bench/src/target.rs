@@ -26,6 +26,17 @@ pub async fn is_committed(client: &reqwest::Client, url: &str) -> anyhow::Result
         .is_empty())
 }
 
+/// Delays each POST, except the queries for the control document. A load makes no other queries.
+pub async fn delay_writes(client: &reqwest::Client, url: &str, ms: u64) -> anyhow::Result<()> {
+    let rules = json!([
+        { "match": { "path": "/v2/namespaces/bench-control/query" }, "times": u64::MAX, "fault": {} },
+        { "match": { "method": "POST" }, "times": u64::MAX, "fault": { "delay_ms": ms } },
+    ]);
+    let request = client.post(format!("{url}/_sim/faults")).json(&rules);
+    request.send().await?.error_for_status()?;
+    Ok(())
+}
+
 /// Fails unless there are so many data namespaces, with `rows` documents in total.
 pub async fn check_count(
     client: &reqwest::Client,

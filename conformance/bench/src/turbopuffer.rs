@@ -4,7 +4,9 @@
 //! | what | beside | aim |
 //! | --- | --- | --- |
 //! | rows per second, 8 columns | `python/loader.py`: one process, unconditional upserts | 3 times it |
-//! | the same with 2 texts and a vector of 768 numbers | the same | 6 times it |
+//! | the same with 2 texts and a vector of 768 numbers | the same | 8 times it |
+//! | both with typed values | the same | the same |
+//! | with `--distant`, only those, with network delay and slow writes | the same, as distant | twice it |
 //! | reading a snapshot through the host | the bytes of a bare COPY | 0.7 of it |
 //! | from a commit in Materialize to the commit in the target | | below 20 ms |
 //! | with `--namespaces`, only this: interleaved rows of so many tenants | one namespace | 0.5 of it |
@@ -26,6 +28,9 @@ pub struct Arguments {
     /// Only compare a namespace for each of so many tenants with one for all.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     namespaces: Option<u64>,
+    /// Add 20 ms of round trip to both servers, and 200 ms to each write.
+    #[arg(long, conflicts_with = "namespaces")]
+    distant: bool,
     /// Rounds, in which all take turns; the median counts.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -38,27 +43,35 @@ pub struct Arguments {
 
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    let wasm = Contender::wasm(&arguments.built.binaries, &arguments.built.component);
-    let python = Contender::loader(&arguments.python);
+    let sink = || Contender::wasm(&arguments.built.binaries, &arguments.built.component);
     // Compiles the component, if it is not in the cache yet.
-    wasm.run(&arguments.built.binaries, 1).await?;
+    sink().run(&arguments.built.binaries, 1).await?;
     if let Some(count) = arguments.namespaces {
-        return measure_tenants(arguments, &wasm, count).await;
+        return measure_tenants(arguments, &sink(), count).await;
+    }
+    let mut typed = sink();
+    typed.is_typed = true;
+    let mut contenders = [sink(), typed, Contender::loader(&arguments.python)];
+    for contender in &mut contenders {
+        contender.is_distant = arguments.distant;
     }
     for (table, rows, aim) in [
         (Table::Plain, arguments.rows, 3.0),
-        (Table::Vectors, arguments.vector_rows, 6.0),
+        (Table::Vectors, arguments.vector_rows, 8.0),
     ] {
-        let mut runs = [Vec::new(), Vec::new()];
+        let mut runs = [Vec::new(), Vec::new(), Vec::new()];
         for round in 1..=arguments.rounds {
             eprintln!("round {round}/{}: {table:?}, {rows} rows", arguments.rounds);
-            for (contender, runs) in [&wasm, &python].into_iter().zip(&mut runs) {
+            for (contender, runs) in contenders.iter().zip(&mut runs) {
                 let run = contender.run_table(&arguments.built.binaries, rows, table);
                 runs.push(run.await?);
             }
         }
-        let [wasm, python] = runs.map(|runs| median_of(runs, |run| run.seconds));
-        print(table, &wasm, &python, aim);
+        let medians = runs.map(|runs| median_of(runs, |run| run.seconds));
+        print(table, medians, if arguments.distant { 2.0 } else { aim });
+    }
+    if arguments.distant {
+        return Ok(());
     }
     let mut rounds = Vec::new();
     for _ in 0..arguments.rounds {
@@ -107,14 +120,18 @@ async fn measure_tenants(
     Ok(())
 }
 
-fn print(table: Table, wasm: &Run, python: &Run, aim: f64) {
-    let ratio = wasm.rows_per_second() / python.rows_per_second();
-    println!("\n{table:?}: {ratio:.2} times the loader in Python (aim {aim})");
+fn print(table: Table, [text, typed, python]: [Run; 3], aim: f64) {
+    let ratio = |run: Run| run.rows_per_second() / python.rows_per_second();
+    println!(
+        "\n{table:?}: {:.2} times the loader in Python, {:.2} with typed values (aim {aim})",
+        ratio(text),
+        ratio(typed)
+    );
     println!(
         "{:<8} {:>10} {:>10} {:>9} {:>12} {:>11} {:>9} {:>15}",
         "", "rows", "rows/s", "requests", "MiB each", "own CPU s", "peak MiB", "servers' CPU s"
     );
-    for (name, run) in [("wasm", wasm), ("python", python)] {
+    for (name, run) in [("text", text), ("typed", typed), ("python", python)] {
         let written = run.written;
         println!(
             "{name:<8} {:>10} {:>10.0} {:>9} {:>12.2} {:>11.2} {:>9.0} {:>15}",

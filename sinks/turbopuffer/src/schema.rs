@@ -159,7 +159,8 @@ fn check_names<'a>(
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {
-    let value_types = view.value_types();
+    let value_types = view.columns.iter().map(|column| view.value_type(column));
+    let value_types: Option<Vec<_>> = value_types.collect();
     let id = ids::rule(config, view)?;
     let id_type = match id {
         IdRule::Uint { .. } | IdRule::NonNegative { .. } => "uint",

@@ -232,10 +232,11 @@ fn metadata(shared: &Shared, namespace: &Namespace) -> Json {
     let bytes: usize = namespace
         .documents
         .values()
+        .take(SAMPLED_DOCUMENTS)
         .map(|document| document.iter().map(Value::logical_bytes).sum::<usize>())
         .sum();
     let mut metadata = json!({
-        "approx_logical_bytes": bytes,
+        "approx_logical_bytes": bytes * namespace.documents.len().max(SAMPLED_DOCUMENTS) / SAMPLED_DOCUMENTS,
         "approx_row_count": namespace.documents.len(),
         "created_at": namespace.created_at.to_string(),
         "updated_at": namespace.updated_at.to_string(),
@@ -252,6 +253,9 @@ fn metadata(shared: &Shared, namespace: &Namespace) -> Json {
     }
     metadata
 }
+
+/// A larger namespace's size is extrapolated, because the real service does not scan for metadata.
+const SAMPLED_DOCUMENTS: usize = 1000;
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1000;

@@ -3,7 +3,7 @@
 use crate::error::{Refusal, Result};
 use crate::limits::Limits;
 use crate::schema::{Attribute, Kind, Type};
-use crate::value::{Id, Value, parse_uuid};
+use crate::value::{EPOCH, Id, Value, parse_uuid};
 use crate::vector::decode_vector;
 
 const MAX_ID_BYTES: usize = 64;
@@ -95,7 +95,7 @@ fn coerce_scalar(value: &mut Value, kind: Kind) -> std::result::Result<(), Strin
             parse_uuid(text.as_str()).ok_or("failed to parse as UUID")?,
         )),
         (Value::Text(text), Kind::Datetime) => {
-            Some(Value::Datetime(parse_datetime(text.as_str())?))
+            Some(Value::Datetime(parse_datetime(text.as_bytes())?))
         }
         _ => None,
     };
@@ -120,11 +120,16 @@ fn mismatch(expected: &str, got: &Value) -> String {
 }
 
 /// The date is required, but time and zone are optional. Fractions below a millisecond are cut off.
-fn parse_datetime(text: &str) -> std::result::Result<i64, String> {
-    text.parse::<jiff::Timestamp>()
-        .or_else(|_| jiff::tz::TimeZone::UTC.to_timestamp(text.parse()?))
-        .map(|timestamp| timestamp.as_nanosecond().div_euclid(1_000_000) as i64)
-        .map_err(|_| "failed to parse as DateTime: not enough information".to_owned())
+fn parse_datetime(text: &[u8]) -> std::result::Result<i64, String> {
+    let pieces = jiff::fmt::temporal::Pieces::parse(text)
+        .map_err(|_| "failed to parse as DateTime: not enough information")?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let elapsed = local.duration_since(EPOCH);
+    let offset = pieces
+        .to_numeric_offset()
+        .map_or(0, |offset| offset.seconds());
+    let millis = elapsed.subsec_nanos().div_euclid(1_000_000);
+    Ok((elapsed.as_secs() - i64::from(offset)) * 1000 + i64::from(millis))
 }
 
 fn coerce_vector(value: &mut Value, dims: usize) -> std::result::Result<(), String> {

@@ -46,8 +46,23 @@ pub(crate) enum Comparison {
     Gte,
 }
 
+impl Comparison {
+    fn holds(self, left: View<'_>, right: View<'_>) -> bool {
+        let order = left.compare(right);
+        match self {
+            Comparison::Eq => order.is_eq(),
+            Comparison::Lt => order.is_lt(),
+            Comparison::Lte => order.is_le(),
+            Comparison::Gt => order.is_gt() && !left.is_null(),
+            Comparison::Gte => order.is_ge() && !left.is_null(),
+        }
+    }
+}
+
 pub(crate) enum Filter {
     Compare(Field, Comparison, Operand),
+    /// The comparison holds for an element of an array attribute.
+    Any(usize, Comparison, Value),
     /// An array attribute equals this array. `$ref_new` of arrays is not supported.
     ArrayEq(usize, Value),
     /// The value, or any element of an array, is in this sorted list.
@@ -80,15 +95,14 @@ impl Filter {
                     Operand::Literal(value) => value.view(),
                     Operand::New(field) => view(*field, subject.id, subject.new),
                 };
-                let order = left.compare(right);
-                match comparison {
-                    Comparison::Eq => order.is_eq(),
-                    Comparison::Lt => order.is_lt(),
-                    Comparison::Lte => order.is_le(),
-                    Comparison::Gt => order.is_gt() && !left.is_null(),
-                    Comparison::Gte => order.is_ge() && !left.is_null(),
-                }
+                comparison.holds(left, right)
             }
+            Filter::Any(index, comparison, literal) => match subject.stored.get(*index) {
+                Some(Value::Array(elements)) => elements
+                    .iter()
+                    .any(|element| comparison.holds(element.view(), literal.view())),
+                _ => false,
+            },
             Filter::ArrayEq(index, literal) => match (subject.stored.get(*index), literal) {
                 (Some(Value::Array(stored)), Value::Array(literal)) => {
                     arrays_equal(stored, literal)
@@ -226,10 +240,10 @@ impl Compiler<'_> {
         let comparison = match operator {
             "Eq" => Comparison::Eq,
             "NotEq" => return Ok(negated(self.leaf(key, "Eq", operand)?)),
-            "Lt" => Comparison::Lt,
-            "Lte" => Comparison::Lte,
-            "Gt" => Comparison::Gt,
-            "Gte" => Comparison::Gte,
+            "Lt" | "AnyLt" => Comparison::Lt,
+            "Lte" | "AnyLte" => Comparison::Lte,
+            "Gt" | "AnyGt" => Comparison::Gt,
+            "Gte" | "AnyGte" => Comparison::Gte,
             "In" => return self.list(key, operator, operand, field, ty),
             "NotIn" => return Ok(negated(self.list(key, operator, operand, field, ty)?)),
             "Contains" | "ContainsAny" | "NotContains" | "NotContainsAny" => {
@@ -247,11 +261,7 @@ impl Compiler<'_> {
                     filter
                 });
             }
-            "AnyLt"
-            | "AnyLte"
-            | "AnyGt"
-            | "AnyGte"
-            | "Glob"
+            "Glob"
             | "NotGlob"
             | "IGlob"
             | "NotIGlob"
@@ -270,6 +280,13 @@ impl Compiler<'_> {
                 )));
             }
         };
+        if operator.starts_with("Any") {
+            let (Type::Array(_), Field::Attribute(index)) = (ty, field) else {
+                return Err(mismatch(key, operator, "an array attribute", &ty.name()));
+            };
+            let literal = self.literal(key, operator, operand, ty)?;
+            return Ok(Filter::Any(index, comparison, literal));
+        }
         if let Some(reference) = operand.as_object() {
             return self
                 .reference(key, reference, ty)

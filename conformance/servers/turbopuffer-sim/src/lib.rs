@@ -38,7 +38,7 @@
 //! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
 //! | BM25 | words are runs of letters and digits; no stemming, stop words or ASCII folding |
-//! | counts in metadata | exact, at once |
+//! | counts in metadata | at once; exact, except for the bytes of over 1,000 documents |
 
 mod account;
 mod aggregate;

@@ -204,9 +204,12 @@ impl Serialize for Id {
     }
 }
 
+/// Datetimes are civil times in UTC, because a `jiff::Timestamp` ends before 9999-12-31.
+pub(crate) const EPOCH: jiff::civil::DateTime = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+
 /// Formats a datetime as `2024-03-02T00:00:00.000000000Z`.
 pub(crate) fn datetime_text(milliseconds: i64) -> String {
-    match jiff::Timestamp::from_millisecond(milliseconds) {
+    match EPOCH.checked_add(jiff::SignedDuration::from_millis(milliseconds)) {
         Ok(timestamp) => timestamp.strftime("%Y-%m-%dT%H:%M:%S%.9fZ").to_string(),
         Err(_) => String::new(),
     }

@@ -134,7 +134,7 @@ fn apply(place: &mut Option<Namespace>, plan: Plan, keep_ids: bool) -> WriteResp
             .map(|(index, values)| (index, values.into_iter()))
             .collect();
         for id in ids {
-            let mut document: Document = vec![Value::Null; width].into();
+            let mut document: Document = (0..width).map(|_| Value::Null).collect();
             let mut bytes = 0;
             for (index, values) in &mut columns {
                 if let Some(value) = values.next()

@@ -1,9 +1,10 @@
 //! Snapshots against the emulator: its backlog, failed requests, crashes, and what embeddings cost.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use mz_sink_guest::{ColumnType, Error, HttpError, ReadBack, Sink};
+use mz_sink_guest::{ColumnType, Context, Error, HttpError, ReadBack, Sink, View};
 use serde_json::{Value, json};
 use turbopuffer_sim::Indexing;
+use turbopuffer_sink::Turbopuffer;
 
 use crate::support::world::*;
 use crate::support::*;
@@ -54,6 +55,28 @@ fn a_backlog_that_is_reported_late_is_awaited() {
         world.write(snapshot(50)).unwrap();
         assert_eq!(world.elapsed_ms.get(), 20_500);
     }
+}
+
+#[test]
+fn views_share_the_wait_for_a_second_reading() {
+    let world = World::new(json!({}));
+    let second = View {
+        name: "w".into(),
+        ..titled()
+    };
+    let context = Context {
+        sink_id: "sink-1".into(),
+        config: config(world.settings.clone()),
+        views: vec![titled(), second],
+    };
+    let (mut sink, _) = Turbopuffer::open(&world, context).unwrap();
+    let mut batch = snapshot(20);
+    batch.info.snapshot_of.push(1);
+    batch
+        .chunks
+        .push(chunk(1, batch.chunks[0].columns().to_vec(), 20, &[]));
+    sink.write(&mut batch, None, "A").unwrap();
+    assert_eq!(world.elapsed_ms.get(), 500);
 }
 
 #[test]

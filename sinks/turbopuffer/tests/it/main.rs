@@ -14,5 +14,6 @@ mod requests;
 mod service;
 mod support;
 mod tenants;
+mod typed;
 mod values;
 mod vectors;

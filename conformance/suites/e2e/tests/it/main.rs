@@ -47,6 +47,7 @@ mod stale_workers;
 mod tail;
 mod turbopuffer_account;
 mod turbopuffer_targets;
+mod turbopuffer_typed;
 mod types;
 mod upgrade;
 mod verify;

@@ -21,6 +21,7 @@ impl<T: Target> Scenario<T> {
         let mut staging = Source::start(traits.is_keyed).await?;
         staging.control.set_environment_id("staging");
         staging.extra = self.source.extra;
+        staging.has_numerics = self.source.has_numerics;
         staging.mutate(random);
         staging.put(99, false);
         staging.recreate().await?;

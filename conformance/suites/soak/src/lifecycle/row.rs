@@ -10,6 +10,9 @@ pub const KEY: &str = "column1";
 pub const VALUE: &str = "column2";
 pub const EXTRA: &str = "column3";
 
+/// The last digits of a `numeric` in [`EXTRA`], which a float cannot keep.
+pub const ROUNDED_DIGITS: &str = "0000000000000000001";
+
 /// The name of [`VALUE`] in targets whose changed setting is `rename`.
 pub const RENAMED: &str = "renamed";
 

@@ -81,6 +81,7 @@ pub async fn play<T: Target>(
 impl<T: Target> Scenario<T> {
     async fn new(target: T, plan: &Plan, options: RunOptions) -> Result<Self> {
         let mut source = Source::start(target.traits().is_keyed).await?;
+        source.has_numerics = target.traits().rounds_numerics;
         if target.traits().shares_rows {
             source.put(PINNED_KEY, false);
         }

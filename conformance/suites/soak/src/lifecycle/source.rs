@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use e2e::{Random, World};
 use materialize_sim::{Column, Control};
 
-use super::row::{EXTRA, KEY, Row, SIZE_LIMIT, VALUE};
+use super::row::{EXTRA, KEY, ROUNDED_DIGITS, Row, SIZE_LIMIT, VALUE};
 
 /// The sink's view.
 pub const VIEW: &str = "eu.items";
@@ -51,6 +51,8 @@ pub struct Source {
     pub control: Control,
     pub shape: Shape,
     pub extra: Extra,
+    /// Makes [`Extra::Integer`] a `numeric` that is slightly above the integer.
+    pub has_numerics: bool,
     /// The catalog id of the object that is [`VIEW`] now.
     pub id: String,
     rows: Vec<Row>,
@@ -83,6 +85,7 @@ impl Source {
             control,
             shape: Shape::Live,
             extra: Extra::Absent,
+            has_numerics: false,
             id: String::new(),
             rows: Vec::new(),
             note: None,
@@ -113,7 +116,13 @@ impl Source {
     /// The rows of [`VIEW`].
     pub fn rows(&self) -> Vec<Row> {
         let with_extra = |row: &Row| Row {
-            extra: (self.extra != Extra::Absent).then(|| (row.key + 100).to_string()),
+            extra: match self.extra {
+                Extra::Absent => None,
+                Extra::Integer if self.has_numerics => {
+                    Some(format!("{}.0{ROUNDED_DIGITS}", row.key + 100))
+                }
+                Extra::Integer | Extra::Text => Some((row.key + 100).to_string()),
+            },
             ..row.clone()
         };
         self.rows.iter().map(with_extra).collect()
@@ -260,6 +269,7 @@ impl Source {
         let mut columns = vec![Column::new(KEY, "int")?, Column::new(VALUE, "text")?];
         match self.extra {
             Extra::Absent => {}
+            Extra::Integer if self.has_numerics => columns.push(Column::new(EXTRA, "numeric")?),
             Extra::Integer => columns.push(Column::new(EXTRA, "int")?),
             Extra::Text => columns.push(Column::new(EXTRA, "text")?),
         }

@@ -70,11 +70,18 @@ async fn the_sinks_in_rust_are_right() {
 #[ignore = "needs the test components"]
 async fn a_namespace_for_each_tenant_is_right() {
     let config = format!("{TURBOPUFFER}[test.sink]\nnamespace = 'kit-{{1}}'\n");
+    let config = e2e::edited(&config, "[source]", "[source]\ntyped_values = true");
     if e2e::is_full() {
         is_right("turbopuffer", &config, &SOME).await;
     } else {
         let arguments = ["--calls", "3", "--only", "changes", "--only", "odd-names"];
         is_right("turbopuffer", &config, &arguments).await;
+        is_right(
+            "turbopuffer",
+            &config,
+            &["--calls", "1", "--only", "all-types"],
+        )
+        .await;
     }
 }
 

@@ -104,6 +104,8 @@ pub struct Traits {
     /// It closes a gap with a resync, and not with a snapshot.
     pub has_ledger: bool,
     pub is_leased: bool,
+    /// It stores a `numeric` as a float, which `verify` must accept.
+    pub rounds_numerics: bool,
     /// The error code of `run` after [`Edit::Setting`].
     pub setting_error: &'static str,
     /// Whether [`Edit::Table`] applies.
@@ -128,6 +130,7 @@ impl Traits {
         has_previous_rows: false,
         has_ledger: true,
         is_leased: false,
+        rounds_numerics: false,
         setting_error: "settings-changed",
         has_tables: false,
         other_component: None,

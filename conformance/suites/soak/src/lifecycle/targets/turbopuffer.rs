@@ -9,6 +9,7 @@ use turbopuffer_sim::{Options, Server};
 
 use super::emulated::{Emulated, qualified, value_field};
 use super::{Gate, Row, Sink, Target, Traits};
+use crate::lifecycle::row::{EXTRA, ROUNDED_DIGITS};
 
 /// The sink derives its names from the first, and must write to neither.
 const USER_NAMESPACES: [&str; 2] = ["items", "items-archive"];
@@ -16,7 +17,7 @@ const USER_NAMESPACES: [&str; 2] = ["items", "items-archive"];
 #[derive(Clone, Copy)]
 pub enum Layout {
     Single,
-    /// Each key is a tenant.
+    /// Each key is a tenant, and values are typed.
     Tenants,
 }
 
@@ -71,20 +72,21 @@ impl Target for Turbopuffer {
     fn traits(&self) -> Traits {
         Traits {
             separates_sink_ids: true,
+            rounds_numerics: matches!(self.1, Layout::Tenants),
             ..Traits::KEYED_STORE
         }
     }
 
     fn config(&self, sink: &Sink) -> String {
         let url = format!("http://{}", self.0.gate.address(sink));
-        let namespace = match self.1 {
-            Layout::Single => "items",
-            Layout::Tenants => "items-{column1}",
+        let (namespace, is_typed) = match self.1 {
+            Layout::Single => ("items", false),
+            Layout::Tenants => ("items-{column1}", true),
         };
         self.0.config("turbopuffer", sink)
             + &format!(
                 "secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{url}'] }}\n\
-                 sink.base_url = '{url}'\nsink.namespace = '{namespace}'"
+                 sink.base_url = '{url}'\nsink.namespace = '{namespace}'\nsource.typed_values = {is_typed}"
             )
     }
 
@@ -104,7 +106,16 @@ impl Target for Turbopuffer {
         for namespace in self.namespaces(&active).await? {
             let documents = self.documents(&namespace).await?;
             for document in documents.iter().filter(|it| it["deleted"] == false) {
-                let row = Row::from_json(document, value_field(sink))?;
+                let mut row = Row::from_json(document, value_field(sink))?;
+                if let Some(extra) = &mut row.extra {
+                    ensure!(
+                        !extra.ends_with(ROUNDED_DIGITS),
+                        "a numeric is stored as a string"
+                    );
+                    if document[EXTRA].is_f64() {
+                        extra.push_str(ROUNDED_DIGITS);
+                    }
+                }
                 ensure!(
                     self.namespace_of(&active, row.key) == namespace,
                     "{row:?} is in another tenant's namespace"

@@ -1,0 +1,261 @@
+//! The turbopuffer sink with typed values: its guide, and `verify` of rounded attributes.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::ffi::OsStr;
+
+use axum::routing::post;
+use axum::{Json, Router};
+use e2e::{API_KEY, API_KEY_VARIABLE, Ended, Host, PATIENCE, World, edited};
+use official_clients::Language;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+const GUIDE: &str = include_str!("../../../../../sinks/turbopuffer/GUIDE.md");
+const READERS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../../sinks/turbopuffer/readers/python"
+);
+
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let blocks = page.split("```").skip(1).step_by(2);
+    blocks
+        .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'))
+        .collect()
+}
+
+async fn run(world: &World, config: &str, command: &str) -> Ended {
+    let file = world.file("mz-wasm-sink.toml");
+    std::fs::write(&file, config).unwrap();
+    let folder = file.parent().unwrap();
+    let arguments: Vec<_> = command.split_whitespace().map(OsStr::new).collect();
+    let variables = [
+        ("MATERIALIZE_URL", world.url()),
+        ("OPENAI_API_KEY", API_KEY),
+    ];
+    let host = Host::start_from(folder, &arguments, folder, &variables).unwrap();
+    host.end(PATIENCE).await.unwrap()
+}
+
+/// Embeds texts as bags of words.
+async fn embed(Json(request): Json<Value>) -> Json<Value> {
+    let texts = request["input"].as_array().unwrap().iter().enumerate();
+    let data = texts.map(|(index, text)| {
+        let mut vector = vec![0; 256];
+        for word in text.as_str().unwrap().split(' ') {
+            vector[usize::from(word.bytes().fold(0, u8::wrapping_add))] += 1;
+        }
+        json!({ "index": index, "embedding": vector })
+    });
+    Json(json!({ "data": Value::from_iter(data) }))
+}
+
+/// The simulator cannot compute the view of chunks, so it gets PostgreSQL's result as a table.
+async fn create_views(world: &World) {
+    let [docs, chunks] = blocks(GUIDE, "sql").try_into().unwrap();
+    world
+        .sql(&Vec::from_iter(docs.split_terminator(";\n")))
+        .await
+        .unwrap();
+    let database = postgres_server::database().await.unwrap();
+    let postgres = database.connect().await.unwrap();
+    let long = "INSERT INTO docs (tenant_id, id, body) \
+                SELECT 'long', n, repeat('é', n) FROM unnest(ARRAY[0, 1000, 1001, 2500]) n;";
+    postgres
+        .batch_execute(&[docs, long, chunks].concat())
+        .await
+        .unwrap();
+    let select = async |sql: &str| -> String { postgres.query_one(sql, &[]).await.unwrap().get(0) };
+    let spans = "SELECT string_agg(format('%s:%s+%s', id, chunk_start, length(passage)), ' ' \
+                 ORDER BY id, chunk_start) FROM chunks WHERE tenant_id = 'long'";
+    assert_eq!(
+        select(spans).await,
+        "1000:1+1000 1001:1+1000 1001:801+201 2500:1+1000 2500:801+1000 2500:1601+900"
+    );
+    let create = "CREATE TABLE chunks \
+                  (tenant_id text, id int, chunk_start int, title text, allowed_users uuid[], passage text)";
+    let insert = "SELECT 'INSERT INTO chunks VALUES ' || string_agg(format('(%L, %s, %s, %L, %L, %L)', \
+                  tenant_id, id, chunk_start, title, allowed_users, passage), ', ') FROM chunks";
+    world.sql(&[create, &select(insert).await]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and the vendors' clients"]
+async fn the_search_guide_works() {
+    let options = materialize_sim::Options {
+        stock: true,
+        ..Default::default()
+    };
+    let world = World::simulated(options).await.unwrap();
+    create_views(&world).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let openai = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(
+        axum::serve(listener, Router::new().route("/v1/embeddings", post(embed))).into_future(),
+    );
+    let url = world.turbopuffer.url();
+    let guide = GUIDE
+        .replace("https://api.openai.com", &openai)
+        .replace("https://aws-us-east-1.turbopuffer.com", &url);
+    let base_url = format!("base_url = '{url}'");
+
+    let config = edited(
+        blocks(&guide, "toml")[0],
+        "region = \"aws-us-east-1\"",
+        &base_url,
+    );
+    for line in blocks(&guide, "sh")[0].lines() {
+        let command = line
+            .strip_prefix("mz-wasm-sink ")
+            .unwrap()
+            .split('#')
+            .next()
+            .unwrap();
+        let ended = run(&world, &config, command).await;
+        assert_eq!(ended.code, Some(0), "{command}: {}", ended.output);
+        if command == "check" {
+            for columns in ["`price`", "`created`", "`tags`, `allowed_users`"] {
+                assert!(
+                    ended.says(&format!("narrower than {columns}")),
+                    "{}",
+                    ended.output
+                );
+            }
+        }
+    }
+
+    let program = edited(
+        &blocks(&guide, "python").concat(),
+        "region=\"aws-us-east-1\"",
+        &base_url,
+    );
+    let environment = [
+        ("PYTHONPATH", READERS),
+        ("PYTHONDONTWRITEBYTECODE", "1"),
+        (API_KEY_VARIABLE, API_KEY),
+        ("OPENAI_API_KEY", API_KEY),
+    ];
+    tokio::task::block_in_place(|| Language::Python.run(&program, &environment)).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_compares_each_attribute_after_its_rounding() {
+    const TIME: &str = "1969-12-31 23:59:59.123456+00";
+    let times = format!("{{\"{TIME}\"}}");
+    // A column, its type and value, and a slightly different attribute.
+    let cases = [
+        (
+            "price",
+            "numeric",
+            "0.12345678901234567890123",
+            json!(0.123_456_789_012_345),
+        ),
+        (
+            "prices",
+            "numeric[]",
+            "{5,0.12345678901234567890123}",
+            json!([5, 0.1]),
+        ),
+        (
+            "created",
+            "timestamptz",
+            TIME,
+            json!("1969-12-31T23:59:59.124Z"),
+        ),
+        (
+            "times",
+            "timestamptz[]",
+            &times,
+            json!(["1969-12-31T23:59:59.124Z"]),
+        ),
+        (
+            "expiry",
+            "date",
+            "9999-12-31",
+            json!("9999-12-31T01:00:00Z"),
+        ),
+        ("holidays", "date[]", "{2026-02-01}", json!(["2026-02-02"])),
+        (
+            "counts",
+            "bigint[]",
+            "{9007199254740993}",
+            json!([1_u64 << 53]),
+        ),
+        ("weights", "real[]", "{0.1,2}", json!([0.1])),
+        (
+            "tags",
+            "text[]",
+            "{\"NULL\",\"a b\"}",
+            json!(["a b", "NULL"]),
+        ),
+        (
+            "meta",
+            "jsonb",
+            "{\"a\":0.12345678901234567890123}",
+            json!("{\"a\":0.12345678901234568}"),
+        ),
+        ("grid", "int list list", "{{1},{NULL}}", json!("[[1],[]]")),
+        ("image", "bytea", "\\x00ff", json!("AAA=")),
+        (
+            "place",
+            "float8[]",
+            "{0.123456789012,1}",
+            json!([0.1234, 1]),
+        ),
+    ];
+    let world = World::start().await.unwrap();
+    let key = [("k", "timestamptz"), ("n", "int"), ("path", "text[]")];
+    let columns = key
+        .into_iter()
+        .chain(cases.iter().map(|case| (case.0, case.1)));
+    let table = world.table(&Vec::from_iter(columns)).await.unwrap();
+    let values = Vec::from_iter(cases.iter().map(|case| case.2)).join("', '");
+    let rows = (0..cases.len()).map(|n| format!("('{TIME}', {n}, '{{a,b}}', '{values}')"));
+    let insert = format!(
+        "INSERT INTO {} VALUES {}",
+        table.name,
+        Vec::from_iter(rows).join(", ")
+    );
+    world.sql(&[&insert]).await.unwrap();
+    let config = world.config(&table).unwrap() + "vectors.place.dimensions = 2\n";
+    let config = edited(
+        &config,
+        "key = [\"k\"]",
+        "key = ['k', 'n', 'path']\ntyped_values = true",
+    );
+    let config = edited(
+        &config,
+        "[component]",
+        "[component]\nfile = 'builtin:turbopuffer'",
+    );
+    for command in ["run --once", "verify"] {
+        let ended = run(&world, &config, command).await;
+        assert_eq!(ended.code, Some(0), "{command}: {}", ended.output);
+    }
+
+    let namespace = world.target.committed().await.unwrap().unwrap().namespace;
+    let url = format!("{}/v2/namespaces/{namespace}", world.turbopuffer.url());
+    let client = reqwest::Client::new();
+    let post = async |path: &str, body: Value| -> Value {
+        let request = client
+            .post(format!("{url}{path}"))
+            .bearer_auth(API_KEY)
+            .json(&body);
+        let response = request.send().await.unwrap().error_for_status().unwrap();
+        response.json().await.unwrap()
+    };
+    let mut found = post(
+        "/query",
+        json!({ "limit": 100, "include_attributes": true }),
+    )
+    .await;
+    for (row, (column, _, _, other)) in cases.iter().enumerate() {
+        found["rows"][row][column] = other.clone();
+    }
+    post("", json!({ "upsert_rows": found["rows"] })).await;
+    let ended = run(&world, &config, "verify").await;
+    assert!(
+        ended.says(&format!("{} different", cases.len())),
+        "{}",
+        ended.output
+    );
+}
