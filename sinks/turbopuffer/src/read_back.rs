@@ -154,6 +154,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let (projection, names): (_, Value) =
             if !table.embedded_columns.is_empty() || table.exact_key.is_some() {
                 // Naming `mz_empty_texts` or `mz_key` would fail in a namespace that predates it.
+                // `written_at` keeps the list from being empty.
                 let vectors = table.placeholders.iter().map(|(name, _)| name.as_str());
                 let skipped = vectors.filter(|name| verified().all(|a| a.name != *name));
                 (

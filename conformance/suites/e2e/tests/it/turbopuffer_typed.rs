@@ -252,9 +252,10 @@ async fn verify_compares_each_attribute_after_its_rounding() {
         found["rows"][row][column] = other.clone();
     }
     post("", json!({ "upsert_rows": found["rows"] })).await;
-    let ended = run(&world, &config, "verify").await;
+    let ended = run(&world, &config, "verify --json").await;
+    let report: String = ended.output.split_whitespace().collect();
     assert!(
-        ended.says(&format!("{} different", cases.len())),
+        report.contains(&format!("\"different\":{}", cases.len())),
         "{}",
         ended.output
     );
