@@ -48,6 +48,7 @@ mod subscribe;
 mod tail;
 mod turbopuffer_account;
 mod turbopuffer_targets;
+mod turbopuffer_typed;
 mod types;
 mod upgrade;
 mod verify;
