@@ -3,6 +3,7 @@
 
 mod checkpoints;
 mod endpoints;
+mod flink;
 mod matrix;
 mod webhook;
 

@@ -3,12 +3,13 @@
 //! `E2E_SEED` selects other values.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod typed;
 mod values;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, Postgres, Random, Redis, Search, Table, World, edited, guest};
+use e2e::{Ended, Host, PATIENCE, Postgres, Random, Redis, Search, Table, World, edited, guest};
 use materialize_sim::Column;
 use serde_json::{Value, json};
 
@@ -34,6 +35,11 @@ const ARRAYS: [(&str, u32); 11] = [
 
 /// A table of random rows whose key is a zero or a double that needs all its digits.
 fn table(world: &World) -> Table {
+    table_with(world, &[])
+}
+
+/// The same with further columns, each of which has one value in all rows.
+fn table_with(world: &World, constants: &[(Column, &str)]) -> Table {
     let control = world.control().unwrap();
     let seed = std::env::var_os("E2E_SEED");
     let mut random = seed.map_or(Random::seeded(1), |_| Random::new());
@@ -49,9 +55,21 @@ fn table(world: &World) -> Table {
         });
         let value = |column| (random.below(10) > 0).then(|| values::value(column, &mut random));
         let row = [key].into_iter().chain(columns[1..].iter().map(value));
-        (row.collect(), 1)
+        let constants = constants.iter().map(|(_, value)| Some((*value).into()));
+        (row.chain(constants).collect(), 1)
     };
     let rows = (0..ROWS).map(row).collect();
+    for column in &mut columns {
+        // The recorded catalog lacks the element types.
+        column.sql_type = match (column.sql_type.as_str(), column.name.as_str()) {
+            ("list", "il") => "integer list",
+            ("list", _) => "text list list",
+            ("map", _) => "map[text=>integer]",
+            _ => continue,
+        }
+        .into();
+    }
+    columns.extend(constants.iter().map(|(column, _)| column.clone()));
     let table = Table {
         name: "types".into(),
         columns: columns.iter().map(|column| column.name.clone()).collect(),
@@ -75,6 +93,11 @@ async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected:
         assert!(is_waiting, "{}", host.output());
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
+    assert_report(world, component, ended, &host.output(), rejected).await;
+}
+
+/// Checks the result of `verify --json`. `log` is the worker's output.
+async fn assert_report(world: &World, component: &Path, ended: Ended, log: &str, rejected: u64) {
     let line = ended.output.lines().find(|line| line.starts_with('{'));
     let report: Value = serde_json::from_str(line.expect(&ended.output)).unwrap();
     let view = &report["views"][0];
@@ -84,7 +107,7 @@ async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected:
     }
     let found = ["equal", "rejected", "not_compared"].map(|name| view[name].clone());
     let expected = [json!(ROWS - rejected), json!(rejected), json!([])];
-    assert_eq!(found, expected, "{view}\n{}", host.output());
+    assert_eq!(found, expected, "{view}\n{log}");
     assert_eq!(ended.code, Some(0));
 }
 
