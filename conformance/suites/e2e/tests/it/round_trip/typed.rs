@@ -98,7 +98,7 @@ async fn postgres_switches_to_typed_jsonb_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn opensearch_switches_to_fields_of_the_element_types() {
-    let search = e2e::simulated(Search::start()).await.unwrap();
+    let search = e2e::simulated(Search::emulated()).await.unwrap();
     let config = search.config(&table(&search.world)).unwrap();
     for (is_typed, expected) in [(false, "keyword"), (true, "date")] {
         load(&search.world, "opensearch", &config, is_typed).await;
