@@ -14,6 +14,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 from unittest import mock
+from uuid import UUID
 
 from mz_wasm_sink import SubscribeError, subscribe
 
@@ -140,6 +141,24 @@ class ScriptedProgram(unittest.TestCase):
             self.assertFalse((self.records / "flooded").exists())
             self.assertEqual(len(list(subscription)), 199)
 
+    def test_changes_are_a_sequence_across_groups_of_any_width(self):
+        rows = [{}, {"a": "x"}, {"'}": "y", "k0": "z"}]
+        groups = [
+            {
+                "view": "v",
+                "timestamp": "7",
+                "diffs": [1],
+                "columns": [{"name": name, "type": "text"} for name in row],
+                "values": [[value] for value in row.values()],
+            }
+            for row in rows
+        ]
+        os.environ.update(SCRIPT="batch; end", GROUP=",".join(map(json.dumps, groups)))
+        [batch] = subscribe("v")
+        self.assertEqual([change.row for change in batch.changes], rows)
+        self.assertEqual(batch.changes, [("v", 7, 1, row) for row in rows])
+        self.assertEqual(len(batch.changes), 3)
+
     def test_values_are_exact(self):
         os.environ["SCRIPT"] = "batch; end"
         record = {"record": [{"name": "n", "type": "numeric"}, {"name": "d", "type": "date"}]}
@@ -150,6 +169,8 @@ class ScriptedProgram(unittest.TestCase):
             ("numeric", "1." + "1" * 38, Decimal("1." + "1" * 38)),
             ("bytes", "AP8=", b"\0\xff"),
             ("timestamptz", "2024-01-02T03:04:05.000006Z", datetime(2024, 1, 2, 3, 4, 5, 6, UTC)),
+            ("uuid", str(UUID(int=1)), UUID(int=1)),
+            ("time", "01:02:03", datetime(1, 1, 1, 1, 2, 3, 0, UTC).time()),
             ("date", "+010000-01-01", "+010000-01-01"),
             ("time", "24:00:00", "24:00:00"),
             ("json", '[0.1,9007199254740993,"1"]', [Decimal("0.1"), 2**53 + 1, "1"]),

@@ -1,14 +1,12 @@
-"""Converts the batches of `tail --format=parts-v1` to Python values."""
+"""Batches and their changes."""
 
-import json
-from base64 import b64decode
-from collections.abc import Callable, Iterable
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import date, datetime, time
-from decimal import Decimal
-from itertools import repeat
+from functools import cache, cached_property
+from itertools import chain, repeat
 from typing import Any, NamedTuple
-from uuid import UUID
+
+from ._values import decode_column
 
 
 class Change(NamedTuple):
@@ -32,86 +30,75 @@ class Batch:
     """Whether this is a first part, which cancels any parts since the last token."""
     replace: list[str]
     """The views to clear before applying the changes."""
-    changes: list[Change]
+    changes: Sequence[Change]
+    """A read-only sequence. Each iteration creates new rows, which the caller may keep."""
     frontier: int | None
     """On a last part: all changes before this time have been delivered."""
     token: str | None
     """On a last part: the value for `resume` that continues after this batch."""
 
 
-def _time(text: str) -> time | str:
-    # Python 3.14 would read the end of the day as its start.
-    return text if text.startswith("24") else time.fromisoformat(text)
+@cache
+def _row_builder(width: int) -> Any:
+    """Compiles a function from column names and tuples of values to rows.
+
+    A dictionary display is much faster than `dict(zip(...))`. The source depends only on `width`.
+    """
+    keys = ", ".join(f"k{i}" for i in range(width))
+    values = ", ".join(f"v{i}" for i in range(width))
+    items = ", ".join(f"k{i}: v{i}" for i in range(width))
+    return eval(f"lambda tuples, {keys}: ({{{items}}} for [{values}] in tuples)")
 
 
-_TEMPORAL: dict[str, Callable[[Any], Any]] = {
-    "date": date.fromisoformat,
-    "time": _time,
-    "timestamp": datetime.fromisoformat,
-    "timestamptz": datetime.fromisoformat,
-}
-_SCALARS: dict[str, Callable[[Any], Any]] = {
-    "int64": int,
-    "float": float,
-    "numeric": Decimal,
-    "bytes": b64decode,
-    "uuid": UUID,
-    **_TEMPORAL,
-}
-_parse_exact = json.JSONDecoder(parse_float=Decimal).decode
+class _Group:
+    """The changes of one view at one timestamp, stored by column."""
+
+    def __init__(self, group: dict[str, Any]) -> None:
+        self.view = group["view"]
+        self.timestamp = int(group["timestamp"])
+        self.diffs = group["diffs"]
+        self.names = [column["name"] for column in group["columns"]]
+        self.columns = [
+            decode_column(column["type"], values)
+            for column, values in zip(group["columns"], group["values"], strict=True)
+        ]
+
+    def __iter__(self) -> Iterator[Change]:
+        tuples = zip(*self.columns) if self.columns else repeat(())
+        rows = _row_builder(len(self.names))(tuples, *self.names)
+        fields = zip(repeat(self.view), repeat(self.timestamp), self.diffs, rows)
+        # Unlike `Change(...)`, this runs no Python function for each row.
+        return map(tuple.__new__, repeat(Change), fields)
 
 
-def _value(kind: Any, value: Any) -> Any:
-    match kind, value:
-        case _, None:
-            return None
-        case str(), _ if kind in _SCALARS:
-            try:
-                return _SCALARS[kind](value)
-            except ValueError:
-                if kind not in _TEMPORAL:
-                    raise
-        # An array's type does not state its number of dimensions.
-        case {"array": _}, list():
-            return [_value(kind, item) for item in value]
-        case {"array": element}, _:
-            return _value(element, value)
-        case {"map": element}, dict():
-            return {key: _value(element, item) for key, item in value.items()}
-        case {"record": fields}, dict():
-            kinds = {field["name"]: field["type"] for field in fields}
-            return {key: _value(kinds.get(key), item) for key, item in value.items()}
-    return value
+class _Changes(Sequence[Change]):
+    """Creates changes during iteration. A list of them would keep the garbage collector busy."""
 
+    def __init__(self, groups: list[_Group]) -> None:
+        self._groups = groups
+        self._length = sum(len(group.diffs) for group in groups)
 
-def _column(kind: Any, values: list[Any]) -> list[Any]:
-    if kind == "json" or isinstance(kind, dict):
-        return [None if text is None else _value(kind, _parse_exact(text)) for text in values]
-    convert = _SCALARS.get(kind)
-    if convert is None:
-        return values
-    try:
-        return [None if value is None else convert(value) for value in values]
-    except ValueError:
-        return [_value(kind, value) for value in values]
+    @cached_property
+    def _list(self) -> list[Change]:
+        return list(self)
 
+    def __iter__(self) -> Iterator[Change]:
+        return chain.from_iterable(self._groups)
 
-def _changes(group: dict[str, Any]) -> Iterable[Change]:
-    # Filling copies of one dictionary by column is faster than building each row from pairs.
-    template = dict.fromkeys(column["name"] for column in group["columns"])
-    rows = [template.copy() for _ in group["diffs"]]
-    for column, values in zip(group["columns"], group["values"]):
-        name = column["name"]
-        for row, value in zip(rows, _column(column["type"], values)):
-            row[name] = value
-    fields = zip(repeat(group["view"]), repeat(int(group["timestamp"])), group["diffs"], rows)
-    # Unlike `Change(...)`, this runs no Python function for each row.
-    return map(tuple.__new__, repeat(Change), fields)
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, index: Any) -> Any:
+        return self._list[index]
+
+    def __eq__(self, other: object) -> bool:
+        return self._list == other
+
+    def __repr__(self) -> str:
+        return repr(self._list)
 
 
 def decode_batch(message: dict[str, Any]) -> Batch:
-    changes: list[Change] = []
-    for group in message["changes"]:
-        changes.extend(_changes(group))
+    changes = _Changes([_Group(group) for group in message["changes"]])
     frontier = None if message["frontier"] is None else int(message["frontier"])
     return Batch(message["first"], message["replace"], changes, frontier, message["token"])
