@@ -75,7 +75,7 @@ impl AddAssign for Sum {
     fn add_assign(&mut self, other: Self) {
         self.rows = self.rows.saturating_add(other.rows);
         self.digests = self.digests.wrapping_add(other.digests);
-        self.is_in_doubt |= other.is_in_doubt;
+        self.is_in_doubt = self.is_in_doubt || other.is_in_doubt;
     }
 }
 
