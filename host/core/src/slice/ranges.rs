@@ -13,7 +13,7 @@ mod tests;
 
 use std::fmt;
 
-use super::{MAX_SLICES, Relation, Slice, scale};
+use super::{MAX_SLICES, Relation, Size, Slice, scale};
 use crate::catalog::Object;
 use crate::decode::Fields;
 use crate::server_error::ServerError;
@@ -24,6 +24,9 @@ use crate::types::{ColumnType, Envelope, Guarantee, Timestamp, View};
 
 /// With fewer slices, ranges cannot save the scan that the sample takes.
 const MIN_SLICES: u64 = 4;
+
+/// With fewer rows in a slice, single rows would make ranges oversized, which no hash can split.
+const MIN_ROWS_PER_SLICE: u64 = 4;
 
 /// This many give the size of a range to about 3%.
 const SAMPLES_PER_SLICE: u64 = 1024;
@@ -181,17 +184,17 @@ pub struct RangePlanner {
 }
 
 impl RangePlanner {
-    /// For a relation of `bytes` that would be read in `slices` by hash. `None` if ranges cannot help.
+    /// For a relation of this size that would be read in `slices` by hash. `None` if ranges cannot help.
     pub fn new(
         relation: &Relation,
-        bytes: u64,
+        Size { rows, bytes }: Size,
         slices: u64,
         as_of: Option<Timestamp>,
     ) -> Option<Self> {
         let column = relation
             .range_column
             .clone()
-            .filter(|_| slices >= MIN_SLICES)?;
+            .filter(|_| slices >= MIN_SLICES && rows / slices >= MIN_ROWS_PER_SLICE)?;
         let step = (bytes / slices.saturating_mul(SAMPLES_PER_SLICE).min(MAX_SAMPLES)).max(1);
         Some(Self {
             relation: relation.sql.clone(),

@@ -52,7 +52,7 @@ pub(super) async fn check(
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
             let planner = RangePlanner::new(
                 &Relation::new(object, view, session),
-                size.bytes,
+                size,
                 plan.slices,
                 None,
             );

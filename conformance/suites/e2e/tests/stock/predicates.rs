@@ -46,6 +46,7 @@ async fn fill_in_order(s: &Scenario) {
     }
     s.configure(&[
         "source = { object = '$a.r', key = ['id', 'tenant'] }",
+        "sink.on_violation = 'reject'",
         QUICK,
         BUDGET,
     ]);

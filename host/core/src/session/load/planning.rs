@@ -76,7 +76,7 @@ impl Load {
             if self.plan.compared.contains(&view) {
                 self.planning = Some(Planning::Ledger);
             } else {
-                self.divide(self.plan.relations[view].1.bytes, config);
+                self.divide(self.plan.relations[view].1, config);
             }
         }
         if self.planning.is_none() {
@@ -153,7 +153,7 @@ impl Load {
             Some(Planning::Size(size)) => {
                 let size = size.ok_or(CatalogError::Shape("the size of the object"))?;
                 self.plan.relations[view].1 = size;
-                self.divide(size.bytes, config);
+                self.divide(size, config);
             }
             Some(Planning::Ranges(mut planner)) => {
                 if planner.advance() {
@@ -203,7 +203,10 @@ impl Load {
     ) {
         let (view, mut rows) = (self.planned_view(), server.rows());
         let (relation, size) = &mut self.plan.relations[view];
-        let whole_bytes = scale(size.bytes, rows, size.rows);
+        let whole = Size {
+            rows,
+            bytes: scale(size.bytes, rows, size.rows),
+        };
         let plan = if let Some(selection) = ledger.compare(server) {
             let differing = selection.selected();
             rows -= selection.unread_rows();
@@ -218,7 +221,7 @@ impl Load {
             bytes: scale(size.bytes, rows, size.rows),
         };
         self.report(plan, config, out);
-        self.divide(whole_bytes, config);
+        self.divide(whole, config);
     }
 
     fn snapshot_plan(&self, config: &SessionConfig) -> SnapshotPlan {
@@ -226,11 +229,11 @@ impl Load {
         SnapshotPlan::new(size, self.plan.result_limit, self.plan.budget, config)
     }
 
-    /// Divides a view whose number of rows is known. `whole_bytes` includes the buckets that are not read.
-    fn divide(&mut self, whole_bytes: u64, config: &SessionConfig) {
+    /// Divides a view whose number of rows is known. `whole` includes the buckets that are not read.
+    fn divide(&mut self, whole: Size, config: &SessionConfig) {
         let (relation, _) = &self.plan.relations[self.planned_view()];
         let slices = self.snapshot_plan(config).slices;
-        match RangePlanner::new(relation, whole_bytes, slices, Some(self.plan.read_at)) {
+        match RangePlanner::new(relation, whole, slices, Some(self.plan.read_at)) {
             Some(planner) if self.plan.tries_ranges => {
                 self.planning = Some(Planning::Ranges(Box::new(planner)));
             }

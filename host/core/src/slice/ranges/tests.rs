@@ -27,7 +27,15 @@ fn planner(sql_type: &str, key: &[usize], guarantee: Guarantee) -> Option<RangeP
     };
     let mut config = SessionConfig::new("s".into(), "d".into(), vec![], Envelope::Upsert);
     config.guarantee = guarantee;
-    RangePlanner::new(&Relation::new(&object, &view, &config), 800, 8, Some(5))
+    RangePlanner::new(
+        &Relation::new(&object, &view, &config),
+        Size {
+            rows: 32,
+            bytes: 800,
+        },
+        8,
+        Some(5),
+    )
 }
 
 /// Plans slices of 100 bytes from rows of 50, where each range selects so many percent.
