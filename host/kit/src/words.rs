@@ -95,7 +95,13 @@ impl<'a> Words<'a> {
 fn plain(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_alphanumeric());
     words.filter(|word| {
-        LETTERS.contains(&word.len())
+        // Typed values spell null elements and bytes differently.
+        let is_bytes = word
+            .strip_prefix('x')
+            .is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        *word != "NULL"
+            && !is_bytes
+            && LETTERS.contains(&word.len())
             && word.is_ascii()
             && match word.bytes().all(|byte| byte.is_ascii_digit()) {
                 true => word.len() >= DIGITS,

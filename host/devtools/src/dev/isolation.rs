@@ -105,7 +105,14 @@ fn per_view_settings<'a>(
 /// A new instance of the sink, for reading its target.
 pub(super) fn readable(deployment: &Deployment) -> Result<ReadableSink, Failure> {
     let command = deployment.config.test.read.clone();
-    let reader = command.map_or_else(|| Reader::Sink(Arc::default()), Reader::Command);
+    // Only the number of rows matters here.
+    let reader = command.map_or_else(
+        || Reader::Sink(Arc::default()),
+        |command| Reader::Command {
+            command,
+            is_typed: false,
+        },
+    );
     Ok(ReadableSink::new(deployment.sink()?.sink, reader))
 }
 
