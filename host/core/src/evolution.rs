@@ -45,6 +45,8 @@ pub struct SchemaPolicy {
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
     pub(crate) value_form: ValueForm,
+    /// The types that the sink stores in the same way in both forms.
+    pub(crate) native_types: Vec<String>,
 }
 
 impl SchemaPolicy {
@@ -69,6 +71,7 @@ impl SchemaPolicy {
             sink_follows: schema["mz:schema-changes"] == true,
             settings: StoredSettings::new(&schema, settings),
             value_form: ValueForm::Text,
+            native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
         }
     }
 

@@ -16,7 +16,7 @@ pub use mz_sink_text::{Type, catalog_name};
 
 use crate::catalog::Object;
 use crate::checkpoint::Checkpoint;
-use crate::evolution::Annotations;
+use crate::evolution::{Annotations, SchemaPolicy};
 use crate::types::{Column, ColumnType};
 
 /// The setting that turns typed values on. Checkpoints record the form under this name.
@@ -60,23 +60,27 @@ impl ValueForm {
     pub fn is_typed(self) -> bool {
         self == Self::Typed
     }
+}
 
-    /// Names the columns that stay text although the operator may expect otherwise.
-    pub fn warning(self, object: &Object) -> Option<String> {
-        let remedy = match self {
-            Self::Text | Self::Typed => return None,
-            Self::TextByDefault => format!(
+impl SchemaPolicy {
+    /// Names the columns that stay text although the operator may expect otherwise. Internal.
+    #[doc(hidden)]
+    pub fn text_form_warning(&self, object: &Object) -> Option<String> {
+        let remedy = match self.value_form {
+            ValueForm::Text | ValueForm::Typed => return None,
+            ValueForm::TextByDefault => format!(
                 "for JSON arrays and objects, RFC 3339 and base64, set {SETTING} = true or pass \
                  --typed-values (an existing sink then needs `resnapshot`); set it to false to keep text"
             ),
-            Self::Unsupported => {
+            ValueForm::Unsupported => {
                 format!("{SETTING} has no effect until the component declares {KEYWORD}")
             }
         };
         let affected = object.columns.iter().filter(|(column, sql)| {
+            let kind = if sql.ends_with("[]") { "array" } else { sql };
             // Ordinary dates look the same in both forms.
-            lacks_element_types(sql)
-                || (column.ty != ColumnType::Date && column.ty.value_type().differs_from_text())
+            let is_same = kind == "date" || self.native_types.iter().any(|it| it == kind);
+            lacks_element_types(sql) || (!is_same && column.ty.value_type().differs_from_text())
         });
         let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
         (!names.is_empty()).then(|| {

@@ -15,6 +15,9 @@ const TYPES: &str = "tables/{view}/types/{column}";
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:typed-values" = true))]
+#[schemars(extend("mz:native-types" = [
+    "array", "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"
+]))]
 #[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
 #[schemars(extend("mz:optional-capabilities" = ["http"]))]

@@ -266,3 +266,27 @@ fn element_types_count_where_both_sides_have_them() {
         assert_eq!(widens(from, to), expected, "{from} to {to}");
     }
 }
+
+#[test]
+fn the_warning_names_only_columns_that_the_switch_would_change() {
+    let (object, ..) = object("k date, tags text[], doc jsonb, ids list");
+    for (setting, is_declared, expected) in [
+        (None, true, Some("--typed-values")),
+        (Some(true), false, Some("has no effect")),
+        (Some(true), true, None),
+        (Some(false), true, None),
+        (None, false, None),
+    ] {
+        let schema = r#"{"mz:native-types":["array"]}"#;
+        let mut policy = SchemaPolicy::declared(OnSchemaChange::Stop, schema, &json!({}));
+        policy.set_value_form(ValueForm::resolve(setting, is_declared));
+        let warning = policy.text_form_warning(&object);
+        assert_eq!(warning.is_some(), expected.is_some(), "{setting:?}");
+        if let Some((warning, remedy)) = warning.zip(expected) {
+            assert!(
+                warning.contains("gets doc, ids in") && warning.contains(remedy),
+                "{warning}"
+            );
+        }
+    }
+}

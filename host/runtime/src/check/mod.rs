@@ -51,7 +51,7 @@ pub async fn run(
     let (objects, views) = seen.unwrap_or_default();
     let mut forecast = Forecast::new(&spec, &session, &objects);
     for (found, view) in objects.iter().zip(&views) {
-        if let Some(warning) = spec.settings().schema.value_form().warning(&found.object) {
+        if let Some(warning) = spec.settings().schema.text_form_warning(&found.object) {
             report.add(Finding::bad(
                 "values",
                 &found.object.name(),

@@ -4,6 +4,7 @@
 
 mod flags;
 mod packages;
+mod typed_values;
 
 use std::ffi::OsStr;
 use std::fs;

@@ -314,12 +314,7 @@ impl Reader {
                     Some(Notice::KeyNotProved { object, key })
                 }
             };
-            let warning = self
-                .spec
-                .settings
-                .schema
-                .value_form()
-                .warning(&found.object);
+            let warning = self.spec.settings.schema.text_form_warning(&found.object);
             let text = warning.map(|warning| Notice::TextValues {
                 object: found.object.name(),
                 warning,
