@@ -28,5 +28,5 @@ metadata:
 spec:
   version: 2
   component: { builtin: postgres }
-  source: { object: materialize.acme.orders, key: [id] }
+  source: { object: materialize.acme.orders, key: [id], typed_values: true }
   sink: { schema: public }

@@ -25,6 +25,9 @@ const STORED_SETTINGS: &[&str] = &[
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:typed-values" = true))]
+#[schemars(extend("mz:native-types" = [
+    "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"
+]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
     /// The URL of the server, such as `https://search.example.com:9200`.

@@ -97,3 +97,56 @@ fn a_key_column_may_differ_in_case_if_only_one_matches() {
         ["ID", "name", "Name", "NAME", "other"].map(|name| column_position(columns.iter(), name));
     assert_eq!(found, [Some(0), Some(1), Some(2), None, None]);
 }
+
+#[test]
+fn element_types_stay_unknown_only_if_the_server_can_never_report_them() {
+    use crate::server_error::{ErrorKind, ServerError};
+    for (code, expected) in [
+        (None, Ok("integer list")),
+        (Some("0A000"), Ok("list")),
+        (Some("42501"), Err(true)),
+    ] {
+        let name = |is_typed| {
+            ObjectName::parse("d.s.t")
+                .unwrap()
+                .with_element_types(is_typed)
+        };
+        let mut batch = BatchLookUp::new(vec![name(true), name(false)]);
+        let responses = [
+            ("qualified_names", "u1,table,d,s,t"),
+            ("mz_columns", "v,f,list,-1,u1"),
+            ("mz_storage_shards", "s1,u1"),
+            ("mz_indexes", "i,cluster,u1"),
+            (
+                r#"SELECT pg_typeof("v") FROM (SELECT 1) LEFT JOIN [u1 AS"#,
+                "integer list",
+            ),
+        ];
+        let results = (0..100).find_map(|_| {
+            let sql = batch.query();
+            if code.is_some() && sql.contains("pg_typeof") {
+                assert!(batch.handle_error(&ServerError {
+                    kind: ErrorKind::Server,
+                    code: code.map(Into::into),
+                    message: String::new(),
+                    detail: None,
+                    hint: None
+                }));
+                return batch.handle(&Table::default(), "cluster");
+            }
+            let rows = responses.iter().filter(|it| sql.contains(it.0));
+            let rows = rows.map(|it| it.1.split(',').map(|value| Some(value.into())).collect());
+            batch.handle(
+                &Table {
+                    rows: rows.collect(),
+                },
+                "cluster",
+            )
+        });
+        let types = results.iter().flatten().map(|result| match result {
+            Ok(found) => Ok(found.object.columns[0].0.ty.sql_name()),
+            Err(error) => Err(error.is_temporary()),
+        });
+        assert_eq!(types.collect::<Vec<_>>(), [expected, Ok("list")]);
+    }
+}

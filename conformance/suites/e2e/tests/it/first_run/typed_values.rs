@@ -11,7 +11,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         "CREATE TABLE docs (at timestamptz NOT NULL, ids int list, meta jsonb, note text) \
          WITH (RETAIN HISTORY FOR '1h')",
         r#"INSERT INTO docs VALUES ('2026-02-01 15:00:00+00', '{1,2}', '{"a":1}', 'first'),
-           ('2026-02-02 15:00:00+00', '{3}', NULL, NULL)"#,
+           ('2026-02-02 15:00:00+00', '{3}', NULL, '')"#,
     ];
     shell.world.sql(&statements).await.unwrap();
     let receiver = event_receiver::Server::start().await.unwrap();
@@ -22,9 +22,9 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
             .map(|it| serde_json::from_slice::<Value>(it.body.as_ref()).unwrap());
         body.unwrap_or_default()
     };
-    // The row without a note becomes a dead letter.
+    // The row with a blank note becomes a dead letter.
     let sink = format!(
-        "webhook --from docs --key at --to {}/{{{{row.note}}}}",
+        "webhook --from docs --key at,note --to {}/{{{{row.note}}}}",
         receiver.url()
     );
     let init = format!("init {sink} --force");
