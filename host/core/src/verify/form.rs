@@ -187,7 +187,7 @@ impl Form {
             });
             each(&scratch);
         };
-        page::for_each_row(page, of_json).map_err(|_| PageError::NoRows)
+        page::for_each_row(page, of_json).map(drop)
     }
 
     /// The key of a row of which the texts are known by column; `None` if some are not.
@@ -326,9 +326,8 @@ pub fn count(page: &str) -> Result<u64, PageError> {
 
 /// The expiry declaration of a page, and its rows.
 fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
-    let mut rows: Vec<PageRow<'_>> = serde_json::from_str(page).map_err(|_| PageError::NoRows)?;
-    let expiry = rows.first().and_then(PageRow::expiry);
-    rows.drain(..usize::from(expiry.is_some()));
+    let mut rows = Vec::new();
+    let expiry = page::for_each_row(page, |row| rows.push(row.clone()))?;
     Ok((expiry, rows))
 }
 

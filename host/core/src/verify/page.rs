@@ -1,23 +1,26 @@
 //! Parses a row of a target's page without copying its names and values.
+//!
+//! The punctuation and the simplest values are scanned here, because serde_json took a sixth of the time of
+//! `verify` for them. It parses all other values.
 
 use std::borrow::Cow;
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::PageError;
 use super::expiry::EXPIRY;
 
-#[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+/// serde_json is faster for longer strings.
+const SHORT_STRING: usize = 64;
 
 /// The members of a JSON object, in their order.
-#[derive(Default)]
-pub(super) struct PageRow<'a>(Vec<(Name<'a>, &'a RawValue)>);
+#[derive(Clone, Default)]
+pub(super) struct PageRow<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> PageRow<'a> {
     /// The JSON of the declaration, if this is one instead of a row.
-    pub(super) fn expiry(&self) -> Option<&'a str> {
+    fn expiry(&self) -> Option<&'a str> {
         self.get(EXPIRY, 0)
             .filter(|json| self.0.len() == 1 && json.starts_with('{'))
     }
@@ -26,66 +29,149 @@ impl<'a> PageRow<'a> {
     pub(super) fn get(&self, name: &str, hint: usize) -> Option<&'a str> {
         let mut members = self.0.get(hint).into_iter().chain(&self.0);
         members
-            .find(|(found, _)| found.0 == name)
-            .map(|(_, value)| value.get())
+            .find(|(found, _)| found == name)
+            .map(|(_, value)| *value)
     }
 }
 
-impl<'de> Deserialize<'de> for PageRow<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::default().deserialize(deserializer)
-    }
-}
-
-/// Parses the next row into the memory of this one.
-impl<'de> DeserializeSeed<'de> for PageRow<'de> {
-    type Value = Self;
-
-    fn deserialize<D: Deserializer<'de>>(mut self, deserializer: D) -> Result<Self, D::Error> {
-        self.0.clear();
-        deserializer.deserialize_map(self)
-    }
-}
-
-impl<'de> Visitor<'de> for PageRow<'de> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a row")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(member) = map.next_entry()? {
-            self.0.push(member);
+/// Calls `each` with the rows of a page, and returns its expiry declaration.
+pub(super) fn for_each_row<'a>(
+    page: &'a str,
+    mut each: impl FnMut(&PageRow<'a>),
+) -> Result<Option<&'a str>, PageError> {
+    let (mut scanner, mut row) = (Scanner(page), PageRow::default());
+    let (mut expiry, mut is_first) = (None, true);
+    let parsed = scanner.list(*b"[]", |scanner| {
+        row.0.clear();
+        scanner.list(*b"{}", |scanner| {
+            let name = scanner.name()?;
+            scanner.eat(b':')?;
+            row.0.push((name, scanner.value()?));
+            Some(())
+        })?;
+        if std::mem::take(&mut is_first) && row.expiry().is_some() {
+            expiry = row.expiry();
+        } else {
+            each(&row);
         }
-        Ok(self)
-    }
+        Some(())
+    });
+    let is_complete = parsed.is_some() && scanner.peek().is_none();
+    is_complete.then_some(expiry).ok_or(PageError::NoRows)
 }
 
-/// Calls `each` with the rows of a page, without its expiry declaration.
-pub(super) fn for_each_row(page: &str, each: impl FnMut(&PageRow<'_>)) -> serde_json::Result<()> {
-    let mut deserializer = serde_json::Deserializer::from_str(page);
-    deserializer.deserialize_seq(Rows(each))?;
-    deserializer.end()
-}
+/// The unread part of a page. Its methods return `None` for invalid JSON.
+struct Scanner<'a>(&'a str);
 
-struct Rows<F>(F);
-
-impl<'de, F: FnMut(&PageRow<'_>)> Visitor<'de> for Rows<F> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("an array of rows")
+impl<'a> Scanner<'a> {
+    /// Skips whitespace, and returns the next byte.
+    fn peek(&mut self) -> Option<u8> {
+        loop {
+            match self.0.bytes().next()? {
+                b' ' | b'\n' | b'\r' | b'\t' => self.take(1)?,
+                byte => return Some(byte),
+            };
+        }
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut rows: A) -> Result<(), A::Error> {
-        let (mut reused, mut is_first) = (PageRow::default(), true);
-        while let Some(row) = rows.next_element_seed(reused)? {
-            if !std::mem::take(&mut is_first) || row.expiry().is_none() {
-                self.0(&row);
+    fn take(&mut self, len: usize) -> Option<&'a str> {
+        let taken;
+        (taken, self.0) = self.0.split_at_checked(len)?;
+        Some(taken)
+    }
+
+    fn eat(&mut self, expected: u8) -> Option<()> {
+        self.peek().filter(|byte| *byte == expected)?;
+        self.take(1).map(drop)
+    }
+
+    fn list(
+        &mut self,
+        [open, close]: [u8; 2],
+        mut item: impl FnMut(&mut Self) -> Option<()>,
+    ) -> Option<()> {
+        self.eat(open)?;
+        let mut has_more = self.peek()? != close;
+        while has_more {
+            item(self)?;
+            has_more = self.eat(b',').is_some();
+        }
+        self.eat(close)
+    }
+
+    fn name(&mut self) -> Option<Cow<'a, str>> {
+        self.peek().filter(|byte| *byte == b'"')?;
+        match self.plain_string_len() {
+            Some(len) => self.take(len)?.get(1..len - 1).map(Cow::Borrowed),
+            None => self.parse().map(Cow::Owned),
+        }
+    }
+
+    /// The JSON of the next value.
+    fn value(&mut self) -> Option<&'a str> {
+        let len = match self.peek()? {
+            b'"' => self.plain_string_len(),
+            b'1'..=b'9' => {
+                let len = self.0.bytes().position(|byte| !byte.is_ascii_digit());
+                len.filter(|len| matches!(self.0.as_bytes()[*len], b',' | b'}'))
             }
-            reused = row;
+            _ => ["null", "true", "false"]
+                .into_iter()
+                .find(|word| self.0.starts_with(word))
+                .map(str::len),
+        };
+        match len {
+            Some(len) => self.take(len),
+            None => self.parse().map(RawValue::get),
         }
-        Ok(())
+    }
+
+    /// The length of the string that begins here, if it is short and has no escapes.
+    fn plain_string_len(&self) -> Option<usize> {
+        let content = self.0.as_bytes().get(1..self.0.len().min(SHORT_STRING))?;
+        let end = content
+            .iter()
+            .position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?;
+        (content[end] == b'"').then_some(end + 2)
+    }
+
+    fn parse<T: Deserialize<'a>>(&mut self) -> Option<T> {
+        let mut values = serde_json::Deserializer::from_str(self.0).into_iter();
+        let value = values.next()?.ok()?;
+        self.take(values.byte_offset())?;
+        Some(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn every_edit_of_a_page_is_read_as_serde_json_reads_it() {
+        let page =
+            r#" [{"a":12,"é\n":"ü","c":null}, {},{"d" : -1.5e3,"e":[{"f":"\""}],"g":false}] "#;
+        for (at, old) in page.char_indices() {
+            for new in [
+                "", " ", "\n", "\x0c", "\"", "\\", ",", ":", "0", ".", "é", "[", "]", "{", "}",
+            ] {
+                for end in [at, at + old.len_utf8(), page.len()] {
+                    let edited = [&page[..at], new, &page[end..]].concat();
+                    let mut rows = Vec::new();
+                    let parsed =
+                        for_each_row(&edited, |row| rows.push(BTreeMap::from_iter(row.0.clone())));
+                    let expected: Option<Vec<BTreeMap<Cow<'_, str>, &RawValue>>> =
+                        serde_json::from_str(&edited).ok();
+                    let expected = expected.map(|rows| {
+                        let rows = rows.into_iter().map(BTreeMap::into_iter);
+                        rows.map(|row| row.map(|(name, value)| (name, value.get())).collect())
+                            .collect()
+                    });
+                    assert_eq!(parsed.ok().map(|_| rows), expected, "{edited}");
+                }
+            }
+        }
     }
 }
