@@ -10,13 +10,15 @@ use super::Shell;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../host/packages");
 
+/// Borrows the pip that `cargo xtask setup` has installed, which saves several seconds.
 const INSTALL_AND_TEST: &str = r#"
-python3 "$SOURCES/pack.py" "$PROGRAM" . --compression 0
-python3 -m venv venv
+strip -o program "$PROGRAM"
+python3 "$SOURCES/pack.py" program . --compression 0
+python3 -m venv --without-pip venv
 mkdir path
 ln -s "$(node --print process.execPath)" "$(command -v npm)" path
 PATH="$PWD/path"
-venv/bin/pip install --no-index ./*.whl
+"$SOURCES/../../guest-sdk/python/.venv/bin/pip" --python venv install --no-index ./*.whl
 npm install --offline --ignore-scripts --no-audit --cache npm-cache --prefix . ./*.tgz
 venv/bin/python -B -m unittest discover "$SOURCES/tests"
 node "$SOURCES/tests/package.test.mjs"
