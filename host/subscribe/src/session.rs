@@ -6,7 +6,7 @@ use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::recovery::{Holds, Resync, Settings, SinkSpec};
+use mz_sink_core::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
 use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionError};
 use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::budget::BudgetShare;
@@ -63,7 +63,11 @@ fn spec(request: &Subscribe) -> SinkSpec {
         memory_budget: Some(MemoryBudget::default()),
         ..Settings::default()
     };
-    SinkSpec::resolve(settings, request.config.guarantee, Vec::new())
+    SinkSpec::resolve(
+        settings,
+        request.config.guarantee,
+        vec![Keyword::RestartsSnapshots],
+    )
 }
 
 async fn run_session(
@@ -114,7 +118,7 @@ fn observer(view_errors: mpsc::UnboundedSender<SessionError>) -> impl FnMut(&Not
     let mut is_first_error = false;
     move |notice| match notice {
         Notice::ViewFailed { .. } => is_first_error = true,
-        Notice::Retrying { error, wait, .. } => {
+        Notice::Retrying { error, wait, .. } if !matches!(error, SessionError::Recount(_)) => {
             let is_view_error = matches!(
                 error,
                 SessionError::Server {

@@ -43,6 +43,8 @@ pub enum Runner {
 pub enum Keyword {
     KeyViolations,
     PreviousRows,
+    /// Cancelling a snapshot costs it little, so one is counted first only after a duplicated row.
+    RestartsSnapshots,
     StoresState,
     Volatile,
 }

@@ -35,6 +35,8 @@ impl Load {
             return Ok(0);
         };
         let broken = |error| stream_error(index, error, config);
+        let recount =
+            || SourceError::Temporary(SessionError::Recount(config.views[index].object.clone()));
         let view = &self.plan.views[index];
         let mut decoder =
             Decoder::new(view, config.envelope, names).map_err(|error| broken(error.into()))?;
@@ -68,12 +70,14 @@ impl Load {
                 open.pop();
                 continue;
             }
+            if !self.plan.counts_first && open.count(at) > 1 {
+                return Err(recount());
+            }
             if is_violation {
                 let letter =
                     key_violation(Arc::new(open.slice(at..at + 1)), &self.plan.views, config)?;
                 if !self.plan.counts_first {
-                    let object = config.views[index].object.clone();
-                    return Err(SourceError::Temporary(SessionError::Recount(object)));
+                    return Err(recount());
                 }
                 // These are durable before the write begins.
                 out.extend(self.is_counting.then_some(letter));

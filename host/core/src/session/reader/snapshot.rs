@@ -181,7 +181,8 @@ impl Reader {
             marks_violations: self.spec.declares(Keyword::KeyViolations),
             // Duplicates are normal without a key, and events cannot be taken back.
             counts_first: self.loads.has_duplicates
-                || self.config.envelope == Envelope::Diff
+                || (self.config.envelope == Envelope::Diff
+                    && !self.spec.declares(Keyword::RestartsSnapshots))
                 || self.config.guarantee == Guarantee::AtLeastOnce,
         };
         // Apart from the ids of held segments, and of loads that the disk may not have forgotten yet.

@@ -280,7 +280,11 @@ impl Reader {
             Accepted::Nothing => {}
             Accepted::Held => self.backlog.changes_read += 1,
             Accepted::Advanced(_) => {
-                self.retries.recovered();
+                self.retries.has_worked = true;
+                // Otherwise a healthy view would keep another from ever getting past its first retry.
+                if self.backlog.held.iter().all(|it| it.closed().is_some()) {
+                    self.retries.recovered();
+                }
                 self.clear_resolved(view, out);
                 self.has_advanced(view, out);
             }

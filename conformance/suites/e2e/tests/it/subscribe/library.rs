@@ -217,3 +217,26 @@ async fn a_key_gives_upserts_and_a_duplicate_is_an_error() {
     let error = in_time(batches.try_collect::<Vec<_>>()).await.unwrap_err();
     assert_eq!(error.code(), "key-violation");
 }
+
+#[tokio::test]
+async fn a_large_snapshot_is_read_once_unless_it_has_duplicated_rows() {
+    let (world, control) = World::controlled().await.unwrap();
+    create(&control, "t", HOUR);
+    for (added, total, reads) in [(500, 500, 1), (1, 501, 3)] {
+        let time = insert(&control, "t", added, &"x".repeat(2000));
+        let before = control.statements().len();
+        let request = Subscribe::views(["t"]).buffer(1 << 20, 1 << 30, world.file(""));
+        let parts = read_past(&mut request.start(world.url()).unwrap(), time).await;
+        let start = parts.iter().rposition(|it| it.replace().eq(["t"])).unwrap();
+        let changes = parts[start..].iter().flat_map(Batch::changes);
+        assert_eq!(changes.map(|it| it.diff()).sum::<i64>(), total);
+        let statements = control.statements().split_off(before);
+        let is_snapshot =
+            |sql: &&String| sql.contains("SUBSCRIBE") && !sql.contains("SNAPSHOT = false");
+        assert_eq!(
+            statements.iter().filter(is_snapshot).count(),
+            reads,
+            "{statements:#?}"
+        );
+    }
+}

@@ -44,14 +44,14 @@ enum Step {
 #[rustfmt::skip]
 const SCENARIOS: &[(&str, &[Step])] = &[
     ("kill and resume", &[Write(A, 2), Kill, Write(B, 3), Write(A, 4), Start(BOTH), CatchUp(&[])]),
-    ("killed within a timestamp", &[Write(A, 300), ReadPart, Kill, Start(BOTH), CatchUp(&[])]),
-    ("killed within a snapshot", &[Kill, Write(A, 300), Expire(A), Start(BOTH), ReadPart, Kill, Write(A, 2), Start(BOTH), CatchUp(&[A])]),
-    ("lost history", &[Kill, Write(A, 0), Write(B, 2), Expire(A), Start(BOTH), CatchUp(&[A])]),
+    ("killed within a timestamp", &[Write(A, 140), ReadPart, Kill, Start(BOTH), CatchUp(&[])]),
+    ("killed within a snapshot", &[Kill, Write(A, 140), Expire(A), Start(BOTH), ReadPart, Kill, Write(A, 2), Start(BOTH), CatchUp(&[A])]),
+    ("lost history", &[Kill, Write(A, 0), Write(B, 2), Expire(A), Start(BOTH), CatchUp(&[A]), Server(|it| assert!(it.logins() < 20))]),
     ("a swap", &[Swap("bigint"), Write(B, 2), CatchUp(&[A]), Write(A, 2), CatchUp(&[])]),
     ("a swap to a narrower type", &[Swap("smallint"), CatchUp(BOTH)]),
     ("a swap while stopped", &[Kill, Swap("int"), Start(BOTH), CatchUp(&[A])]),
     ("a view error", &[Poison, Fails("stream-poisoned"), Cure, Write(A, 2), Server(fail_once), Start(BOTH), CatchUp(&[A])]),
-    ("a slow consumer", &[Write(A, 700), Write(B, 2), Write(A, 300), ReadPart, Disconnect, Write(A, 1), CatchUp(&[])]),
+    ("a slow consumer", &[Write(A, 300), Write(B, 2), Write(A, 140), ReadPart, Disconnect, Write(A, 1), CatchUp(&[])]),
     ("a corrupt token", &[Kill, EditToken(|it| it.replacen('J', "K", 1)), Start(BOTH), Fails("bad-token")]),
     ("a newer token", &[Kill, EditToken(|it| it.replace("mz1.", "mz2.")), Start(BOTH), Fails("bad-token")]),
     ("a token of other views", &[Kill, Start(&[A]), Fails("bad-token"), Start(QUERY), Fails("bad-token")]),
@@ -86,6 +86,7 @@ struct Play {
     token: Option<String>,
     is_unfinished: bool,
     last_write: u64,
+    writes: u32,
 }
 
 pub async fn play_all(language: Language) {
@@ -105,6 +106,7 @@ pub async fn play_all(language: Language) {
                 token: None,
                 is_unfinished: false,
                 last_write: 0,
+                writes: 0,
             };
             play.create(A, "int");
             play.create(B, "int");
@@ -181,7 +183,7 @@ impl Play {
 
     fn write(&mut self, table: &str, count: u32) {
         let old = self.control.fold(table, self.last_write).unwrap();
-        let value = format!("{:2048}", self.last_write);
+        let value = format!("{:2048}", self.writes);
         let new = (0..count).map(|k| {
             (
                 vec![Some(k.to_string()), Some(value.clone())],
@@ -189,7 +191,9 @@ impl Play {
             )
         });
         let changes = new.chain(old.into_iter().map(|(row, count)| (row, -count)));
-        self.last_write = self.control.apply(table, changes.collect()).unwrap();
+        let time = self.control.apply(table, changes.collect()).unwrap();
+        self.last_write = self.last_write.max(time);
+        self.writes += 1;
     }
 
     async fn next(&mut self) -> Value {
