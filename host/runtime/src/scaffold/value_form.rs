@@ -1,6 +1,6 @@
 //! Chooses the form of values for a new configuration file.
 
-use mz_sink_config::ComponentPlace;
+use mz_sink_config::{ComponentPlace, Document};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::{Sink as _, Source as _, look_up};
@@ -33,9 +33,19 @@ impl Configured {
             return Ok(());
         }
         self.config.enable_typed_values();
-        let set = self
-            .document
-            .set("--typed-values", &["source", "typed_values"], true.into());
+        // Inserting a line keeps the layout and the comments, which `Document::set` loses.
+        let key = ["source", "typed_values"];
+        let text =
+            self.document
+                .text()
+                .replacen("\n[source]\n", "\n[source]\ntyped_values = true\n", 1);
+        if let Ok(document) = Document::parse(&text, "".as_ref())
+            && document.get(&key).is_some()
+        {
+            self.document = document;
+            return Ok(());
+        }
+        let set = self.document.set("--typed-values", &key, true.into());
         set.map_err(bad_flag)
     }
 }

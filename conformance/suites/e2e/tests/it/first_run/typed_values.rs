@@ -46,7 +46,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         .sql(&["DELETE FROM docs WHERE at = '2026-02-02 15:00:00+00'"])
         .await
         .unwrap();
-    shell.expect("run --typed-values", 3, refusal).await;
+    shell.expect("run --typed-values", 1, refusal).await;
     shell.expect("resnapshot --typed-values --yes", 0, "").await;
     let mut host = shell.start("run --typed-values");
     until(&mut host, async || last() != text).await;
@@ -59,7 +59,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         last()["correlation_key"].as_str().unwrap(),
         text["correlation_key"]
     );
-    shell.expect("run", 3, refusal).await;
+    shell.expect("run", 1, refusal).await;
 
     shell.expect(&init, 0, "0 errors").await;
     shell.write(CONFIG, &shell.read(CONFIG).replace("{{row.note}}", "all"));
