@@ -16,7 +16,8 @@ const IN_FLIGHT: usize = 5;
 async fn withhold(listener: TcpListener, port: u16) -> (TcpStream, String) {
     let (mut client, _) = listener.accept().await.unwrap();
     let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    let (mut request, mut reply, mut withheld) = (Vec::new(), Vec::new(), String::new());
+    let mut request = Vec::with_capacity(1 << 20);
+    let (mut reply, mut withheld) = (Vec::new(), String::new());
     // The first value may have been relayed in part.
     while withheld.matches("stale").count() < IN_FLIGHT * 1000 - 1 || !withheld.ends_with("}\r\n") {
         let read = tokio::select! {
