@@ -433,6 +433,7 @@ impl Script {
             },
             Command::Stop(Outcome::Finished) => "stop: finished".into(),
             Command::Stop(Outcome::ShutDown) => "stop: shut down".into(),
+            Command::SumLedger(_) => "sum ledger".into(),
             Command::Stop(Outcome::Failed(error)) => format!("stop: {}", error.code()),
         }
     }
