@@ -63,7 +63,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
 
     shell.expect(&init, 0, "0 errors").await;
     shell.write(CONFIG, &shell.read(CONFIG).replace("{{row.note}}", "all"));
-    shell.expect("dlq replay --all", 0, "").await;
+    shell.expect("dlq replay --all --yes", 0, "").await;
     let has_row = |body: &[u8]| String::from_utf8_lossy(body).contains(r#""ids":[3]"#);
     assert!(
         receiver
