@@ -28,7 +28,12 @@ pub async fn tail(
         Ok(()) => json!({ "type": "end" }),
         Err(error) => json!({ "type": "error", "code": error.code(), "message": error.text() }),
     };
-    result.and(output::print(&output::json(&format!("{last}\n"))))
+    output::print(&output::json(&format!("{last}\n")))?;
+    if let Err(error) = result {
+        // The reader raises it, so it is not repeated on standard error.
+        std::process::exit(error.exit_status().into());
+    }
+    Ok(())
 }
 
 async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
