@@ -6,7 +6,7 @@ use mz_sink_guest::{ColumnType, Error, Result, StoredView, View};
 
 use crate::catalog::{Column, Relation, Type};
 use crate::config::{OnRemovedColumn, Settings, TableSettings};
-use crate::form::Form;
+use crate::form::{Form, is_record};
 use crate::names::quoted;
 use crate::schema_change::Ddl;
 use crate::table::{COUNT, ROW_ID, Table};
@@ -224,9 +224,7 @@ impl Planner<'_> {
             let is_outgrown = former.clone().is_some_and(|former| {
                 // Unsigned 64-bit integers are stored in a `numeric` without a fraction.
                 let is_limited = former == ColumnType::Uint64 && former != source.ty;
-                // With typed values, a record was stored as `jsonb`.
-                let was_typed = ty == "jsonb"
-                    && matches!(&former, ColumnType::Other(name) if name.starts_with("record"));
+                let was_typed = ty == "jsonb" && is_record(&former);
                 (holds(&Form::from(&former)) || was_typed) && (is_limited || !holds(&column.form))
             });
             // A kept column may return with any type. Its mark is outdated if it has been retyped since.

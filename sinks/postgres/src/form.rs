@@ -223,6 +223,11 @@ impl Form {
     }
 }
 
+/// Whether this is a record or an array of records, which is `jsonb` with typed values and otherwise `text`.
+pub(crate) fn is_record(ty: &ColumnType) -> bool {
+    matches!(ty, ColumnType::Other(name) if name.trim_end_matches("[]") == "record")
+}
+
 fn read_scalar(ty: &ColumnType, text: &str, json: &mut Vec<u8>) -> Option<()> {
     let text = of_materialize(ty, text)?;
     match ty {

@@ -8,6 +8,7 @@ use mz_sink_guest::{Error, Info, Level, Log, Result, StoredView};
 
 use crate::catalog::{self, Relation};
 use crate::ddl::Planner;
+use crate::form::is_record;
 use crate::mark;
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
@@ -40,7 +41,21 @@ impl<H: Postgres + Log> TableSink<H> {
                 former.needs_snapshot = false;
                 !former.is_current(view)
             });
-            let has_types = !settings.types.is_empty() || !table.embedders.is_empty();
+            let switches_records =
+                view.columns
+                    .iter()
+                    .zip(&table.columns)
+                    .any(|(source, column)| {
+                        is_record(&source.ty)
+                            && relations[at].column(&column.name).is_some_and(|old| {
+                                matches!(
+                                    (&*old.full_type, &*column.sql_type),
+                                    ("text", "jsonb") | ("jsonb", "text")
+                                )
+                            })
+                    });
+            let has_types =
+                !settings.types.is_empty() || !table.embedders.is_empty() || switches_records;
             let has_types = has_types && info.committed.is_some();
             let mut columns = relations[at].columns.iter();
             let reuses_kept = columns
