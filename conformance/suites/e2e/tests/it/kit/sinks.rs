@@ -79,7 +79,14 @@ async fn a_namespace_for_each_tenant_is_right() {
         is_right(
             "turbopuffer",
             &config,
-            &["--calls", "1", "--only", "all-types"],
+            &[
+                "--calls",
+                "1",
+                "--only",
+                "all-types",
+                "--only",
+                "nested-types",
+            ],
         )
         .await;
     }
