@@ -297,7 +297,9 @@ spec:
                   refollow:
                     type: boolean
                   typed_values:
-                    description: Deliver arrays, jsonb, times and bytea as typed JSON instead of Materialize's text.
+                    description: >-
+                      Deliver arrays, jsonb, times and bytea as typed JSON instead of Materialize's
+                      text.
                     type: boolean
                   up_to:
                     description: The sink stops before this time, in milliseconds since the epoch.

@@ -10,8 +10,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     let statements = [
         "CREATE TABLE docs (at timestamptz NOT NULL, ids int list, meta jsonb, note text) \
          WITH (RETAIN HISTORY FOR '1h')",
-        r#"INSERT INTO docs VALUES ('2026-02-01 15:00:00+00', '{1,2}', '{"a":1}', 'first'),
-           ('2026-02-02 15:00:00+00', '{3}', NULL, '')"#,
+        r#"INSERT INTO docs VALUES ('2026-02-01 15:00:00+00', '{1,2}', '{"a":1}', 'first')"#,
     ];
     shell.world.sql(&statements).await.unwrap();
     let receiver = event_receiver::Server::start().await.unwrap();
@@ -22,7 +21,6 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
             .map(|it| serde_json::from_slice::<Value>(it.body.as_ref()).unwrap());
         body.unwrap_or_default()
     };
-    // The row with a blank note becomes a dead letter.
     let sink = format!(
         "webhook --from docs --key at,note --to {}/{{{{row.note}}}}",
         receiver.url()
@@ -39,6 +37,11 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     assert_eq!(text["row"]["ids"], "{1,2}");
     shell.expect(&init, 0, warning).await;
     assert!(!shell.read(CONFIG).contains("typed_values"));
+
+    // A blank note makes the URL invalid, so this change becomes a dead letter.
+    let insert = "INSERT INTO docs VALUES ('2026-02-02 15:00:00+00', '{3}', NULL, '')";
+    shell.world.sql(&[insert]).await.unwrap();
+    shell.expect("run --once", 0, "dead letters: 1").await;
 
     let refusal = "source.typed_values changed";
     shell
