@@ -1,8 +1,10 @@
 """Runs `mz-wasm-sink tail`, which has all the protocol logic, and iterates over its output."""
 
+import fcntl
 import json
 import math
 import os
+import sys
 import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -14,6 +16,8 @@ from ._program import find_program
 
 PASSWORD_VARIABLE = "MZ_WASM_SINK_SUBSCRIBE_PASSWORD"
 USAGE_EXIT_CODE = 2
+# Holds a few batches, so that reading one does not wait for the program to be scheduled.
+PIPE_BYTES = 1 << 20
 
 
 class SubscribeError(Exception):
@@ -45,7 +49,7 @@ class Subscription:
                 env=environment,
                 stdin=PIPE,
                 stdout=PIPE,
-                bufsize=1 << 16,
+                bufsize=PIPE_BYTES,
                 start_new_session=True,
             )
         except OSError as error:
@@ -53,6 +57,9 @@ class Subscription:
         except ValueError:
             raise SubscribeError("arguments", "an option has an invalid character") from None
         self._stop = weakref.finalize(self, _stop, self._process)
+        if sys.platform == "linux" and self._process.stdout:
+            with suppress(OSError):  # The user's quota of pipe buffers may be exhausted.
+                fcntl.fcntl(self._process.stdout, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
 
     def close(self) -> None:
         """Ends the program and the iteration. Other threads and signal handlers can call it."""
