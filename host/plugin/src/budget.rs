@@ -57,10 +57,10 @@ impl Budget {
         &self.0.usage
     }
 
-    /// The size of the budget, in bytes. Internal.
+    /// The bytes that have no permit now. Internal.
     #[doc(hidden)]
-    pub fn allowed(&self) -> usize {
-        self.0.allowed
+    pub fn available(&self) -> usize {
+        self.0.allowed.saturating_sub(self.held())
     }
 
     /// Bytes that have a permit now.

@@ -16,10 +16,6 @@ use crate::reply;
 use crate::request::{self, Request};
 use crate::session::Session;
 
-/// A queued pipeline waits for earlier ones rather than raise the sink's host memory above this, or above a
-/// quarter of its limit.
-const MAX_QUEUED_BYTES: usize = 32 << 20;
-
 const MAX_ACL_RULES: usize = 256;
 const MAX_ACL_RULE_BYTES: usize = 512;
 
@@ -87,9 +83,9 @@ impl RedisHost<'_> {
         let (interposer, is_empty) = (self.host.interposer(), commands.is_empty());
         let (mut link, queue) = self.slot(name)?;
         queue.check_capacity()?;
-        let room = MAX_QUEUED_BYTES.min(link.budget.allowed() / 4);
-        let needed = request::size(&commands) * request::COPIES;
-        while link.budget.held() + needed > room && queue.receive().await {}
+        queue
+            .make_room(request::size(&commands), &link.budget)
+            .await;
         let request = Request::new(commands, false, &link.endpoint, &link.budget)?;
         let result = match interposer {
             _ if queue.has_failed() => {

@@ -8,11 +8,14 @@ use tokio::task::JoinSet;
 
 use crate::bindings::wire::RedisError;
 use crate::link::{Link, Replies};
-use crate::request::Request;
+use crate::request::{COPIES, Request};
 use crate::session::Session;
 
 /// The limit in the contract.
 const MAX_UNFINISHED: usize = 64;
+
+/// The memory for requests that overlap, unless a quarter of the unused budget is less.
+const MAX_RUNNING_BYTES: usize = 32 << 20;
 
 /// Unfinished pipelines, oldest first. Dropping it aborts them and closes their session.
 #[derive(Default)]
@@ -22,6 +25,8 @@ pub(crate) struct Queue {
     permits: VecDeque<Permit>,
     /// The results of the oldest ones.
     results: VecDeque<Replies>,
+    /// The request sizes of the others.
+    running: VecDeque<usize>,
     worker: Option<Worker>,
 }
 
@@ -50,9 +55,16 @@ impl Queue {
         )))
     }
 
+    /// Waits until a request of this size fits beside the running ones, or none is running.
+    pub(crate) async fn make_room(&mut self, bytes: usize, budget: &Budget) {
+        let room = MAX_RUNNING_BYTES.min(budget.available() / 4) / COPIES;
+        while self.running.iter().sum::<usize>() + bytes > room && self.receive().await {}
+    }
+
     /// Sends a request behind the running ones.
     pub(crate) fn send(&mut self, link: Link<'_>, request: Request) {
         self.permits.push_back(link.budget.nothing());
+        self.running.push_back(request.bytes);
         let worker = self.worker.get_or_insert_with(|| Worker::spawn(link));
         // If the worker has failed, `receive` reports it.
         let _ = worker.requests.send(request);
@@ -66,8 +78,8 @@ impl Queue {
     }
 
     /// Waits for the oldest running pipeline. Returns false if there is none.
-    pub(crate) async fn receive(&mut self) -> bool {
-        let is_running = self.results.len() < self.permits.len();
+    async fn receive(&mut self) -> bool {
+        let is_running = !self.running.is_empty();
         let Some(worker) = self.worker.as_mut().filter(|_| is_running) else {
             return false;
         };
@@ -75,6 +87,7 @@ impl Queue {
             let message = "the connection was closed after an earlier pipeline failed";
             Err(RedisError::OutcomeUnknown(message.into()))
         });
+        self.running.pop_front();
         self.results.push_back(result);
         true
     }
