@@ -233,6 +233,10 @@ impl<'a> Site<'a> {
         }
         let seconds = started.elapsed().as_secs_f64();
         process.stop().await?;
+        // The rows of an open FETCH are counted when its session ends.
+        while self.control.connections() > 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         let is_scan = |sql: &&String| {
             let is_snapshot = sql.contains("FOR SUBSCRIBE") && !sql.contains("SNAPSHOT = false");
             sql.contains("[u") && (sql.starts_with("SELECT") || is_snapshot)

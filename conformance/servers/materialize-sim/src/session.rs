@@ -382,6 +382,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.world.inner().sent_row_bytes += self.wire.row_bytes;
         self.world.inner().backends.remove(&self.pid);
         self.temporary_views.retain(|view| !view.is_dropped());
         if !self.temporary_views.is_empty() {
