@@ -29,7 +29,8 @@ pub(crate) const MAP: u32 = 16385;
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// The type as `pg_typeof` prints it (`integer`, `text list`).
+    /// The type as `mz_columns.type` prints it (`integer`, `text`, `list`). It may also have the element
+    /// types that `pg_typeof` reports (`text list`).
     pub sql_type: String,
     /// `mz_columns.type_oid`.
     pub oid: u32,
@@ -45,6 +46,14 @@ impl Column {
     /// # Errors
     /// [`SimError::UnknownType`] for a type that is not in the simulator's list.
     pub fn new(name: impl Into<String>, sql_type: &str) -> Result<Self, SimError> {
+        let mut column = Self::declared(name, sql_type)?;
+        column.sql_type = column.catalog_type().to_owned();
+        Ok(column)
+    }
+
+    /// Like [`Self::new`], but keeps the element types of lists and maps.
+    #[doc(hidden)]
+    pub fn declared(name: impl Into<String>, sql_type: &str) -> Result<Self, SimError> {
         let (sql_type, oid, typmod) =
             resolve(sql_type).ok_or_else(|| SimError::UnknownType(sql_type.to_owned()))?;
         Ok(Self {
@@ -141,12 +150,13 @@ const ARRAYS: &[(u32, u32)] = &[
 /// Returns the printed name, the OID and the type modifier of a type in CREATE TABLE.
 pub(crate) fn resolve(written: &str) -> Option<(String, u32, i32)> {
     let lower = written.trim().to_ascii_lowercase();
+    let element_name = |name: &str| resolve(name).map_or_else(|| name.to_owned(), |it| it.0);
     if let Some(element) = lower.strip_suffix(" list") {
-        return Some((format!("{} list", resolve(element)?.0), LIST, -1));
+        return Some((format!("{} list", element_name(element)), LIST, -1));
     }
     if let Some(entry) = lower.strip_prefix("map[") {
         let (_, value) = entry.strip_suffix(']')?.split_once("=>")?;
-        return Some((format!("map[text=>{}]", resolve(value)?.0), MAP, -1));
+        return Some((format!("map[text=>{}]", element_name(value)), MAP, -1));
     }
     if let Some(element) = lower.strip_suffix("[]") {
         let (name, oid, _) = resolve(element)?;

@@ -51,7 +51,7 @@ int[]|{1"#;
 fn a_literal_is_stored_in_its_canonical_form_or_refused() {
     for case in CASES.lines() {
         let parts: Vec<_> = case.split('|').collect();
-        let stored = stored_text(&Column::new("c", parts[0]).unwrap(), parts[1]);
+        let stored = stored_text(&Column::declared("c", parts[0]).unwrap(), parts[1]);
         assert_eq!(stored.ok().as_deref(), parts.get(2).copied(), "{case}");
     }
 }

@@ -110,7 +110,7 @@ impl Parser<'_> {
             }
             written.push_str(&token.text);
         }
-        let mut column = Column::new(&name, &written)
+        let mut column = Column::declared(&name, &written)
             .map_err(|_| SqlError::new("XX000", format!("unknown catalog item '{written}'")))?;
         column.nullable = nullable;
         Ok(column)

@@ -82,9 +82,9 @@ async fn matches_a_full_resync(flags: &str) {
     let columns = TYPES
         .iter()
         .zip(0..)
-        .map(|((ty, _), at)| Column::new(format!("c{at}"), ty));
+        .map(|((ty, _), at)| Column::declared(format!("c{at}"), ty));
     let columns = columns
-        .chain([Column::new("id", "int")])
+        .chain([Column::declared("id", "int")])
         .map(Result::unwrap);
     site.control
         .create_table("t", columns.collect(), None)

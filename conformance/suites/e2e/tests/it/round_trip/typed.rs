@@ -12,7 +12,7 @@ use super::{assert_report, table_with};
 const KEY: &str = "['n0', 'at', 'tags', 'blob']";
 
 fn table(world: &World) -> Table {
-    let column = |name, ty| Column::new(name, ty).unwrap();
+    let column = |name, ty| Column::declared(name, ty).unwrap();
     let record = Column::exact("item", "record(n: integer,meta: jsonb?)", 2249, -1);
     let constants = [
         (column("at", "timestamptz"), "2100-02-01 15:00:00.25+00"),

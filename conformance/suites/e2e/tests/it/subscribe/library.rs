@@ -16,8 +16,8 @@ const HOUR: Option<u64> = Some(3_600_000);
 
 fn create(control: &Control, table: &str, retention: Option<u64>) {
     let columns = vec![
-        Column::new("k", "int").unwrap(),
-        Column::new("v", "text").unwrap(),
+        Column::declared("k", "int").unwrap(),
+        Column::declared("v", "text").unwrap(),
     ];
     control.create_table(table, columns, retention).unwrap();
 }
@@ -78,7 +78,7 @@ async fn a_row_takes_the_types_that_its_fields_ask_for() {
     let columns = values
         .iter()
         .zip('a'..)
-        .map(|(it, name)| Column::new(name, it.0).unwrap());
+        .map(|(it, name)| Column::declared(name, it.0).unwrap());
     control.create_table("t", columns.collect(), None).unwrap();
     control
         .apply("t", vec![(values.map(|it| Some(it.1.into())).into(), 1)])

@@ -51,7 +51,7 @@ pub async fn check(language: Language) {
         if ty.starts_with("record") {
             Column::exact(format!("c{at}"), ty, RECORD_OID, -1)
         } else {
-            Column::new(format!("c{at}"), ty).unwrap()
+            Column::declared(format!("c{at}"), ty).unwrap()
         }
     });
     control.create_table("t", columns.collect(), None).unwrap();
