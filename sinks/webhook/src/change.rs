@@ -27,6 +27,8 @@ pub(crate) struct Change<'a> {
     pub idempotency_key: String,
     /// The same for all changes of a key, and for all changes of a view without a key.
     pub correlation_key: Rc<str>,
+    /// The key's values in the text form, as a JSON array.
+    key: String,
     count: u64,
     /// The view's columns as the host wrote them.
     pub json: String,
@@ -38,7 +40,6 @@ pub(crate) struct Change<'a> {
 struct Previous<'a> {
     format: EventFormat,
     sink_id: &'a str,
-    key: String,
     transition: Transition,
 }
 
@@ -65,12 +66,12 @@ impl<'a> Change<'a> {
             is_resync: state.is_resync,
             idempotency_key: row.idempotency_key(sink_id, view, state.is_snapshot)?,
             correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
+            key,
             count: row.count,
             json: json.into(),
             previous: transition.map(|transition| Previous {
                 format,
                 sink_id,
-                key,
                 transition,
             }),
         })
@@ -78,6 +79,7 @@ impl<'a> Change<'a> {
 
     /// A change to test templates with, together with [`example_row`].
     pub fn example(view: &'a View, op: Op, is_resync: bool) -> Self {
+        let key = view.key.iter().map(|&at| text_example(&view.columns[at]));
         Self {
             view,
             position: 0,
@@ -88,6 +90,7 @@ impl<'a> Change<'a> {
             is_resync,
             idempotency_key: "0".repeat(64),
             correlation_key: "0".repeat(64).into(),
+            key: key.collect::<Value>().json(""),
             count: 1,
             json: String::new(),
             previous: None,
@@ -111,7 +114,6 @@ impl<'a> Change<'a> {
             let previous = Previous {
                 format,
                 sink_id: "",
-                key: String::new(),
                 transition,
             };
             Self {
@@ -134,7 +136,7 @@ impl<'a> Change<'a> {
             count: self.count,
             is_resync: self.is_resync,
             idempotency_key: &self.idempotency_key,
-            key: &previous.key,
+            key: &self.key,
             transition: &previous.transition,
         };
         previous.format.envelope(&change).unwrap_or_else(|| {
@@ -212,6 +214,24 @@ impl<'a> Change<'a> {
     /// `None` if the JSON does not have a value for each column.
     pub fn row(&self) -> Option<Rc<Object>> {
         self.object(&self.json)
+    }
+
+    /// The row for a URL or a header. Its key names a resource, which must be the same in both forms.
+    pub fn with_text_key(&self, row: &Object) -> Option<Rc<Object>> {
+        let values: Vec<&RawValue> = serde_json::from_str(&self.key).ok()?;
+        let columns = self.view.key.iter().map(|&at| &self.view.columns[at]);
+        let is_typed = |column| {
+            self.view
+                .value_type(column)
+                .is_some_and(|it| it.differs_from_text())
+        };
+        let typed = columns.zip(values).filter(|(column, _)| is_typed(*column));
+        let key: BTreeMap<_, _> = typed.map(|(column, text)| (&*column.name, text)).collect();
+        let fields = row.iter().map(|(name, value)| match key.get(name) {
+            Some(text) => Some((name, Value::from_json(text)?)),
+            None => Some((name, value.clone())),
+        });
+        Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
     }
 
     fn object(&self, json: &str) -> Option<Rc<Object>> {

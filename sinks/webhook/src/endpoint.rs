@@ -122,7 +122,8 @@ impl Endpoint {
     }
 
     fn check_example(&self, change: &Change, row: &Rc<Object>, clock: &dyn Clock) -> Result {
-        let variables = self.head_variables(change, row);
+        let head_row = change.with_text_key(row);
+        let variables = self.head_variables(change, head_row.as_ref().unwrap_or(row));
         if !url::is_absolute(&self.url.render_example(&variables, clock)?) {
             return Err(wrong_template(format!(
                 "{} does not produce an absolute URL",
@@ -273,7 +274,8 @@ impl Endpoint {
 
     fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Failure> {
         let row = if self.head_uses_rows() {
-            change.row().ok_or_else(|| self.url.rejection())?
+            let row = change.row().and_then(|row| change.with_text_key(&row));
+            row.ok_or_else(|| self.url.rejection())?
         } else {
             Object::new::<&str>([]).into()
         };

@@ -94,6 +94,10 @@ impl fmt::Display for DateTime {
 
 /// Parses ISO 8601, SQL timestamps, RFC 2822 and US dates into milliseconds since 1970.
 pub(crate) fn parse(text: &str) -> Option<i64> {
+    // The sign of an expanded year would be taken for a separator.
+    if text.starts_with("-00") {
+        return None;
+    }
     let text = text.split('(').next()?.to_ascii_lowercase();
     let Some(colon) = text.find(':') else {
         return Some(parse_date(&text)? * DAY_MS);

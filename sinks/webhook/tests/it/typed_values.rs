@@ -1,11 +1,11 @@
 //! Templates and previous rows with typed values.
 
-use mz_sink_guest::View;
 use mz_sink_guest::events::{Kind, Transition};
-use mz_sink_guest::testing::set_value_types;
+use mz_sink_guest::testing::{JsonBatch, set_value_types};
+use mz_sink_guest::{Sink, View};
 use serde_json::json;
 
-use crate::host::{column, outputs};
+use crate::host::{Host, column, outputs};
 
 #[test]
 fn templates_read_nested_values_and_round_nothing() {
@@ -20,9 +20,12 @@ fn templates_read_nested_values_and_round_nothing() {
     for (body, input, expected) in [
         ("{{ row.x }}", EXACT, Some(EXACT)),
         ("{{ row.x }}", &*deep, Some(&*deep)),
-        ("{{ row.x | as_json }}", EXACT, Some(EXACT)),
-        ("{{ row.x | as_json }}", "[1]", Some("[1]")),
-        ("{{ row.x | as_json }}", r#""a""#, Some(r#""a""#)),
+        ("{{ row.x }}", r#""123""#, Some(r#""123""#)),
+        (
+            "{{ row.x | date: '%Y' }}",
+            r#""-000043-03-15""#,
+            Some(r#""-000043-03-15""#),
+        ),
         ("{{ row.x.a[1] }}", EXACT, Some("9007199254740993")),
         ("{{ row.x.a[0] > row.x.a[1] }}", EXACT, Some("true")),
         ("{{ row.x.a.last | plus: 1 }}", EXACT, Some("2.5")),
@@ -55,6 +58,31 @@ fn templates_read_nested_values_and_round_nothing() {
         let found = outputs(&config, &json!([0]), &[input.into()], "body").unwrap();
         assert_eq!(found[0].as_str(), expected, "{body}");
     }
+    let config = json!({ "url": "http://example.com/", "body": "{{ row.x | as_json }}" });
+    let error = outputs(&config, &json!([0]), &[], "body").unwrap_err();
+    assert!(format!("{error:?}").contains("remove as_json"), "{error:?}");
+}
+
+#[test]
+fn a_url_has_the_key_in_the_text_form() {
+    let view = View {
+        name: "v".into(),
+        columns: vec![column("x json")],
+        key: vec![0],
+    };
+    set_value_types(&view, &["jsonb"]);
+    let host = Host::default();
+    let config = json!({ "url": "http://example.com/{{ row.x }}", "body": "{{ row.x }}" });
+    let mut sink = host
+        .open(&config, &json!([["v", [0], ["x json"]]]))
+        .unwrap();
+    let row =
+        r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"key":["\"1\""],"row":{"x":"1"}}]"#;
+    sink.write(&mut JsonBatch::new([row.to_owned()]), None, "")
+        .unwrap();
+    let request = &host.transcript.take()[0];
+    assert_eq!(request["url"], "http://example.com/%221%22");
+    assert_eq!(request["body"], r#""1""#);
 }
 
 #[test]

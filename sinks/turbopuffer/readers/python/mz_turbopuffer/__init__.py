@@ -41,6 +41,8 @@ def tenant_digest(tenant: Tenant) -> str:
     """Returns the suffix of a tenant's namespace. A uuid given as a string must be lower case."""
     if isinstance(tenant, bool) or not isinstance(tenant, Tenant):
         raise TypeError("a tenant must be a str, an int or a UUID")
+    if isinstance(tenant, int):
+        tenant = int(tenant)  # `str` of an enum member would be its name.
     return _sha256(tenant if isinstance(tenant, str) else str(tenant))[:32]
 
 

@@ -1,5 +1,6 @@
 """Run by the sink's `tests/it/tenants/readers.rs`, which describes the stored documents."""
 
+import enum
 import json
 import os
 import unittest
@@ -34,6 +35,7 @@ names = json.loads(os.environ["NAMES"])
 for vector in names["tenants"]:
     native = {"text": str, "uuid": uuid.UUID}.get(vector["type"], int)
     assert tenant_digest(native(vector["value"])) == vector["digest"], vector
+assert tenant_digest(enum.Enum("Tenant", {"A": 5}, type=int).A) == tenant_digest(5)
 for inexact in [True, 1.0, b"a"]:
     check.assertRaises(TypeError, tenant_digest, inexact)
 for vector in names["sinks"]:
