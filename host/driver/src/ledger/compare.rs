@@ -8,7 +8,7 @@ use mz_sink_core::chunk::Chunk;
 use mz_sink_core::duplicates::DuplicateKeys;
 use mz_sink_core::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
 use mz_sink_core::release::CHUNK_BYTES;
-use mz_sink_core::types::{Frontier, Timestamp, View};
+use mz_sink_core::types::{Frontier, Op, Timestamp, View};
 
 use super::Error;
 use super::log::{Log, Sorter};
@@ -135,6 +135,14 @@ impl ViewRows<'_> {
                 for row in 0..chunk.rows() {
                     codec.key(&chunk, row, &mut key);
                     if !is_in_pass(&key) {
+                        continue;
+                    }
+                    // This marks a duplicated key, whose row the target keeps.
+                    if self.duplicates.is_some() && chunk.op(row) == Op::Delete {
+                        let version = Version::new(time, State::Rejected);
+                        for sorter in all.iter_mut().chain([&mut marks]) {
+                            sorter.push(self.log, &key, version).await?;
+                        }
                         continue;
                     }
                     let version = codec.version(&chunk, row);

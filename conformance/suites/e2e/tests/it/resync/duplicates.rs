@@ -231,3 +231,29 @@ async fn a_key_with_a_boolean_recovers() {
     .await;
     assert_eq!(next().await["row"]["v"], "new");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_resync_keeps_a_duplicated_key_in_a_sink_that_gets_violations() {
+    let site = Site::new().await;
+    let database = postgres_server::database().await.unwrap();
+    let client = database.connect().await.unwrap();
+    let run = format!(
+        "run postgres --once --from {ORDERS} --key k --name t --to {} --set source.on_history_loss=resync",
+        database.url()
+    );
+    site.command(&run, 0).await;
+    for (change, expected) in [
+        ("INSERT INTO data.blue VALUES (1, 'z')", Some("a")),
+        ("DELETE FROM data.blue WHERE k = 1", None),
+    ] {
+        site.sql(&[change]).await;
+        site.world.lose_history(ORDERS).await.unwrap();
+        assert!(site.command(&run, 0).await.contains("resynced"));
+        let row = client
+            .query_opt("SELECT v FROM t WHERE k = 1", &[])
+            .await
+            .unwrap();
+        assert_eq!(row.as_ref().map(|row| row.get::<_, &str>(0)), expected);
+    }
+}
