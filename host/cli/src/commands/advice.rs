@@ -118,9 +118,10 @@ fn notes_for(message: &str) -> Vec<String> {
         let name = before
             .strip_suffix('`')
             .and_then(|it| it.rsplit('`').next());
+        let name = name.unwrap_or("KEY");
+        let (name, value) = name.split_once(" = ").unwrap_or((name, "VALUE"));
         notes.push(format!(
-            "on the command line, use --set 'sink{table}.{}=VALUE'",
-            name.unwrap_or("KEY")
+            "on the command line, use --set 'sink{table}.{name}={value}'"
         ));
     } else if !flags.is_empty() {
         notes.push(format!("on the command line, use {}", flags.join(" ")));
@@ -160,6 +161,7 @@ mod tests {
             ),
             ("add [grants] http = [\"http://h\"]", &["--allow"]),
             ("add [secrets.key]", &["--secret"]),
+            ("set `a = \"b\"` in [sink]", &["--set 'sink.a=\"b\"'"]),
             ("cannot read sink.wasm", &[]),
             ("materialize.public.name and source.items differ", &[]),
             (
