@@ -14,6 +14,7 @@ use mz_sink_driver::{HistoryHolds, LogDeadLetters, NameWatch, Options, Services,
 use mz_sink_source::materialize::Materialize;
 use tokio::sync::{mpsc, watch};
 
+use crate::error::Kind;
 use crate::sink::ChannelSink;
 use crate::token::SINK_ID;
 use crate::{Batch, Error, Subscribe};
@@ -34,6 +35,18 @@ pub(crate) async fn run(
             consumer: consumer.clone(),
         };
         match run_session(&request, source.unconnected(), sink).await {
+            // An unqualified name falls back to other schemas, such as that of a staging copy.
+            Err(SessionError::Catalog(CatalogError::ConfigurationChanged {
+                setting: "source.object",
+                now,
+                then,
+            })) => {
+                let message = format!(
+                    "the earlier batches came from {then}, but the name now resolves to {now}; create \
+                     {then} again, or subscribe without the token"
+                );
+                return Err(Error::new(Kind::Session("object-replaced"), message));
+            }
             // A sink stops here until an operator asks for a snapshot, because its target may need a migration.
             Err(
                 error @ SessionError::Catalog(

@@ -240,3 +240,16 @@ async fn a_large_snapshot_is_read_once_unless_it_has_duplicated_rows() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_token_does_not_follow_its_name_into_another_schema() {
+    let (world, control) = World::controlled().await.unwrap();
+    control.create_schema("staging");
+    create(&control, "t", HOUR);
+    create(&control, "staging.t", HOUR);
+    let first = next(&mut Subscribe::views(["t"]).start(world.url()).unwrap()).await;
+    control.drop_object("t").unwrap();
+    let request = Subscribe::views(["t"]).resume(first.token());
+    let ended = in_time(request.start(world.url()).unwrap().next()).await;
+    assert_eq!(ended.unwrap().unwrap_err().code(), "object-replaced");
+}
