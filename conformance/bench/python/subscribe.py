@@ -1,4 +1,4 @@
-"""Reads a snapshot and prints its cost: `subscribe.py subscribe|psycopg VIEW ROWS`."""
+"""Reads a snapshot and prints its cost: `subscribe.py subscribe|psycopg VIEW ROWS [KEY]`."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from mz_wasm_sink import subscribe
 
 def with_subscribe(view: str, expected: int) -> int:
     rows = 0
-    for batch in subscribe(view):
+    for batch in subscribe(view, key=sys.argv[4:]):
         for change in batch.changes:
             rows += change.diff
         if rows >= expected:
@@ -35,7 +35,7 @@ def with_psycopg(view: str, expected: int) -> int:
 
 
 def main() -> None:
-    client, view, expected = sys.argv[1:]
+    client, view, expected = sys.argv[1:4]
     read = {"subscribe": with_subscribe, "psycopg": with_psycopg}[client]
     started = time.perf_counter()
     rows = read(view, int(expected))

@@ -19,6 +19,9 @@ pub struct Arguments {
     /// Rows of 8 columns.
     #[arg(long, default_value_t = 10_000_000)]
     rows: u64,
+    /// Subscribe with a key. Otherwise the server hashes every whole row for each slice.
+    #[arg(long)]
+    keyed: bool,
     /// Folder with the release binaries.
     #[arg(long, hide = true)]
     binaries: PathBuf,
@@ -76,12 +79,12 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     report("COPY (SUBSCRIBE), bytes discarded", copy, copy.0);
     report(
         "Rust, changes counted",
-        timed(rust(&url, rows, false)).await?,
+        timed(rust(&url, arguments, false)).await?,
         copy.0,
     );
     report(
         "Rust, rows deserialized",
-        timed(rust(&url, rows, true)).await?,
+        timed(rust(&url, arguments, true)).await?,
         copy.0,
     );
     println!("\ngoals: Rust 0.7 of COPY, Python 1.0 of psycopg, each under 200 MiB");
@@ -98,8 +101,9 @@ async fn timed(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
     ))
 }
 
-async fn rust(url: &str, rows: u64, deserializes: bool) -> anyhow::Result<()> {
-    let mut batches = Subscribe::views(["bench"]).start(url)?;
+async fn rust(url: &str, arguments: &Arguments, deserializes: bool) -> anyhow::Result<()> {
+    let key = arguments.keyed.then_some("id");
+    let mut batches = Subscribe::views(["bench"]).key(key).start(url)?;
     let mut count = 0;
     while let Some(batch) = batches.try_next().await? {
         for change in batch.changes() {
@@ -112,7 +116,10 @@ async fn rust(url: &str, rows: u64, deserializes: bool) -> anyhow::Result<()> {
             break;
         }
     }
-    ensure!(count == rows as i64, "the snapshot had {count} rows");
+    ensure!(
+        count == arguments.rows as i64,
+        "the snapshot had {count} rows"
+    );
     Ok(())
 }
 
@@ -126,6 +133,7 @@ fn python(
     let output = Command::new(interpreter)
         .arg(folder.join("python/subscribe.py"))
         .args([contender, "bench", &arguments.rows.to_string()])
+        .args(arguments.keyed.then_some("id"))
         .env("MATERIALIZE_URL", url)
         .env(
             "MZ_WASM_SINK_PROGRAM",
