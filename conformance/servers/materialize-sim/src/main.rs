@@ -71,6 +71,7 @@ async fn main() -> anyhow::Result<()> {
             },
             arguments.bench_tenants,
         )?;
+        control.set_proved_key("bench", &[0])?;
         println!("generating materialize.public.bench");
     }
     println!("listening on {}", server.url());
