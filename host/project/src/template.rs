@@ -318,7 +318,7 @@ mod tests {
             let (versions, with_redis) = if Form::Keyed.exists_in(language) {
                 (1, 1)
             } else {
-                (3, 2)
+                (4, 3)
             };
             assert_eq!(count("types.wit"), versions, "{language}");
             assert_eq!(count("redis.wit"), with_redis, "{language}");
