@@ -116,6 +116,10 @@ impl Profile {
             // Only a streamed resync compares buckets.
             profile.settings.stream_above = Some(0);
         }
+        if profile.result_limit.is_some() && profile.fat_value == 0 && dice.chance(300) {
+            // Ranges need several slices of several rows each.
+            (profile.keys, profile.result_limit) = (100, Some(32));
+        }
         profile
     }
 

@@ -239,7 +239,7 @@ async fn a_resync_keeps_a_duplicated_key_in_a_sink_that_gets_violations() {
     let database = postgres_server::database().await.unwrap();
     let client = database.connect().await.unwrap();
     let run = format!(
-        "run postgres --once --from {ORDERS} --key k --name t --to {} --set source.on_history_loss=resync",
+        "run postgres --once --from {ORDERS} --key k --to {} --set source.on_history_loss=resync",
         database.url()
     );
     site.command(&run, 0).await;
@@ -251,7 +251,7 @@ async fn a_resync_keeps_a_duplicated_key_in_a_sink_that_gets_violations() {
         site.world.lose_history(ORDERS).await.unwrap();
         assert!(site.command(&run, 0).await.contains("resynced"));
         let row = client
-            .query_opt("SELECT v FROM t WHERE k = 1", &[])
+            .query_opt("SELECT v FROM orders WHERE k = 1", &[])
             .await
             .unwrap();
         assert_eq!(row.as_ref().map(|row| row.get::<_, &str>(0)), expected);
