@@ -95,6 +95,11 @@ pub fn admit_command(
 /// # Errors
 /// As [`admit`].
 pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogError> {
+    let mut policy = policy.clone();
+    // As in `admit_command`, for a caller that does not describe its sink.
+    if policy.settings.component.is_none() {
+        policy.set_value_form(ValueForm::of(stored));
+    }
     let annotations = Annotations::of(stored);
     let is_written = |view: &&ViewIdentity| stored.frontier.is_some() && !view.needs_snapshot;
     stored.views.iter().filter(is_written).try_for_each(|view| {
