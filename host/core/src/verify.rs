@@ -158,10 +158,19 @@ impl Comparison {
 
     /// Takes in a row of the target, after all changes of the view.
     pub fn found(&mut self, row: Row) {
-        let known = self.keys.entry(row.key).or_default();
+        self.found_ref(&row);
+    }
+
+    /// The same without an allocation for a row that matches.
+    #[doc(hidden)]
+    pub fn found_ref(&mut self, row: &Row) {
+        let known = match self.keys.get_mut(&row.key) {
+            Some(known) => known,
+            None => self.keys.entry(row.key.clone()).or_default(),
+        };
         known.found += 1;
         if !known.had(&row.rest) {
-            known.wrong = Some(row.rest.into());
+            known.wrong = Some(row.rest.as_slice().into());
         }
     }
 
