@@ -98,15 +98,13 @@ fn narrower_types(table: &Table) -> impl Iterator<Item = String> {
 }
 
 fn restrictions(attribute: &Attribute) -> Vec<&'static str> {
-    use AttributeType::{Datetime, Float};
+    use AttributeType::{Datetime, Float, Uint};
     let scalar = match &attribute.value_type {
         Type::Array(element) | Type::List(element) => &**element,
         scalar => scalar,
     };
     let rounding = match attribute.rounding {
-        _ if !attribute.is_verified => {
-            Some("values are rounded to 16-bit floats, which `verify` skips")
-        }
+        Some(Rounding::Float16) => Some("values are rounded to 16-bit floats"),
         Some(Rounding::Float32) if *scalar != Type::Float32 => {
             Some("values are rounded to 32-bit floats")
         }
@@ -121,7 +119,14 @@ fn restrictions(attribute: &Attribute) -> Vec<&'static str> {
         Encoding::Datetime { .. } | Encoding::Midnight | Encoding::Array(Datetime) => {
             Some("a row outside the years 1 to 9999 is a dead letter")
         }
-        Encoding::Unsigned => Some("a row with a negative value is a dead letter"),
+        Encoding::Unsigned | Encoding::Array(Uint)
+            if matches!(scalar, Type::Int16 | Type::Int32 | Type::Int64) =>
+        {
+            Some("a row with a negative value is a dead letter")
+        }
+        Encoding::Vector { .. } => {
+            Some("a row with NULL, NaN, an infinity or another length is a dead letter")
+        }
         _ => None,
     };
     let shape = matches!(attribute.encoding, Encoding::Array(_))

@@ -294,7 +294,9 @@ fn of_column(encoding: Encoding, ty: &Type, stored: Value) -> Value {
             },
             (Encoding::Array(_) | Encoding::Vector { .. }, Value::Array(items)) => {
                 let (Type::Array(ty) | Type::List(ty)) = ty else {
-                    return stored;
+                    // A list of a named type is compared in text form.
+                    let numbers = Vec::from_iter(items.iter().map(Value::to_string));
+                    return json!(format!("{{{}}}", numbers.join(",")));
                 };
                 let element = match (encoding, &**ty) {
                     (_, Type::Float32 | Type::Float64) => return stored,

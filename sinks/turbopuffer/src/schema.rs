@@ -221,8 +221,11 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                     dimensions: vector.dimensions,
                 },
                 value_type,
-                rounding: Some(Rounding::Float32),
-                is_verified: typed.is_some() && vector.element == Element::F32,
+                rounding: Some(match vector.element {
+                    Element::F16 => Rounding::Float16,
+                    Element::F32 => Rounding::Float32,
+                }),
+                is_verified: typed.is_some(),
                 sorts_as_string: false,
                 max_len: MAX_VALUE_LEN,
             });

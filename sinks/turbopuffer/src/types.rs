@@ -75,6 +75,7 @@ pub(crate) struct Mapping {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Rounding {
+    Float16,
     Float32,
     Float64,
     Milliseconds,

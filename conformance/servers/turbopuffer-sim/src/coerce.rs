@@ -76,7 +76,7 @@ pub(crate) fn coerce(value: &mut Value, ty: Type) -> std::result::Result<(), Str
             }),
             other => Err(mismatch(&ty.name(), other)),
         },
-        Type::Vector { dims, .. } => coerce_vector(value, dims),
+        Type::Vector { dims, half } => coerce_vector(value, dims, half),
     }
 }
 
@@ -132,8 +132,8 @@ fn parse_datetime(text: &[u8]) -> std::result::Result<i64, String> {
     Ok((elapsed.as_secs() - i64::from(offset)) * 1000 + i64::from(millis))
 }
 
-fn coerce_vector(value: &mut Value, dims: usize) -> std::result::Result<(), String> {
-    let vector: Vec<f32> = match &*value {
+fn coerce_vector(value: &mut Value, dims: usize, half: bool) -> std::result::Result<(), String> {
+    let mut vector: Vec<f32> = match &*value {
         Value::Vector(vector) => vector.to_vec(),
         Value::Absent | Value::Null => return Ok(()),
         Value::Text(text) => decode_vector(text.as_str()).map_err(|refusal| refusal.text)?,
@@ -151,11 +151,27 @@ fn coerce_vector(value: &mut Value, dims: usize) -> std::result::Result<(), Stri
     if vector.len() != dims {
         return Err(format!("expected {dims} dimensions, got {}", vector.len()));
     }
+    if half {
+        vector = vector.into_iter().map(round_to_f16).collect();
+    }
     if vector.iter().any(|number| !number.is_finite()) {
         return Err("vector elements must be finite".to_owned());
     }
     *value = Value::Vector(vector.into());
     Ok(())
+}
+
+/// Rounds to IEEE 754 binary16, by adding a number so large that the sum has no room for the other 13 bits.
+fn round_to_f16(number: f32) -> f32 {
+    let exponent = (number.abs().to_bits() >> 23).clamp(127 - 14, 127 + 16);
+    let large = f32::from_bits((exponent + 13) << 23);
+    let rounded = (number.abs() + large) - large;
+    let limited = if rounded > 65_504.0 {
+        f32::INFINITY
+    } else {
+        rounded
+    };
+    limited.copysign(number)
 }
 
 /// The kind of ids in a namespace without a declared one. Its first id decides this.

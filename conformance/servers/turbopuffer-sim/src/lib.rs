@@ -34,6 +34,7 @@
 //! | null inside an array | 400 |
 //! | `5.0` for an int or uint attribute | 400 |
 //! | a query without `limit` and `top_k` | 400, unless it aggregates |
+//! | `f16` vectors | rounded to nearest, ties to even; 400 if an element overflows |
 //! | cosine distance of a zero vector | 1 |
 //! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |

@@ -55,7 +55,7 @@ impl Kind {
 pub(crate) enum Type {
     Scalar(Kind),
     Array(Kind),
-    /// `half` means `f16`. The values are still stored as `f32`, without rounding.
+    /// `half` means `f16`. The rounded values are stored as `f32`.
     Vector {
         dims: usize,
         half: bool,

@@ -86,6 +86,10 @@ fn verify_accepts_each_spelling_of_a_value_and_no_other_value() {
         (TIMESTAMPTZ, "", "2026-01-01 00:00:00.5+00", r#""2026-01-01T00:00:00.500000000Z""#, r#""2026-01-01T00:00:00Z""#),
         ("time[]", "milliseconds", "{00:00:00.0019}", r#"["00:00:00.001"]"#, r#"["00:00:00.002"]"#),
         ("bigint[]", "float64", "{9007199254740993}", "[9.007199254740992e15]", "[9007199254740994]"),
+        ("real[]", "float16", "{0.1,-5.05}", "[0.099975586,-5.05078125]", "[0.10003662,-5.05078125]"),
+        ("integer[]", "float16", "{2049,2051,65519}", "[2048,2052,65504]", "[2050,2052,65504]"),
+        ("numeric[]", "float16", "{-0.00000002,0.00000004}", "[-0.0,5.9604645e-8]", "[0,0]"),
+        ("real", "float16", "65520", r#""Infinity""#, "65504"),
         ("numeric", "float64", "150000000000000000001", "1.5e20", "1.5e2"),
     ];
     for (sql, declared, text, equal, different) in cases {
@@ -101,7 +105,7 @@ fn verify_accepts_each_spelling_of_a_value_and_no_other_value() {
             let (found, expected) = (form.of_page(&page).unwrap(), form.of_chunk(&rows, 0));
             assert_eq!(found[0].key, expected.key, "{sql} {key}");
             assert_eq!(found[0].rest == expected.rest, is_equal, "{sql} {json}");
-            // A repair needs the exact key, but the typed form lacks bounds and JSON nulls.
+            // A delete needs the exact key, but the typed form lacks bounds and JSON nulls.
             if !text.contains("]=") && !text.contains("null") {
                 assert_eq!(form.key(&found[0].key), [("k", Some(text))]);
             }

@@ -20,6 +20,7 @@ pub(super) enum Normalization {
     ReplaceNul,
     TrimEnd,
     Decimal,
+    Float16,
     Float32,
     Float64,
     Milliseconds,
@@ -55,6 +56,9 @@ impl Normalization {
             }
             Self::TrimEnd => Some(text.trim_end_matches(' ').into()),
             Self::Decimal => Some(numbers(text, decimal)),
+            Self::Float16 => Some(numbers(text, |number| {
+                Some(round_to_f16(number.parse().ok()?).to_string())
+            })),
             Self::Float32 => Some(numbers(text, |number| {
                 Some(number.parse::<f32>().ok()?.to_string())
             })),
@@ -107,6 +111,18 @@ pub(super) fn float(number: &str, is_real: bool) -> Option<String> {
             .replace('e', "e+")
             .replace("+-", "-"),
     )
+}
+
+/// The nearest IEEE 754 binary16 value, with ties to even. Zero loses its sign, which a `numeric` lacks.
+fn round_to_f16(number: f32) -> f32 {
+    const MIN_NORMAL: f32 = 1.0 / 16_384.0;
+    const OVERFLOW: f32 = 65_520.0;
+    if number.abs() >= OVERFLOW {
+        return f32::INFINITY.copysign(number);
+    }
+    let power_of_two = f32::from_bits(number.to_bits() & f32::INFINITY.to_bits());
+    let step = power_of_two.max(MIN_NORMAL) / 1024.0;
+    (number / step).round_ties_even() * step + 0.0
 }
 
 /// Rewrites a number, or each number of an array or vector.

@@ -1,7 +1,7 @@
 //! Attributes of a view with typed values.
 
 use mz_sink_guest::testing::set_value_types;
-use mz_sink_guest::{ColumnType, Diagnose, Values, View};
+use mz_sink_guest::{ColumnType, Diagnose, ReadBack, Values, View};
 use serde_json::{Value, json};
 
 use crate::support::world::{World, as_snapshot, body, has_rows};
@@ -111,6 +111,39 @@ fn only_narrower_types_are_reported() {
           NaN or an infinity is a dead letter"
         ]
     );
+}
+
+#[test]
+fn narrowing_settings_are_reported() {
+    let half = json!({"vectors": {"c": {"dimensions": 2, "element": "f16"}}});
+    for (settings, expected) in [
+        (half, "rounded to 16-bit floats; a row with NULL"),
+        (json!({"types": {"c": "uint"}}), "a negative value"),
+    ] {
+        let world = World::new(settings);
+        let warnings = world.open(typed_view("integer[]")).0.diagnose().unwrap();
+        assert!(warnings[0].contains(expected), "{warnings:?}");
+    }
+}
+
+#[test]
+fn a_half_precision_vector_is_read_back_rounded() {
+    for (sql, expected) in [
+        ("real[]", json!([0.099_975_586, -2048.0])),
+        ("named", json!("{0.099975586,-2048.0}")),
+    ] {
+        let mut world = World::new(json!({"vectors": {"c": {"dimensions": 2, "element": "f16"}}}));
+        world.view = typed_view(sql);
+        let columns = ["key", "{0.1,-2049}"].map(|text| full(Values::texts([text])));
+        let mut sink = world
+            .run(&mut as_snapshot(changes(columns.into(), 1)))
+            .unwrap();
+        let rows: Value = serde_json::from_str(&sink.rows(0, None, 9).unwrap().rows).unwrap();
+        assert_eq!(
+            rows,
+            json!([{"k": "key", "c": expected, "mz:normalize": {"c": ["float16"]}}])
+        );
+    }
 }
 
 #[test]

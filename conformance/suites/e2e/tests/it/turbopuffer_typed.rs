@@ -194,6 +194,7 @@ async fn verify_compares_each_attribute_after_its_rounding() {
             json!("{\"a\":0.12345678901234568}"),
         ),
         ("grid", "int list list", "{{1},{NULL}}", json!("[[1],[]]")),
+        ("half", "real[]", "{0.1,-0.00000001}", json!([0.1001, 0])),
         ("image", "bytea", "\\x00ff", json!("AAA=")),
         (
             "place",
@@ -216,7 +217,8 @@ async fn verify_compares_each_attribute_after_its_rounding() {
         Vec::from_iter(rows).join(", ")
     );
     world.sql(&[&insert]).await.unwrap();
-    let config = world.config(&table).unwrap() + "vectors.place.dimensions = 2\n";
+    let config = world.config(&table).unwrap()
+        + "vectors.place.dimensions = 2\nvectors.half = { dimensions = 2, element = 'f16' }\n";
     let config = edited(
         &config,
         "key = [\"k\"]",
