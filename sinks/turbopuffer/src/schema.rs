@@ -11,7 +11,7 @@ use crate::config::{Config, DistanceMetric, Element, FullText, invalid};
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
 use crate::setting::Setting;
-use crate::tenants::template;
+use crate::tenants::template::{self, TenantType};
 use crate::transform::{self, EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::{AttributeType, Encoding, Mapping, Rounding, is_number, type_name};
 use crate::vector::MAX_VECTORS;
@@ -73,6 +73,7 @@ pub(crate) struct Table {
     pub(crate) has_typed_values: bool,
     /// The key column that selects the namespace, if `namespace` is a template.
     pub(crate) tenant_column: Option<usize>,
+    pub(crate) tenant_type: Option<TenantType>,
     pub(crate) id: IdRule,
     /// Set if a key column's attribute is lossy, because a hashed id cannot restore it for `verify`.
     pub(crate) exact_key: Option<TextKey>,
@@ -355,13 +356,15 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             placeholders.len()
         )));
     }
+    let tenant_column = template::parse(&config.namespace).and_then(|it| it.column_of(view).ok());
     Ok(Table {
         distance_metric: (!placeholders.is_empty()).then_some(config.distance_metric),
         placeholders,
         embedded_columns,
         row_limit: RowLimit::new(&[]),
         embedded_row_limit: RowLimit::new(&transforms),
-        tenant_column: template::parse(&config.namespace).and_then(|it| it.column_of(view).ok()),
+        tenant_column,
+        tenant_type: tenant_column.and_then(|it| TenantType::of(&view.columns[it].ty)),
         transforms,
         view: view.name.clone(),
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),

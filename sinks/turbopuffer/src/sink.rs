@@ -141,6 +141,9 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         if info.upper > info.lower {
             self.check_template(|view| info.snapshot_of.contains(&(view as u32)))?;
         }
+        for table in &mut self.tables {
+            template::detect_padding(table, next);
+        }
         self.epoch = info.epoch;
         let (host, known) = (self.client.host(), self.control.incarnations());
         for (attribute, namespace) in self.document.pointers.stored() {
@@ -205,7 +208,7 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
         self.vector_sources[view] = self.prepare_snapshot(view)?;
         let name = self.names[view].name(info, next);
         let message = if self.template().is_some() {
-            self.register_incarnation(&name)?;
+            self.register_incarnation(&self.tables[view], &name)?;
             "loading a snapshot into a new namespace for each tenant"
         } else {
             self.record_loading(&name)?;

@@ -9,7 +9,7 @@ import type {
   Turbopuffer as Client,
 } from "@turbopuffer/turbopuffer";
 
-/** A uuid must be lower case, and a number a safe integer. */
+/** A number must be a safe integer. */
 export type Tenant = string | number | bigint;
 
 /** The rows or aggregations of one query. */
@@ -29,7 +29,7 @@ export interface ReaderOptions {
 
 export class ReaderError extends Error {
   override readonly name = "ReaderError";
-  readonly code: "not-ready" | "wrong-layout" | "no-namespace" | "changing";
+  readonly code: "not-ready" | "wrong-layout" | "invalid-tenant" | "no-namespace" | "changing";
 
   constructor(code: ReaderError["code"], message: string) {
     super(message);
@@ -37,19 +37,38 @@ export class ReaderError extends Error {
   }
 }
 
+interface Snapshot {
+  name: string;
+  hasTenants: boolean;
+  tenantType: string;
+  expiresAt: number;
+}
+
 const MAX_ID_BYTES = 64;
 const MAX_ATTEMPTS = 5;
 const CHANGING = "the sink keeps switching to new snapshots; try again";
 
-/** Returns the suffix of a tenant's namespace. */
-export async function tenantDigest(tenant: Tenant): Promise<string> {
+/** Returns the suffix of a tenant's namespace. The type is text, char, integer or uuid. */
+export async function tenantDigest(tenant: Tenant, tenantType: string = "text"): Promise<string> {
   // A rounded number or a replaced surrogate would name another tenant.
   const isExact =
     typeof tenant === "string"
       ? !/\p{Surrogate}/u.test(tenant)
       : typeof tenant === "bigint" || Number.isSafeInteger(tenant);
   if (!isExact) throw new TypeError("a tenant must be a well-formed string, a safe integer or a bigint");
-  return hexDigest(String(tenant), 32);
+  return hexDigest(canonical(String(tenant), tenantType), 32);
+}
+
+/** Spells a value as the sink does. Any other spelling would look like an empty tenant. */
+function canonical(text: string, tenantType: string): string {
+  if (tenantType === "text") return text;
+  if (tenantType === "char") return text.replace(/(?<! ) +$/, "");
+  if (tenantType === "integer" && /^[+-]?\d{1,64}$/.test(text)) return String(BigInt(text));
+  const digits = text.replace(/[{}-]/g, "").toLowerCase();
+  if (tenantType === "uuid" && /^[\da-f]{32}$/.test(digits)) {
+    return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  }
+  throw new ReaderError("invalid-tenant", `\`tenant\` is not a valid ${tenantType}`);
 }
 
 /** Queries the live documents of one view. */
@@ -57,7 +76,7 @@ export class Reader {
   readonly #client: Client;
   readonly #options: ReaderOptions;
   readonly #pointer: string;
-  #snapshot?: { name: string; hasTenants: boolean; expiresAt: number };
+  #snapshot?: Snapshot;
 
   constructor(client: Client, options: ReaderOptions) {
     this.#client = client;
@@ -84,10 +103,10 @@ export class Reader {
 
   /** Returns undefined for a tenant that has no namespace. */
   async #run<T>(tenant: Tenant | undefined, request: (name: string) => Promise<T>): Promise<T | undefined> {
-    const digest = tenant === undefined ? "" : await tenantDigest(tenant);
     let mustExist: string | undefined;
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-      const active = await this.#active(digest !== "");
+      const { name: active, tenantType } = await this.#active(tenant !== undefined);
+      const digest = tenant === undefined ? "" : await tenantDigest(tenant, tenantType);
       const name = digest ? `${active}-${digest}` : active;
       const found = await request(name).catch(ignoreNotFound);
       if (found) return found;
@@ -107,9 +126,9 @@ export class Reader {
     throw new ReaderError("changing", CHANGING);
   }
 
-  async #active(hasTenants: boolean): Promise<string> {
+  async #active(hasTenants: boolean): Promise<Snapshot> {
     const [cached, now] = [this.#snapshot, performance.now()];
-    if (cached && now < cached.expiresAt && cached.hasTenants === hasTenants) return cached.name;
+    if (cached && now < cached.expiresAt && cached.hasTenants === hasTenants) return cached;
     const { sinkId, cacheSeconds = 60 } = this.#options;
     let name = "";
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
@@ -130,8 +149,9 @@ export class Reader {
         const advice = hasTenants ? "one namespace: omit" : "a namespace per tenant: pass";
         throw new ReaderError("wrong-layout", `sink \`${sinkId}\` has ${advice} \`tenant\``);
       }
-      this.#snapshot = { name: active, hasTenants, expiresAt: now + cacheSeconds * 1000 };
-      return active;
+      const tenantType = String(header?.tenant_type ?? "text");
+      this.#snapshot = { name: active, hasTenants, tenantType, expiresAt: now + cacheSeconds * 1000 };
+      return this.#snapshot;
     }
     throw new ReaderError("changing", CHANGING);
   }

@@ -9,7 +9,7 @@ use mz_sink_guest::{Chunk, ChunkParts, ColumnData, Error, Op, PackedBytes, Value
 use crate::encode::mismatch;
 use crate::schema::Table;
 use crate::screen::Selection;
-use crate::tenants::template;
+use crate::tenants::template::{self, TenantType};
 
 /// The rows of each tenant, in the order of their first rows.
 pub(super) fn by_tenant(
@@ -22,6 +22,9 @@ pub(super) fn by_tenant(
     let accepted = rows.accepted.iter().map(|&row| (row, true));
     for (row, is_accepted) in accepted.chain(rows.keyed.iter().map(|&row| (row, false))) {
         let value = match column.get(row as usize) {
+            Some(ValueRef::Text(text)) if table.tenant_type == Some(TenantType::Char) => {
+                text.trim_end_matches(' ')
+            }
             Some(ValueRef::Text(text)) => text,
             Some(ValueRef::Int(number)) => digits.format(number),
             Some(ValueRef::Uint(number)) => digits.format(number),

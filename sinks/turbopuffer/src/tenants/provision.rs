@@ -22,10 +22,19 @@ const MAX_NAMESPACES: u64 = 100_000;
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// Records a new incarnation, which has no namespaces yet.
-    pub(crate) fn register_incarnation(&self, incarnation: &str) -> Result<(), Error> {
+    pub(crate) fn register_incarnation(
+        &self,
+        table: &Table,
+        incarnation: &str,
+    ) -> Result<(), Error> {
         self.registry_state.created.take();
-        self.registry()
-            .register(incarnation, &self.config.namespace, &[], 0)
+        self.registry().register(
+            incarnation,
+            &self.config.namespace,
+            table.tenant_type,
+            &[],
+            0,
+        )
     }
 
     /// Ensures that each of these distinct tenants has a namespace. Known tenants cost no request.
@@ -77,7 +86,15 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     ) -> Result<(), Error> {
         let (registry, client, now_ms) =
             (self.registry(), &self.client, self.client.host().now_ms());
-        self.retried(|| registry.register(incarnation, &self.config.namespace, tenants, now_ms))?;
+        self.retried(|| {
+            registry.register(
+                incarnation,
+                &self.config.namespace,
+                table.tenant_type,
+                tenants,
+                now_ms,
+            )
+        })?;
         self.retried(|| self.confirm_epoch())?;
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_create(&name(tenant), table, &self.config);

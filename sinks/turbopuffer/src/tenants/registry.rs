@@ -2,7 +2,7 @@
 //!
 //! | id | attributes |
 //! | --- | --- |
-//! | `snapshot/<sink id>/<incarnation>` | `incarnation`, `template` (empty once `retire` has started) |
+//! | `snapshot/<sink id>/<incarnation>` | `incarnation`, `tenant_type`, `template` (empty once `retire` has started) |
 //! | `tenant/<incarnation>/<tenant>` | `created`, `pending_since` |
 //!
 //! Sink id and incarnation are shortened digests. Queries filter only on ids, because a filter on an
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::template;
+use super::template::{self, TenantType};
 use crate::client::{Client, Trouble, Written};
 use crate::sink::Turbopuffer;
 
@@ -180,11 +180,14 @@ impl<H: Http> Registry<'_, H> {
         &self,
         incarnation: &str,
         template: &str,
+        tenant_type: Option<TenantType>,
         tenants: &[&str],
         now_ms: u64,
     ) -> Result<(), Error> {
         let id = self.snapshot_id(incarnation);
-        let mut rows = vec![json!({ "id": id, "incarnation": incarnation, "template": template })];
+        let mut rows = vec![json!({
+            "id": id, "incarnation": incarnation, "template": template, "tenant_type": tenant_type,
+        })];
         let ids = tenant_ids(incarnation, tenants).into_iter();
         rows.extend(ids.map(|id| json!({ "id": id, "created": false, "pending_since": now_ms })));
         self.write(json!({
@@ -193,6 +196,7 @@ impl<H: Http> Registry<'_, H> {
             "schema": {
                 "incarnation": { "type": "string", "filterable": false },
                 "template": { "type": "string", "filterable": false },
+                "tenant_type": { "type": "string", "filterable": false },
                 "created": "bool",
                 "pending_since": "uint",
             },

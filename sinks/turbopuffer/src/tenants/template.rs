@@ -4,9 +4,11 @@
 //! sink's own. Readers compute the same names: see `readers/names.json`.
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{ColumnType, Error, View};
+use mz_sink_guest::{ColumnType, Error, StoredView, View};
+use serde::Serialize;
 
 use crate::config::invalid;
+use crate::schema::Table;
 
 /// 128 bits in hexadecimal.
 const DIGEST_LEN: usize = 32;
@@ -43,7 +45,9 @@ impl Template<'_> {
             Some(column) if !view.key.contains(&column) => {
                 "is not in the key, so a delete could not find its namespace: add it to `key`"
             }
-            Some(column) if is_supported(&view.columns[column].ty) => return Ok(column),
+            Some(column) if TenantType::of(&view.columns[column].ty).is_some() => {
+                return Ok(column);
+            }
             Some(_) => "is not a text, an integer or a uuid: cast it in the view",
         };
         Err(invalid(format!(
@@ -53,13 +57,44 @@ impl Template<'_> {
     }
 }
 
-/// Whether each value has one text form, which any reader can produce.
-fn is_supported(ty: &ColumnType) -> bool {
-    use ColumnType::{Int16, Int32, Int64, Text, Uint16, Uint32, Uint64, Uuid};
-    matches!(
-        ty,
-        Text | Uuid | Int16 | Int32 | Int64 | Uint16 | Uint32 | Uint64
-    )
+/// How a tenant's value is spelled for its digest. The registry records it, so that readers can convert
+/// other spellings of the same value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TenantType {
+    Text,
+    /// `char(n)`, without its padding, which SQL ignores too.
+    Char,
+    Integer,
+    Uuid,
+}
+
+impl TenantType {
+    /// `None` unless any reader can produce the type's text form.
+    pub(crate) fn of(ty: &ColumnType) -> Option<Self> {
+        use ColumnType::{Int16, Int32, Int64, Text, Uint16, Uint32, Uint64, Uuid};
+        match ty {
+            Text => Some(Self::Text),
+            Uuid => Some(Self::Uuid),
+            Int16 | Int32 | Int64 | Uint16 | Uint32 | Uint64 => Some(Self::Integer),
+            _ => None,
+        }
+    }
+}
+
+/// Tells `char(n)` from `text`, which only the checkpoint of a write does.
+pub(crate) fn detect_padding(table: &mut Table, checkpoint: &str) {
+    if let Some(column) = table.tenant_column
+        && let Some(ty @ (TenantType::Text | TenantType::Char)) = &mut table.tenant_type
+        && let Some(stored) = StoredView::find(Some(checkpoint), &table.view)
+    {
+        let padded = (table.columns[column].clone(), "character".to_owned());
+        *ty = if stored.columns.contains(&padded) {
+            TenantType::Char
+        } else {
+            TenantType::Text
+        };
+    }
 }
 
 /// The digest of a tenant's value in text form. The rest of the sink knows a tenant only by it.

@@ -24,7 +24,7 @@ _CHANGING = "the sink keeps switching to new snapshots; try again"
 
 
 class ReaderError(Exception):
-    """`code` is `not-ready`, `wrong-layout`, `no-namespace` or `changing`."""
+    """`code` is `not-ready`, `wrong-layout`, `invalid-tenant`, `no-namespace` or `changing`."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -34,16 +34,31 @@ class ReaderError(Exception):
 class _Snapshot(NamedTuple):
     name: str
     has_tenants: bool
+    tenant_type: str
     expires_at: float
 
 
-def tenant_digest(tenant: Tenant) -> str:
-    """Returns the suffix of a tenant's namespace. A uuid given as a string must be lower case."""
+def tenant_digest(tenant: Tenant, tenant_type: str = "text") -> str:
+    """Returns the suffix of a tenant's namespace. The type is text, char, integer or uuid."""
     if isinstance(tenant, bool) or not isinstance(tenant, Tenant):
         raise TypeError("a tenant must be a str, an int or a UUID")
     if isinstance(tenant, int):
         tenant = int(tenant)  # `str` of an enum member would be its name.
-    return _sha256(tenant if isinstance(tenant, str) else str(tenant))[:32]
+    return _sha256(_canonical(tenant if isinstance(tenant, str) else str(tenant), tenant_type))[:32]
+
+
+def _canonical(text: str, tenant_type: str) -> str:
+    """Spells a value as the sink does. Any other spelling would look like an empty tenant."""
+    if tenant_type == "text":
+        return text
+    if tenant_type == "char":
+        return text.rstrip(" ")
+    if tenant_type == "integer" and re.fullmatch(r"[+-]?[0-9]{1,64}", text):
+        return str(int(text))
+    digits = re.sub(r"[{}-]", "", text)
+    if tenant_type == "uuid" and re.fullmatch(r"[0-9a-fA-F]{32}", digits):
+        return str(UUID(digits))
+    raise ReaderError("invalid-tenant", f"`tenant` is not a valid {tenant_type}")
 
 
 class Reader:
@@ -99,10 +114,11 @@ class Reader:
 
     def _run(self, tenant: Tenant | None, request: Callable[[Namespace], _T]) -> _T | None:
         """Returns None for a tenant that has no namespace."""
-        digest = "" if tenant is None else tenant_digest(tenant)
         must_exist = None
         for _ in range(_MAX_ATTEMPTS):
-            active = self._active(has_tenants=bool(digest))
+            snapshot = self._active(has_tenants=tenant is not None)
+            active = snapshot.name
+            digest = "" if tenant is None else tenant_digest(tenant, snapshot.tenant_type)
             name = f"{active}-{digest}" if digest else active
             try:
                 return request(self._client.namespace(name))
@@ -121,10 +137,10 @@ class Reader:
                 must_exist = name
         raise ReaderError("changing", _CHANGING)
 
-    def _active(self, has_tenants: bool) -> str:
+    def _active(self, has_tenants: bool) -> _Snapshot:
         cached, now = self._snapshot, time.monotonic()
         if cached and now < cached.expires_at and cached.has_tenants == has_tenants:
-            return cached.name
+            return cached
         name = ""
         for _ in range(_MAX_ATTEMPTS):
             control, header = self._documents(name, "")[:2]
@@ -141,8 +157,10 @@ class Reader:
             if has_tenants != (header is not None):
                 advice = "one namespace: omit" if has_tenants else "a namespace per tenant: pass"
                 raise ReaderError("wrong-layout", f"sink `{self._sink_id}` has {advice} `tenant`")
-            self._snapshot = _Snapshot(active, has_tenants, now + self._cache_seconds)
-            return active
+            tenant_type = getattr(header, "tenant_type", "text")
+            snapshot = _Snapshot(active, has_tenants, tenant_type, now + self._cache_seconds)
+            self._snapshot = snapshot
+            return snapshot
         raise ReaderError("changing", _CHANGING)
 
     def _documents(self, snapshot: str, digest: str) -> list[Row | None]:

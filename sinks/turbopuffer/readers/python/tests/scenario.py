@@ -32,9 +32,13 @@ def switch(name):
 
 
 names = json.loads(os.environ["NAMES"])
-for vector in names["tenants"]:
-    native = {"text": str, "uuid": uuid.UUID}.get(vector["type"], int)
-    assert tenant_digest(native(vector["value"])) == vector["digest"], vector
+for at, vector in enumerate(names["tenants"]):
+    reader = Reader(service, control_namespace=f"names{at}-control", sink_id="sink-1")
+    native = {"bigint": int, "uint8": int, "uuid": uuid.UUID}.get(vector["type"], str)
+    for spelling in [native(vector["value"]), vector["value"], *vector.get("same", [])]:
+        assert titles(reader, spelling) == [vector["digest"]], spelling
+    for spelling in vector.get("invalid", []):
+        fails("invalid-tenant", reader, spelling)
 assert tenant_digest(enum.Enum("Tenant", {"A": 5}, type=int).A) == tenant_digest(5)
 for inexact in [True, 1.0, b"a"]:
     check.assertRaises(TypeError, tenant_digest, inexact)

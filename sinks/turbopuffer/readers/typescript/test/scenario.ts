@@ -17,8 +17,11 @@ const fails = (code: string, reader: Reader, tenant?: Tenant) => assert.rejects(
 const switchTo = (active: string) => service.namespace("docs-control").write({ patch_rows: [{ id: "sink-1", active }] });
 
 const names = JSON.parse(process.env.NAMES!);
-for (const { type, value, digest } of names.tenants) {
-  assert.equal(await tenantDigest(["text", "uuid"].includes(type) ? value : BigInt(value)), digest);
+for (const [at, { type, value, digest, same = [], invalid = [] }] of names.tenants.entries()) {
+  const reader = new Reader(service, { ...sink, controlNamespace: `names${at}-control` });
+  const native = ["bigint", "uint8"].includes(type) ? BigInt(value) : value;
+  for (const spelling of [native, value, ...same]) assert.deepEqual(await titles(reader, spelling), [digest]);
+  for (const spelling of invalid) await fails("invalid-tenant", reader, spelling);
 }
 assert.equal(await tenantDigest(42), await tenantDigest(42n));
 for (const inexact of [2 ** 53, 1.5, "\ud800"]) await assert.rejects(tenantDigest(inexact), TypeError);

@@ -13,13 +13,12 @@ fn vectors(kind: &str) -> Vec<Value> {
     names[kind].as_array().unwrap().clone()
 }
 
-#[test]
-fn namespaces_have_the_names_of_the_shared_vectors() {
-    let mut world = world();
-    for vector in vectors("tenants") {
-        let [ty, value, digest] =
+/// Gives each vector a sink `names<index>` with one document, whose title is the digest.
+fn load_tenant_vectors(world: &mut World) {
+    for (index, vector) in vectors("tenants").iter().enumerate() {
+        let [sql, value, digest] =
             ["type", "value", "digest"].map(|it| vector[it].as_str().unwrap());
-        let (ty, values) = match ty {
+        let (ty, values) = match sql {
             "bigint" => (
                 ColumnType::Int64,
                 Values::Ints(vec![value.parse().unwrap()]),
@@ -31,12 +30,32 @@ fn namespaces_have_the_names_of_the_shared_vectors() {
             "uuid" => (ColumnType::Uuid, Values::texts([value])),
             _ => (ColumnType::Text, Values::texts([value])),
         };
-        world.view = view("v", 1, &[("tenant_id", ty)]);
-        let mut batch = as_snapshot(changes(vec![full(values)], 1));
-        world.run(&mut batch).unwrap().maintain(100).unwrap();
+        world.settings["namespace"] = json!(format!("names{index}-{{tenant_id}}"));
+        let view = view("v", 1, &[("tenant_id", ty), ("title", ColumnType::Text)]);
+        let stored = json!({"name": "v", "key": ["tenant_id"], "columns": [["tenant_id", sql]]});
+        let checkpoint = json!({"nonce": "", "views": [stored]}).to_string();
+        let mut batch = as_snapshot(changes(
+            vec![full(values), full(Values::texts([digest]))],
+            1,
+        ));
+        let (mut sink, _) = world.open(view);
+        sink.write(&mut ChunkBatch::new(Info::default(), []), None, "A")
+            .unwrap();
+        sink.write(&mut batch, Some("A"), &checkpoint).unwrap();
+    }
+}
+
+#[test]
+fn namespaces_have_the_names_of_the_shared_vectors() {
+    let mut world = world();
+    load_tenant_vectors(&mut world);
+    for (index, vector) in vectors("tenants").iter().enumerate() {
+        let control = &world.documents(&format!("names{index}-control"))[0];
+        let [active, digest] =
+            [&control["active"], &vector["digest"]].map(|it| it.as_str().unwrap());
         assert_eq!(
-            world.namespaces(),
-            [format!("{}-{digest}", world.active_name())]
+            world.documents(&format!("{active}-{digest}"))[0]["title"],
+            digest
         );
     }
 }
@@ -102,6 +121,7 @@ fn program(language: Language) -> String {
 fn the_helpers_hide_tombstones_follow_a_switch_and_tell_empty_from_deleted() {
     for language in Language::ALL {
         let mut world = routed(World::new(json!({"full_text_search": {"title": true}})));
+        load_tenant_vectors(&mut world);
         let mut snapshots = Vec::new();
         for (template, rows) in [
             ("docs", &["acme 1 single"][..]),
