@@ -7,6 +7,8 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
+use crate::text::{for_each_item, split_key, token};
+
 /// A value of such a text.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node<'a> {
@@ -37,15 +39,11 @@ pub enum Shape {
 /// `a=>1`. It counts as a map if it is a valid one. Both have the same text again in [`write`].
 #[must_use]
 pub fn parse(text: &str, shape: Shape) -> Option<Node<'_>> {
-    let mut reader = Reader { text, at: 0 };
-    let items = reader.items(shape != Shape::Array)?;
-    if reader.at != text.len() {
-        return None;
-    }
-    match shape {
-        Shape::Map => map(items),
-        Shape::Array | Shape::List => list(items),
-    }
+    let (node, rest) = match shape {
+        Shape::Map => map(text)?,
+        Shape::Array | Shape::List => list(text, shape)?,
+    };
+    rest.is_empty().then_some(node)
 }
 
 /// Writes a node as Materialize would. In a map, more characters need quotes.
@@ -127,155 +125,52 @@ impl<'a> From<&'a Value> for Node<'a> {
     }
 }
 
-/// Something between two commas.
-struct Item<'a> {
-    /// Only if it can be an entry of a map.
-    key: Option<Cow<'a, str>>,
-    value: Node<'a>,
-    /// All of it, if it has neither quotes nor braces.
-    bare: Option<&'a str>,
+/// A node, and the text after it.
+type Parsed<'a> = Option<(Node<'a>, &'a str)>;
+
+fn list(text: &str, shape: Shape) -> Parsed<'_> {
+    let mut nodes = Vec::new();
+    let rest = for_each_item(text, |text| {
+        let (node, rest) = element(text, shape)?;
+        nodes.push(node);
+        Some(rest)
+    })?;
+    Some((Node::List(nodes), rest))
 }
 
-impl<'a> Item<'a> {
-    fn element(self) -> Option<Node<'a>> {
-        match self.key {
-            Some(_) => self.bare.map(|text| Node::Text(text.into())),
-            None => Some(self.value),
-        }
-    }
+/// Fails if an entry lacks quotes that Materialize would write, because then it is a string in a list.
+fn map(text: &str) -> Parsed<'_> {
+    let is_bare = |text: &str| !text.is_empty() && !text.contains(['=', '>', '{', '}', '"']);
+    let mut entries = Vec::new();
+    let rest = for_each_item(text, |text| {
+        let (key, value) = split_key(text)?;
+        let is_quoted = text.starts_with('"');
+        (is_quoted || (is_bare(&key) && key != "NULL")).then_some(())?;
+        let (node, rest) = element(value, Shape::Map)?;
+        entries.push((key, node));
+        let value = &value[..value.len() - rest.len()];
+        (is_quoted || value.starts_with(['"', '{']) || is_bare(value)).then_some(rest)
+    })?;
+    Some((Node::Map(entries), rest))
 }
 
-/// The items as a list. Where one can be an entry of a map, it is a text that looks like one.
-fn list(items: Vec<Item<'_>>) -> Option<Node<'_>> {
-    let nodes = items.into_iter().map(Item::element);
-    nodes.collect::<Option<_>>().map(Node::List)
-}
-
-fn map(items: Vec<Item<'_>>) -> Option<Node<'_>> {
-    let entries = items.into_iter().map(|item| Some((item.key?, item.value)));
-    entries.collect::<Option<_>>().map(Node::Map)
-}
-
-/// Materialize writes the keys of a map in order.
-fn is_map(items: &[Item<'_>]) -> bool {
-    !items.is_empty()
-        && items.iter().all(|item| item.key.is_some())
-        && items.is_sorted_by(|a, b| a.key < b.key)
-}
-
-struct Reader<'a> {
-    text: &'a str,
-    at: usize,
-}
-
-impl<'a> Reader<'a> {
-    /// Reads everything from `{` to its `}`.
-    fn items(&mut self, may_be_map: bool) -> Option<Vec<Item<'a>>> {
-        self.eat("{").then_some(())?;
-        let mut items = Vec::new();
-        if self.eat("}") {
-            return Some(items);
+fn element(text: &str, within: Shape) -> Parsed<'_> {
+    if text.starts_with('{') {
+        // Materialize writes the keys of a map in order.
+        if within != Shape::Array
+            && let Some((Node::Map(entries), rest)) = map(text)
+            && !entries.is_empty()
+            && entries.is_sorted_by(|a, b| a.0 < b.0)
+        {
+            return Some((Node::Map(entries), rest));
         }
-        loop {
-            items.push(self.item(may_be_map)?);
-            if self.eat("}") {
-                return Some(items);
-            }
-            self.eat(",").then_some(())?;
-        }
+        return list(text, within);
     }
-
-    fn item(&mut self, may_be_entry: bool) -> Option<Item<'a>> {
-        let of = |key, value| Item {
-            key,
-            value,
-            bare: None,
-        };
-        if self.rest().starts_with(['"', '{']) {
-            let value = self.enclosed(may_be_entry)?;
-            return match value {
-                Node::Text(key) if may_be_entry && self.eat("=>") => {
-                    Some(of(Some(key), self.entry()?))
-                }
-                value => Some(of(None, value)),
-            };
-        }
-        let start = self.at;
-        let text = self.bare()?;
-        if may_be_entry && let Some((key, value)) = text.split_once("=>") {
-            let is_bare = |text: &str| !text.is_empty() && !text.contains(['=', '>']);
-            if is_bare(key) && key != "NULL" {
-                if value.is_empty() && self.rest().starts_with(['"', '{']) {
-                    return Some(of(Some(key.into()), self.enclosed(true)?));
-                }
-                if is_bare(value) {
-                    return Some(Item {
-                        key: Some(key.into()),
-                        value: scalar(value),
-                        bare: Some(&self.text[start..self.at]),
-                    });
-                }
-            }
-        }
-        Some(of(None, scalar(text)))
-    }
-
-    /// Reads the value of an entry.
-    fn entry(&mut self) -> Option<Node<'a>> {
-        match self.rest().starts_with(['"', '{']) {
-            true => self.enclosed(true),
-            false => self.bare().map(scalar),
-        }
-    }
-
-    /// Reads a text in quotes, or whatever is in braces.
-    fn enclosed(&mut self, may_be_map: bool) -> Option<Node<'a>> {
-        if self.rest().starts_with('{') {
-            let items = self.items(may_be_map)?;
-            return match is_map(&items) {
-                true => map(items),
-                false => list(items),
-            };
-        }
-        let mut text = String::new();
-        let mut characters = self.rest().char_indices().skip(1);
-        loop {
-            match characters.next()? {
-                (_, '\\') => text.push(characters.next()?.1),
-                (end, '"') => {
-                    self.at += end + 1;
-                    return Some(Node::Text(text.into()));
-                }
-                (_, character) => text.push(character),
-            }
-        }
-    }
-
-    /// Reads a text without quotes or braces.
-    fn bare(&mut self) -> Option<&'a str> {
-        let rest = self.rest();
-        let end = rest.find([',', '}', '{', '"'])?;
-        self.at += end;
-        Some(&rest[..end])
-    }
-
-    fn rest(&self) -> &'a str {
-        &self.text[self.at..]
-    }
-
-    fn eat(&mut self, expected: &str) -> bool {
-        let is_there = self.rest().starts_with(expected);
-        if is_there {
-            self.at += expected.len();
-        }
-        is_there
-    }
-}
-
-fn scalar(text: &str) -> Node<'_> {
-    match text {
-        "NULL" => Node::Null,
-        text => Node::Text(text.into()),
+    let (value, rest) = token(text, b'}')?;
+    match (text.starts_with('"'), &*value) {
+        (false, "NULL") => Some((Node::Null, rest)),
+        (false, bare) if bare.contains(['{', '"']) => None,
+        _ => Some((Node::Text(value), rest)),
     }
 }
 
@@ -394,6 +289,8 @@ mod tests {
             "{\"a}",
             "{a}x",
             "{a{b}}",
+            "[0:0]={a}",
+            "{[0:0]={a}}",
             "{\"b\"=>1,a}",
         ] {
             assert_eq!(parse(text, Shape::List), None, "{text}");

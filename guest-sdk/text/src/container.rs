@@ -40,30 +40,27 @@ impl<F: FnMut(&Type, &str, &mut Vec<u8>) -> Option<()>> Decoder<'_, F> {
         if text.starts_with('[') {
             (_, text) = text.split_once('=')?;
         }
-        text = text.strip_prefix('{')?;
         self.out.push(open);
-        let mut has_more = !text.starts_with('}');
-        while has_more {
-            text = match ty {
-                Type::Map(_) => {
-                    let (key, rest) = token(text, b'=')?;
-                    write_json_string(key.as_bytes(), self.out);
-                    self.out.push(b':');
-                    self.element(element, rest.strip_prefix("=>")?, b'}')?
-                }
-                Type::Array(_) if text.starts_with('{') && !has_braces(element) => {
-                    self.container(ty, text, dimensions.checked_sub(1)?)?
-                }
-                _ => self.element(element, text, b'}')?,
-            };
-            has_more = text.starts_with(',');
-            if has_more {
-                text = &text[1..];
+        let mut is_first = true;
+        let rest = for_each_item(text, |text| {
+            if !std::mem::take(&mut is_first) {
                 self.out.push(b',');
             }
-        }
+            match ty {
+                Type::Map(_) => {
+                    let (key, rest) = split_key(text)?;
+                    write_json_string(key.as_bytes(), self.out);
+                    self.out.push(b':');
+                    self.element(element, rest, b'}')
+                }
+                Type::Array(_) if text.starts_with('{') && !has_braces(element) => {
+                    self.container(ty, text, dimensions.checked_sub(1)?)
+                }
+                _ => self.element(element, text, b'}'),
+            }
+        });
         self.out.push(close);
-        text.strip_prefix('}')
+        rest
     }
 
     fn record<'t>(&mut self, fields: &[(String, Type)], text: &'t str) -> Option<&'t str> {
@@ -106,8 +103,33 @@ fn has_braces(ty: &Type) -> bool {
     matches!(ty, Type::Array(_) | Type::List(_) | Type::Map(_))
 }
 
+/// Reads `{item,...}` and returns the rest. `item` does the same for one item.
+#[doc(hidden)]
+#[inline]
+pub fn for_each_item<'t>(
+    text: &'t str,
+    mut item: impl FnMut(&'t str) -> Option<&'t str>,
+) -> Option<&'t str> {
+    let mut text = text.strip_prefix('{')?;
+    let mut has_more = !text.starts_with('}');
+    while has_more {
+        text = item(text)?;
+        has_more = text.starts_with(',');
+        text = &text[usize::from(has_more)..];
+    }
+    text.strip_prefix('}')
+}
+
+/// Splits a map's entry into its key and the text after `=>`.
+#[doc(hidden)]
+pub fn split_key(text: &str) -> Option<(Cow<'_, str>, &str)> {
+    let (key, rest) = token(text, b'=')?;
+    Some((key, rest.strip_prefix("=>")?))
+}
+
 /// Splits off a quoted string, or else everything before a comma or `end`.
-fn token(text: &str, end: u8) -> Option<(Cow<'_, str>, &str)> {
+#[doc(hidden)]
+pub fn token(text: &str, end: u8) -> Option<(Cow<'_, str>, &str)> {
     let find = |text: &str, a: u8, b: u8| text.bytes().position(|byte| byte == a || byte == b);
     let Some(mut rest) = text.strip_prefix('"') else {
         let (bare, rest) = text.split_at(find(text, b',', end)?);

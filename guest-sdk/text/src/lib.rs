@@ -17,7 +17,7 @@ pub use scalar::{parse_bytes, write_bytes, write_float32, write_float64};
 pub use types::Type;
 #[doc(hidden)]
 pub use {
-    container::write_element,
+    container::{for_each_item, split_key, token, write_element},
     datetime::{
         civil_from_days, days_from_civil, parse_iso_date, parse_iso_timestamp, write_iso_date,
         write_iso_timestamp,
