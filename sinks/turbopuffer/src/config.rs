@@ -39,6 +39,7 @@ const STORED_SETTINGS: &[&str] = &[
 /// columns: `"column"` in every view that has it, or `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("mz:native-types" = ["bytea", "jsonb"]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Set either this or `base_url`.
