@@ -24,6 +24,7 @@ use crate::netting;
 use crate::release::{StreamError, resume_as_of};
 use crate::types::{Envelope, Frontier, Timestamp, View};
 use crate::verify::PageError;
+use crate::verify::typed::normal_key;
 
 mod counted;
 #[doc(hidden)]
@@ -270,6 +271,8 @@ pub struct ViewReplay {
     missing: BTreeSet<String>,
     /// Keys, and whether one of their dead letters is of the last committed time.
     wanted: BTreeMap<String, bool>,
+    /// Indexes into `entries` by normal key, for repairs whose key may lack array bounds or a JSON null.
+    inexact: BTreeMap<Vec<Option<String>>, usize>,
     /// Keys that a watch found duplicated at the last committed time. The stream shows that as an update.
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
@@ -290,8 +293,9 @@ impl ViewReplay {
         entries: Vec<Entry>,
     ) -> Result<Self, ReplayError> {
         let last = resume_as_of(frontier);
-        let mut wanted = BTreeMap::new();
-        for entry in &entries {
+        let (mut wanted, mut inexact) = (BTreeMap::new(), BTreeMap::new());
+        for (at, entry) in entries.iter().enumerate() {
+            inexact.extend(kept::inexact_key(view, entry).map(|key| (key, at)));
             let time = entry.change.time;
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
@@ -311,6 +315,7 @@ impl ViewReplay {
             started: false,
             missing: wanted.keys().cloned().collect(),
             wanted,
+            inexact,
             rows: Chunk::new(index, view.columns.iter().map(|c| &c.ty)),
             view: view.clone(),
             entries,
@@ -362,6 +367,7 @@ impl ViewReplay {
         }
         let at = self.rows.rows() - 1;
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
+        self.resolve_inexact(&key, at);
         let Some(refused_last) = self.wanted.get(&key).filter(|_| time <= self.last) else {
             self.rows.pop();
             return Ok(());
@@ -385,6 +391,21 @@ impl ViewReplay {
             }
         }
         Ok(())
+    }
+
+    /// Selects a row that a repair names only by the normal form of its key.
+    fn resolve_inexact(&mut self, key: &str, row: usize) {
+        if !self.inexact.is_empty()
+            && !self.wanted.contains_key(key)
+            && let Some(normal) = normal_key(&self.view, keys::key(&self.view, &self.rows, row))
+            && let Some(&at) = self.inexact.get(&normal)
+        {
+            let mut entry = self.entries[at].clone();
+            self.missing.remove(&entry.key);
+            (entry.id, entry.key) = (key.into(), key.into());
+            self.entries.push(entry);
+            self.wanted.insert(key.into(), false);
+        }
     }
 
     /// The rows to write, once the whole snapshot is read, and which dead letters have none.

@@ -17,7 +17,7 @@ mod page;
 mod rejections;
 #[cfg(test)]
 mod tests;
-mod typed;
+pub(crate) mod typed;
 
 use std::collections::{HashMap, HashSet};
 

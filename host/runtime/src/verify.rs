@@ -6,6 +6,7 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
+use mz_sink_core::verify::Fault;
 use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
@@ -89,7 +90,12 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
         let wrong = view.differences.iter().filter_map(|difference| {
             let key = view.form.key(&difference.key).into_iter();
             let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
-            wrong_row(sink_id, &view.view, key.collect())
+            let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
+            if difference.fault != Fault::Extra {
+                // This lets the replay find the exact key in the view.
+                entry.change.op = "put".into();
+            }
+            Some(entry)
         });
         wrong.collect::<Vec<_>>()
     };

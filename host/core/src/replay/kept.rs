@@ -8,6 +8,7 @@ use crate::dead_letter::{Change, Entry};
 use crate::decode::Decoder;
 use crate::keys;
 use crate::types::{Envelope, Timestamp, View};
+use crate::verify::typed::normal_key;
 
 /// The category of [`wrong_row`].
 pub(super) const WRONG: &str = "wrong";
@@ -40,6 +41,17 @@ pub fn wrong_row(
         text: Some(key),
         line: String::new(),
     })
+}
+
+/// The normal form of the key of a [`wrong_row`] that is marked as a put, because the view has it.
+pub(super) fn inexact_key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
+    let is_put = entry.category == WRONG && entry.change.op == "put";
+    let text = entry.text.as_ref().filter(|_| is_put)?;
+    let key = view
+        .key
+        .iter()
+        .map(|it| text.get(&view.columns[*it].name).cloned());
+    normal_key(view, key.collect::<Option<_>>()?)
 }
 
 /// Adds the change of a dead letter as it was.

@@ -83,6 +83,48 @@ fn what_the_object_holds_now_is_written_and_not_what_was_kept() {
 }
 
 #[test]
+fn a_repair_finds_a_key_whose_typed_form_is_lossy() {
+    let other = |sql: &str| ColumnType::Other(sql.into());
+    for (ty, exact, compared, unrelated) in [
+        (
+            other("integer[]"),
+            "[0:1]={7,8}",
+            Some("{7,8}"),
+            "[0:0]={7}",
+        ),
+        (other("jsonb list"), "{null}", Some("{NULL}"), "{}"),
+        (ColumnType::Json, "null", None, "\"null\""),
+    ] {
+        let view = view([ty, ColumnType::Text]);
+        let [k, v] = [0, 1].map(|at| view.columns[at].name.as_str());
+        let names = ["mz_timestamp", "mz_progressed", "mz_state", k, v].map(String::from);
+        let decoder = Decoder::new(&view, Envelope::Upsert, &names).unwrap();
+        for (op, expected) in [
+            ("put", (Op::Put, Some(exact))),
+            ("delete", (Op::Delete, compared)),
+        ] {
+            let mut entry =
+                wrong_row("s", &view, [(k.into(), compared.map(Into::into))].into()).unwrap();
+            entry.change.op = op.into();
+            let mut replay =
+                ViewReplay::new("s", 0, &view, Envelope::Upsert, 100, vec![entry]).unwrap();
+            replay.accept(&decoder, &progress(98)).unwrap();
+            for key in [exact, unrelated] {
+                let row = ["98", "f", "upsert", key, "v"].map(|it| Some(it.as_bytes()));
+                replay.accept(&decoder, &row[..]).unwrap();
+            }
+            let replayed = replay.finish().unwrap();
+            assert_eq!(replayed.rows_written(), 1, "{op} {exact}");
+            let rows = &replayed.rows[0];
+            assert_eq!(
+                (rows.op(0), keys::key(&view, rows, 0)[0].as_deref()),
+                expected
+            );
+        }
+    }
+}
+
+#[test]
 fn a_key_that_several_rows_have_stays() {
     let entries = letters(Envelope::Upsert, &[change(10, 1, "a"), change(10, 2, "b")]);
     let mut replay = replay(Envelope::Upsert, 100, entries);

@@ -7,7 +7,7 @@ use super::normalize::{Normalization, float, plain_decimal, plain_json};
 use crate::chunk::Value;
 use crate::text;
 use crate::typed::{Type, map_elements, to_text, unquote};
-use crate::types::ColumnType;
+use crate::types::{ColumnType, View};
 
 /// The text form of a value in a page. What is not typed JSON stays as it is.
 pub(super) fn page_text(ty: &Type, json: &str) -> String {
@@ -83,4 +83,17 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
         _ => text.into(),
     };
     Some(map_elements(ty, &text, element).unwrap_or(text))
+}
+
+/// A key as it is compared with typed values. `None` if the view's keys lose nothing in that form.
+pub(crate) fn normal_key(view: &View, mut key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
+    let mut is_lossy = false;
+    for (column, value) in view.key.iter().zip(&mut key) {
+        let ty = view.columns[*column].ty.value_type();
+        if ty.is_container() || ty == Type::Json {
+            is_lossy = true;
+            *value = value.as_ref().and_then(|text| normalize(&ty, text, &[]));
+        }
+    }
+    is_lossy.then_some(key)
 }
