@@ -4,6 +4,8 @@
 //! Every writer passes [`admit`]. It checks the environment, the component, the objects and the
 //! settings. The tenant's grants were applied when the objects were looked up.
 
+use std::collections::BTreeSet;
+
 use crate::catalog::{CatalogError, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::{Annotations, Component, SchemaPolicy};
@@ -47,8 +49,29 @@ pub fn admit(
     let views = lookup.views.into_iter();
     let views = views.map(|(object, view)| policy.reconcile(stored, object, view, config));
     Ok(Admission {
-        views: views.collect::<Result<_, _>>()?,
+        views: collect_views(views.collect())?,
         removed: removed.into_iter().cloned().collect(),
+    })
+}
+
+/// Returns the first error, but names all views with changed settings, so that one `resnapshot` suffices.
+fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, CatalogError> {
+    let (mut views, mut names) = (Vec::new(), BTreeSet::new());
+    for error in results.iter().filter_map(|it| it.as_ref().err()) {
+        if let CatalogError::SettingsChanged { view, settings } = error {
+            views.push(view.clone());
+            names.extend(settings.split(", "));
+        } else if views.is_empty() {
+            break;
+        }
+    }
+    if views.len() < 2 {
+        return results.into_iter().collect();
+    }
+    Err(CatalogError::SettingsChangedInViews {
+        is_every_view: views.len() == results.len(),
+        views,
+        settings: Vec::from_iter(names).join(", "),
     })
 }
 
@@ -102,10 +125,11 @@ pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), C
     }
     let annotations = Annotations::of(stored);
     let is_written = |view: &&ViewIdentity| stored.frontier.is_some() && !view.needs_snapshot;
-    stored.views.iter().filter(is_written).try_for_each(|view| {
+    let checked = stored.views.iter().filter(is_written).map(|view| {
         annotations.check_component(&policy.settings)?;
         annotations.check_settings(&policy.settings, view)
-    })
+    });
+    collect_views(checked.collect()).map(drop)
 }
 
 /// Refuses a request for snapshots that leaves a view with the rows of another component.

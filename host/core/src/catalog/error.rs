@@ -191,6 +191,21 @@ pub enum CatalogError {
         /// The names of the settings.
         settings: String,
     },
+    /// The same for several views. Internal.
+    #[doc(hidden)]
+    #[error(
+        "{settings} changed since the rows of the views {} were written; change it back, or run \
+         `mz-wasm-sink resnapshot{}` to rewrite them",
+        .views.join(", "), if *.is_every_view { String::new() } else { view_flags(.views) }
+    )]
+    SettingsChangedInViews {
+        /// The names of the views.
+        views: Vec<String>,
+        /// Whether the sink has no others.
+        is_every_view: bool,
+        /// The names of the settings.
+        settings: String,
+    },
     /// The stored rows were written by a component with other declarations.
     #[error(
         "the target was written by the component {then}, but this is {now}; change it back, or run \
@@ -374,4 +389,11 @@ fn shell_word(word: &str) -> String {
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
     }
+}
+
+fn view_flags(views: &[String]) -> String {
+    views
+        .iter()
+        .flat_map(|view| [" --view ".into(), shell_word(view)])
+        .collect()
 }

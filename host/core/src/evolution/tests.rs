@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::admission::{Lookup, admit};
 use crate::catalog::column_type;
 use crate::session::SessionError;
 use crate::steer::{self, Operator};
@@ -250,6 +251,38 @@ fn switching_the_form_of_values_needs_a_requested_snapshot() {
             assert_eq!(outcome(&switched, &stored, OLD, config), "snapshot");
         }
     }
+}
+
+#[test]
+fn the_advice_covers_every_view_with_changed_settings() {
+    let mut policy = SchemaPolicy::following();
+    let (mut stored, (object, view, _)) = (stored(&policy), object(OLD));
+    let views = ["a", "b", "c d"].map(|name| View {
+        name: name.into(),
+        ..view.clone()
+    });
+    stored.views = views
+        .iter()
+        .map(|it| object.identity(it, Envelope::Upsert))
+        .collect();
+    policy.set_value_form(ValueForm::Typed);
+    let lookup = Lookup {
+        environment: None,
+        views: views.map(|it| (&object, it)).into(),
+    };
+    for (at, flags) in ["", " --view b --view 'c d'", " --view 'c d'"]
+        .into_iter()
+        .enumerate()
+    {
+        let error = admit(&stored, lookup.clone(), &policy, &config()).unwrap_err();
+        assert!(
+            error.to_string().contains(&format!("resnapshot{flags}`")),
+            "{error}"
+        );
+        assert_eq!(SessionError::from(error).code(), "settings-changed");
+        stored.views[at].needs_snapshot = true;
+    }
+    admit(&stored, lookup, &policy, &config()).unwrap();
 }
 
 #[test]

@@ -260,7 +260,8 @@ impl SessionError {
                 CatalogError::SchemaMismatch { .. }
                 | CatalogError::Narrowed { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
-                CatalogError::SettingsChanged { .. } => "settings-changed",
+                CatalogError::SettingsChanged { .. }
+                | CatalogError::SettingsChangedInViews { .. } => "settings-changed",
                 CatalogError::OtherComponent { .. } => "component-changed",
                 CatalogError::SnapshotPending(_) => "snapshot-pending",
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
