@@ -98,7 +98,9 @@ impl StoredSettings {
         )
     }
 
-    pub(super) fn paths_digest(&self) -> Option<String> {
+    /// Identifies the list of paths. Only settings with the same list can be compared. Internal.
+    #[doc(hidden)]
+    pub fn paths_digest(&self) -> Option<String> {
         (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::{Builtin, Failure, deployment};
-use mz_sink_sandbox::{Compiler, EngineOptions};
+use mz_sink_sandbox::{Compiler, Engine, EngineOptions, Inspection};
 
 use super::diff::{self, Change};
 use super::effects::effects;
@@ -72,21 +72,46 @@ async fn check(
     });
     let engine = engine.map_err(|error| Failure::usage(error.code(), error))?;
     let mut found = BTreeMap::new();
-    for name in changes.keys() {
-        if let Some(Ok(sink)) = new.sinks.get(name) {
-            let mut config = sink.config.clone();
-            config.component.fetched_dir = Some(now.serve.fetched_dir(&name.tenant));
-            let loading = deployment::load_component(&sink.component, &config, Some(&engine));
-            match (loading.await, now.sinks.get(name)) {
-                (Err(failure), _) => errors.push(format!("{name}: {}", failure.text())),
-                (Ok((_, inspection)), Some(Ok(former))) => {
-                    found.insert(name.clone(), effects(&former.config, &config, &inspection));
-                }
-                (Ok(_), _) => {}
+    for (name, change) in changes {
+        let Some(Ok(sink)) = new.sinks.get(name) else {
+            continue;
+        };
+        let fetched_dir = now.serve.fetched_dir(&name.tenant);
+        match (
+            inspect(sink, &fetched_dir, &engine).await,
+            now.sinks.get(name),
+        ) {
+            (Err(failure), _) => errors.push(format!("{name}: {}", failure.text())),
+            (Ok(proposed), Some(Ok(former))) => {
+                // A component that no longer loads must not prevent its replacement.
+                let current = match change {
+                    Change::Changed {
+                        component: true, ..
+                    } => inspect(former, &fetched_dir, &engine).await.ok(),
+                    _ => None,
+                };
+                let current = current.as_ref().unwrap_or(&proposed);
+                found.insert(
+                    name.clone(),
+                    effects((&former.config, current), (&sink.config, &proposed)),
+                );
             }
+            (Ok(_), _) => {}
         }
     }
     Ok(found)
+}
+
+async fn inspect(
+    sink: &TenantSink,
+    fetched_dir: &Path,
+    engine: &Engine,
+) -> Result<Inspection, Failure> {
+    let mut config = sink.config.clone();
+    config.component.fetched_dir = Some(fetched_dir.into());
+    let (_, inspection) =
+        deployment::load_component(&sink.component, &config, Some(engine)).await?;
+    Ok(inspection)
 }
 
 /// All configuration errors of a listing.

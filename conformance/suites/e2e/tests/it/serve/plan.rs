@@ -118,3 +118,34 @@ async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
     let whole = directory.sinks[1].2.stored().unwrap().unwrap().epoch;
     assert_eq!(whole, 1, "the removed sink writes no more");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_plan_shows_that_another_component_switches_the_form_of_values() {
+    let directory = Directory::new(1).await.unwrap();
+    let file = directory.path("sinks/acme/s0.toml");
+    let config = fs::read_to_string(&file).unwrap();
+    fs::write(
+        file,
+        e2e::edited(&config, "key = [", "typed_values = true, key = ["),
+    )
+    .unwrap();
+    let new = directory.path("");
+    let folder = new.parent().unwrap();
+    let old = folder.join("old");
+    copy(&new, &old);
+    let released = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../fixtures/compat/v0.1/kv-rust.wasm"
+    );
+    fs::copy(released, old.join("sinks/acme/s0.wasm")).unwrap();
+    for (live, from, form) in [(&old, &new, "typed"), (&new, &old, "text")] {
+        let ended = run(&[&"plan", &"--config-dir", live, &"--from", from], folder).await;
+        ended.assert(
+            0,
+            &[&format!(
+                "values become {form}: the sink stops until `resnapshot`"
+            )],
+        );
+    }
+}
