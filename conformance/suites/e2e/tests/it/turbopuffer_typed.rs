@@ -262,3 +262,47 @@ async fn verify_compares_each_attribute_after_its_rounding() {
         ended.output
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_char_tenant_is_routed_without_its_padding_across_a_restart() {
+    const ACME: &str = "822b33ad87c148a0a20a5ba7cd5ebcaa";
+    let world = World::start().await.unwrap();
+    let table = world
+        .table(&[("k", "char(6)"), ("v", "int")])
+        .await
+        .unwrap();
+    let config = edited(
+        &world.config(&table).unwrap(),
+        "namespace = \"e2e\"",
+        "namespace = 'e2e-{k}'",
+    );
+    let config = edited(
+        &config,
+        "[component]",
+        "[component]\nfile = 'builtin:turbopuffer'",
+    );
+    for (change, v) in [
+        ("INSERT INTO $t VALUES ('acme  ', 1)", 1),
+        ("UPDATE $t SET v = 2", 2),
+    ] {
+        world
+            .sql(&[&change.replace("$t", &table.name)])
+            .await
+            .unwrap();
+        run(&world, &config, "run --once").await.assert_clean();
+        let active = world.target.committed().await.unwrap().unwrap().namespace;
+        let url = format!(
+            "{}/v2/namespaces/{active}-{ACME}/query",
+            world.turbopuffer.url()
+        );
+        let request = reqwest::Client::new().post(url).bearer_auth(API_KEY);
+        let response = request
+            .json(&json!({ "limit": 9, "include_attributes": true }))
+            .send()
+            .await
+            .unwrap();
+        let found: Value = response.json().await.unwrap();
+        let row = &found["rows"][0];
+        assert_eq!(json!([row["k"], row["v"]]), json!(["acme  ", v]), "{found}");
+    }
+}

@@ -159,3 +159,32 @@ async fn init_and_check_send_nothing_and_retire_leaves_the_messages() {
         assert_eq!(site.messages().len(), 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn typed_rows_arrive_as_nested_json_in_the_group_of_their_text_key() {
+    // `meta` looks like the boundary between two changes.
+    let row = json!({
+        "k": "2026-02-01T15:00:00Z", "tags": ["green leaf", null], "meta": [{}, {"i": 1, "row": 2}], "image": "AQI=",
+    });
+    for target in [FIFO, TOPIC] {
+        let site = Site::new(target).await;
+        site.sql("CREATE TABLE c (k timestamptz, tags text[], meta jsonb, image bytea) WITH (RETAIN HISTORY FOR '1h')").await;
+        site.sql(r#"INSERT INTO c VALUES ('2026-02-01 15:00:00+00', '{"green leaf",NULL}', '[{},{"i":1,"row":2}]', '\x0102')"#).await;
+        site.configure("one", "source = { object = 'c', key = ['k'] }");
+        for command in [
+            "run --once",
+            "resnapshot --typed-values --yes",
+            "run --typed-values --once",
+        ] {
+            site.command(&format!("{command} --config one.toml"))
+                .await
+                .assert_clean();
+        }
+        let [text, typed] = &site.messages()[..] else {
+            panic!("{target:?}: {:?}", site.events());
+        };
+        assert_eq!(event(text)["row"]["tags"], r#"{"green leaf",NULL}"#);
+        assert_eq!(event(typed)["row"], row);
+        assert_eq!(text.group, typed.group);
+    }
+}

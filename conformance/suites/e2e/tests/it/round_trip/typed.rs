@@ -1,12 +1,13 @@
 //! The same with typed values, what readers then see, and a switch between the forms.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use e2e::{Host, Kv, PATIENCE, Postgres, Redis, Search, Table, World, edited, guest};
 use materialize_sim::Column;
 use serde_json::{Value, json};
 
-use super::{assert_report, table_with};
+use super::{ROWS, assert_report, table_with};
 
 /// Its last three columns differ between the forms.
 const KEY: &str = "['n0', 'at', 'tags', 'blob']";
@@ -97,8 +98,8 @@ async fn postgres_switches_to_typed_jsonb_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opensearch_switches_to_fields_of_the_element_types() {
-    let search = e2e::simulated(Search::emulated()).await.unwrap();
+async fn elements_become_searchable_by_type_with_opensearch() {
+    let search = e2e::simulated(Search::start()).await.unwrap();
     let config = search.config(&table(&search.world)).unwrap();
     for (is_typed, expected) in [(false, "keyword"), (true, "date")] {
         load(&search.world, "opensearch", &config, is_typed).await;
@@ -112,6 +113,27 @@ async fn opensearch_switches_to_fields_of_the_element_types() {
         assert_eq!(index["mappings"]["properties"]["times"]["type"], expected);
     }
     assert_typed(&search.documents().await.unwrap().unwrap()[0]);
+    for (query, expected) in [
+        (json!({"term": {"tags": "green leaf"}}), ROWS),
+        (json!({"term": {"tags": "green"}}), 0),
+        // Strings would compare the other way in each of these.
+        (
+            json!({"range": {"times": {"gte": "2026-02-01T16:00:00+02:00"}}}),
+            ROWS,
+        ),
+        (
+            json!({"range": {"times": {"gte": "2026-02-01T14:00:00-02:00"}}}),
+            0,
+        ),
+        (json!({"range": {"floats": {"gt": 9, "lt": 2e21}}}), ROWS),
+    ] {
+        let (path, body) = (
+            format!("/{}/_search", search.alias),
+            json!({"query": query, "size": 0}),
+        );
+        let found = search.ask("POST", &path, &body).await.unwrap().unwrap();
+        assert_eq!(found["hits"]["total"]["value"], expected, "{query}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,6 +157,66 @@ async fn redis_has_typed_values_under_text_keys() {
         fields,
         ["2100-02-01T15:00:00.25Z", r#"["tea","green leaf"]"#, "ab"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_key_with_array_bounds_is_repaired_or_reported() {
+    const ROW: &str = "t:[0%3A1]={7,8}";
+    let redis = e2e::simulated(Redis::start()).await.unwrap();
+    let (control, node) = (redis.world.control().unwrap(), &redis.nodes[0]);
+    let columns =
+        [("k", "int[]"), ("v", "jsonb")].map(|(name, ty)| Column::declared(name, ty).unwrap());
+    control
+        .create_table("t", columns.into(), Some(3_600_000))
+        .unwrap();
+    let row = ["[0:1]={7,8}", "1"].map(|it| Some(it.into()));
+    control.apply("t", vec![(row.into(), 1)]).unwrap();
+    let table = Table {
+        name: "t".into(),
+        columns: vec!["k".into(), "v".into()],
+    };
+    let config = redis.config(&[&table]);
+    let expect = async |command: &str, code, text: &str| {
+        let output = redis.ends(command, &config, code).await.unwrap();
+        assert!(output.contains(text), "{output}");
+    };
+    // Redis stores `jsonb` alike in both forms.
+    expect("check", 0, "gets k in Materialize's text form").await;
+    expect("run --typed-values --once", 0, "").await;
+    let stored = node.cli(&["GET", ROW]).await.unwrap();
+    assert_eq!(node.cli(&["DEL", ROW]).await.unwrap(), "1");
+    let repair = "verify --typed-values --repair --yes";
+    expect(repair, 0, "1 row was rewritten").await;
+    assert_eq!(node.cli(&["GET", ROW]).await.unwrap(), stored);
+
+    node.cli(&["SET", "t:[0%3A0]={9}", r#"{"k":[9],"v":1}"#])
+        .await
+        .unwrap();
+    expect(repair, 1, "still differs from its view; use `resnapshot`").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn redis_streams_has_typed_rows() {
+    let redis = e2e::simulated(Redis::start()).await.unwrap();
+    let config = edited(
+        &redis.config(&[&table(&redis.world)]),
+        "builtin:redis",
+        "builtin:redis-streams",
+    );
+    redis
+        .ends("run --typed-values --once", &config, 0)
+        .await
+        .unwrap();
+    let entries: Vec<(String, BTreeMap<String, String>)> = redis.nodes[0]
+        .query(&["XRANGE", "types", "-", "+"])
+        .await
+        .unwrap();
+    assert_eq!(entries.len() as u64, ROWS);
+    for (_, fields) in entries {
+        assert_typed(&serde_json::from_str(&fields["row"]).unwrap());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
