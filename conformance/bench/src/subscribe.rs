@@ -19,7 +19,7 @@ pub struct Arguments {
     /// Rows of 8 columns.
     #[arg(long, default_value_t = 10_000_000)]
     rows: u64,
-    /// Subscribe with a key. Otherwise the server hashes every whole row for each slice.
+    /// Subscribe with a key. Otherwise slices are by the hash of whole rows.
     #[arg(long)]
     keyed: bool,
     /// Folder with the release binaries.
@@ -45,14 +45,6 @@ type Row<'a> = (
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let rows = arguments.rows;
-    let mut server = Command::new(arguments.binaries.join("materialize-sim"));
-    let (_server, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
-    // The baselines cannot read in slices.
-    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
-    client
-        .batch_execute("ALTER SYSTEM SET max_result_size = '100GB'")
-        .await?;
     println!(
         "{:<34} {:>10} {:>6} {:>9}",
         format!("{rows} rows"),
@@ -66,6 +58,7 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     };
     // Python goes first, because a child inherits the peak memory of this process.
     if let Some(interpreter) = &arguments.python {
+        let (_server, url) = start_server(arguments).await?;
         let run = |contender| python(interpreter, contender, &url, arguments);
         let psycopg = run("psycopg")?;
         report("psycopg FETCH loop", psycopg, psycopg.0);
@@ -75,20 +68,35 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
             psycopg.0,
         );
     }
+    let (_server, url) = start_server(arguments).await?;
     let copy = timed(drain::copy_snapshot(&url, rows)).await?;
     report("COPY (SUBSCRIBE), bytes discarded", copy, copy.0);
-    report(
-        "Rust, changes counted",
-        timed(rust(&url, arguments, false)).await?,
-        copy.0,
-    );
-    report(
-        "Rust, rows deserialized",
-        timed(rust(&url, arguments, true)).await?,
-        copy.0,
-    );
+    // The simulator hashes the rows during the first sliced read, and keeps the hashes.
+    for (name, deserializes) in [
+        ("Rust, counted, server hashing", false),
+        ("Rust, counted, hashes cached", false),
+        ("Rust, deserialized, hashes cached", true),
+    ] {
+        report(
+            name,
+            timed(rust(&url, arguments, deserializes)).await?,
+            copy.0,
+        );
+    }
     println!("\ngoals: Rust 0.7 of COPY, Python 1.0 of psycopg, each under 200 MiB");
     Ok(())
+}
+
+async fn start_server(arguments: &Arguments) -> anyhow::Result<(Process, String)> {
+    let mut server = Command::new(arguments.binaries.join("materialize-sim"));
+    let (server, url) = Process::server(server.args(["--bench", &arguments.rows.to_string()]))?;
+    // The baselines cannot read in slices.
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    client
+        .batch_execute("ALTER SYSTEM SET max_result_size = '100GB'")
+        .await?;
+    Ok((server, url))
 }
 
 /// Returns the seconds, and the peak memory of this process so far.

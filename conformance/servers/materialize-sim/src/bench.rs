@@ -1,6 +1,8 @@
 //! A generated table for measurements. Each row is computed from its number.
 
-use std::sync::Arc;
+mod selection;
+
+use std::sync::{Arc, Mutex};
 
 use crate::datarow::{self, RowBuffer};
 use crate::digests::Values;
@@ -11,6 +13,7 @@ use crate::row::Row;
 use crate::slice::row_size;
 use crate::types::{BOOL, Column, INT4, INT8, NUMERIC, TEXT};
 use crate::wall_clock;
+use selection::{Hashes, Selection};
 
 /// The type `real[]`.
 const FLOAT4_ARRAY: u32 = 1021;
@@ -55,6 +58,8 @@ pub(crate) struct Bench {
     pub(crate) tenants: u64,
     /// The vectors in the format in which they are sent.
     vectors: Vec<Vec<u8>>,
+    /// Those of the last sliced snapshot.
+    hashes: Mutex<Option<Arc<Hashes>>>,
 }
 
 impl Bench {
@@ -93,6 +98,7 @@ impl Bench {
             earlier_updates: 0,
             tenants: 0,
             vectors,
+            hashes: Mutex::default(),
         }
     }
 
@@ -134,15 +140,26 @@ impl Bench {
     pub(crate) fn scan(&self, as_of: u64, needed: &[usize], mut each: impl FnMut(&Values<'_>)) {
         let (mut bytes, updates) = (Vec::new(), self.updates(as_of));
         for id in (0..self.rows).filter(|_| as_of >= self.start) {
-            bytes.clear();
-            if needed.iter().all(|at| *at == 0) {
-                datarow::integer(&mut bytes, id);
-            } else {
-                self.write_row(&mut bytes, id, self.version(id, updates));
-            }
-            let mut values = values(&bytes);
-            each(&std::array::from_fn::<_, MAX_COLUMNS, _>(|_| values.next()));
+            let version = self.version(id, updates);
+            each(&self.values(id, version, needed, &mut bytes));
         }
+    }
+
+    fn values<'a>(
+        &self,
+        id: u64,
+        version: u64,
+        needed: &[usize],
+        buffer: &'a mut Vec<u8>,
+    ) -> [Option<&'a [u8]>; MAX_COLUMNS] {
+        buffer.clear();
+        if needed.iter().all(|at| *at == 0) {
+            datarow::integer(buffer, id);
+        } else {
+            self.write_row(buffer, id, version);
+        }
+        let mut values = values(buffer);
+        std::array::from_fn(|_| values.next())
     }
 
     /// Writes the values of a row into a message.
@@ -156,9 +173,10 @@ impl Bench {
 
     /// How often the first `updates` updates have changed row `id`.
     fn version(&self, id: u64, updates: u64) -> u64 {
-        match self.rows {
-            0 => 0,
-            rows => updates / rows + u64::from(id < updates % rows),
+        if updates <= id {
+            0
+        } else {
+            (updates - id).div_ceil(self.rows)
         }
     }
 }
@@ -274,8 +292,7 @@ pub(crate) struct BenchFeed {
     request: Request,
     phase: Phase,
     upper: u64,
-    /// A buffer for the text that a slice hashes.
-    record: Vec<u8>,
+    selection: Selection,
 }
 
 impl BenchFeed {
@@ -304,21 +321,10 @@ impl BenchFeed {
         }
         Ok(Self {
             upper: request.as_of,
-            record: Vec::new(),
+            selection: Selection::new(bench.clone(), request.slice.clone()),
             bench,
             request,
             phase: Phase::Start,
-        })
-    }
-
-    fn contains(&mut self, id: u64, version: u64) -> bool {
-        self.request.slice.as_ref().is_none_or(|slice| {
-            if !slice.reads_only_first_column() {
-                return slice.select_row(&self.bench.row(id, version)).is_some();
-            }
-            let mut digits = itoa::Buffer::new();
-            let id = digits.format(id).as_bytes();
-            slice.select(|_| Some(id), &mut self.record).is_some()
         })
     }
 
@@ -335,10 +341,13 @@ impl BenchFeed {
         Ok(())
     }
 
-    fn row(&mut self, out: &mut RowBuffer, time: &[u8], diff: i64, id: u64, version: u64) {
-        if !self.contains(id, version) {
-            return;
+    fn change(&mut self, out: &mut RowBuffer, time: &[u8], diff: i64, id: u64, version: u64) {
+        if self.selection.contains(id, version) {
+            self.row(out, time, diff, id, version);
         }
+    }
+
+    fn row(&self, out: &mut RowBuffer, time: &[u8], diff: i64, id: u64, version: u64) {
         let shape = &self.request.shape;
         let state = match shape.key {
             Some(_) => State::Named("upsert"),
@@ -358,18 +367,12 @@ impl BenchFeed {
         } else {
             0
         };
-        while next < rows {
+        while let Some(id) = self.selection.first_in(next..rows, updates) {
             if out.is_full() {
-                return Phase::Snapshot { next, updates };
+                return Phase::Snapshot { next: id, updates };
             }
-            self.row(
-                out,
-                time.as_bytes(),
-                1,
-                next,
-                self.bench.version(next, updates),
-            );
-            next += 1;
+            self.row(out, time.as_bytes(), 1, id, self.bench.version(id, updates));
+            next = id + 1;
         }
         Phase::Stream {
             next: updates,
@@ -393,10 +396,10 @@ impl BenchFeed {
             let time = (self.bench.start + (next / self.bench.rate + 1) * STEP).to_string();
             let (id, version) = (next % self.bench.rows, next / self.bench.rows);
             if self.request.shape.key.is_none() && !retracted {
-                self.row(out, time.as_bytes(), -1, id, version);
+                self.change(out, time.as_bytes(), -1, id, version);
                 retracted = true;
             } else {
-                self.row(out, time.as_bytes(), 1, id, version + 1);
+                self.change(out, time.as_bytes(), 1, id, version + 1);
                 (next, retracted) = (next + 1, false);
             }
         }

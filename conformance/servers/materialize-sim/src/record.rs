@@ -2,6 +2,23 @@
 
 use crate::types::{Column, LIST, MAP, is_array};
 
+const QUOTES: u8 = 1;
+const DOUBLING: u8 = 2;
+
+/// What each byte of a field needs. Benchmarks convert millions of rows.
+static NEEDS: [u8; 256] = {
+    let (mut needs, mut byte) = ([0; 256], 0_u8);
+    while byte.is_ascii() {
+        if matches!(byte, b'"' | b'\\') {
+            needs[byte as usize] = DOUBLING;
+        } else if matches!(byte, b'(' | b')' | b',') || byte.is_ascii_whitespace() {
+            needs[byte as usize] = QUOTES;
+        }
+        byte += 1;
+    }
+    needs
+};
+
 /// Converts the rows of one object to text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecordFormat {
@@ -36,26 +53,27 @@ impl RecordFormat {
         value: impl Fn(usize) -> Option<&'a [u8]>,
         out: &mut Vec<u8>,
     ) {
-        let is_special =
-            |c: &u8| matches!(c, b'(' | b')' | b',' | b'"' | b'\\') || c.is_ascii_whitespace();
         out.push(b'(');
         for (nth, at) in columns.enumerate() {
             out.extend((nth > 0).then_some(b','));
-            match value(at) {
-                Some(text)
-                    if !self.verbatim[at] && (text.is_empty() || text.iter().any(is_special)) =>
-                {
-                    out.push(b'"');
-                    for byte in text {
-                        if matches!(byte, b'"' | b'\\') {
-                            out.push(*byte);
-                        }
-                        out.push(*byte);
-                    }
-                    out.push(b'"');
-                }
-                text => out.extend_from_slice(text.unwrap_or_default()),
+            let Some(text) = value(at) else { continue };
+            let needs = text
+                .iter()
+                .fold(0, |needs, byte| needs | NEEDS[usize::from(*byte)]);
+            if self.verbatim[at] || (needs == 0 && !text.is_empty()) {
+                out.extend_from_slice(text);
+                continue;
             }
+            out.push(b'"');
+            if needs & DOUBLING == 0 {
+                out.extend_from_slice(text);
+            } else {
+                for &byte in text {
+                    out.extend((NEEDS[usize::from(byte)] == DOUBLING).then_some(byte));
+                    out.push(byte);
+                }
+            }
+            out.push(b'"');
         }
         out.push(b')');
     }

@@ -76,9 +76,10 @@ impl Slice<usize> {
         self.select(|at| row[at].as_deref().map(str::as_bytes), &mut Vec::new())
     }
 
-    pub(crate) fn reads_only_first_column(&self) -> bool {
+    /// The columns that it reads.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = usize> {
         let of_bitmap = self.bitmap.iter().flat_map(|it| &it.columns);
-        self.columns.iter().chain(of_bitmap).all(|at| *at == 0)
+        self.columns.iter().chain(of_bitmap).copied()
     }
 
     /// About how many of so many rows it has.
