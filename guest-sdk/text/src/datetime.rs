@@ -71,6 +71,7 @@ fn days(date: &[u8], bc: bool) -> Option<i64> {
     checked_days(if bc { 1 - year } else { year }, month, day)
 }
 
+#[inline]
 fn checked_days(year: i64, month: i64, day: i64) -> Option<i64> {
     if year.abs() > 300_000 || !(1..=12).contains(&month) {
         return None;
@@ -134,15 +135,50 @@ pub fn parse_timestamp(text: &[u8], utc: bool) -> Option<i64> {
     } else {
         text
     };
+    if let Some(micros) = usual_timestamp(text).filter(|_| !bc) {
+        return Some(micros);
+    }
     let space = text.iter().position(|b| *b == b' ')?;
     let days = days(&text[..space], bc)?;
     days.checked_mul(MICROS_PER_DAY)?
         .checked_add(time_of_day(&text[space + 1..])?)
 }
 
+/// Parses a timestamp with a four-digit year and no leap second, whose fields have fixed positions.
+fn usual_timestamp(text: &[u8]) -> Option<i64> {
+    let (head, fraction) = text.split_first_chunk::<19>()?;
+    if [head[4], head[7], head[10], head[13], head[16]] != *b"-- ::" {
+        return None;
+    }
+    let pair = |at: usize, limit: i64| {
+        let (tens, ones) = (head[at].wrapping_sub(b'0'), head[at + 1].wrapping_sub(b'0'));
+        let value = i64::from(tens) * 10 + i64::from(ones);
+        (ones < 10 && value < limit).then_some(value)
+    };
+    let micros = match fraction {
+        [] => 0,
+        [b'.', digits @ ..] if digits.len() <= 6 => {
+            number(digits)? * 10i64.pow(6 - digits.len() as u32)
+        }
+        _ => return None,
+    };
+    let days = checked_days(
+        pair(0, 100)? * 100 + pair(2, 100)?,
+        pair(5, 13)?,
+        pair(8, 32)?,
+    )?;
+    let seconds = (pair(11, 24)? * 60 + pair(14, 60)?) * 60 + pair(17, 60)?;
+    Some(days * MICROS_PER_DAY + seconds * MICROS_PER_SECOND + micros)
+}
+
+#[inline]
+fn two_digits(n: u32) -> [u8; 2] {
+    [b'0' + (n / 10) as u8, b'0' + (n % 10) as u8]
+}
+
 fn write_padded(out: &mut Vec<u8>, n: i64, width: usize) {
     // A copy of variable length is a call into the host in WebAssembly.
-    let pair = |n: i64| [b'0' + (n / 10) as u8, b'0' + (n % 10) as u8];
+    let pair = |n: i64| two_digits(n as u32);
     match (width, n) {
         (2, 0..100) => return out.extend(pair(n)),
         (4, 0..10_000) => {
@@ -169,10 +205,8 @@ fn write_civil(days: i64, out: &mut Vec<u8>) -> bool {
 }
 
 fn write_month_and_day(month: i64, day: i64, out: &mut Vec<u8>) {
-    out.push(b'-');
-    write_padded(out, month, 2);
-    out.push(b'-');
-    write_padded(out, day, 2);
+    let ([a, b], [c, d]) = (two_digits(month as u32), two_digits(day as u32));
+    out.extend_from_slice(&[b'-', a, b, b'-', c, d]);
 }
 
 /// Writes a `date` as Materialize would.
@@ -186,10 +220,9 @@ pub fn write_date(days: i64, out: &mut Vec<u8>) {
 pub fn write_time(micros: i64, out: &mut Vec<u8>) {
     let seconds = micros.div_euclid(MICROS_PER_SECOND);
     write_padded(out, seconds / 3600, 2);
-    out.push(b':');
-    write_padded(out, seconds / 60 % 60, 2);
-    out.push(b':');
-    write_padded(out, seconds % 60, 2);
+    let in_hour = seconds.rem_euclid(3600) as u32;
+    let ([a, b], [c, d]) = (two_digits(in_hour / 60), two_digits(in_hour % 60));
+    out.extend_from_slice(&[b':', a, b, b':', c, d]);
     let mut fraction = micros.rem_euclid(MICROS_PER_SECOND);
     if fraction != 0 {
         let mut width = 6;
@@ -316,6 +349,20 @@ mod tests {
                 text,
                 |t| parse_timestamp(t, true),
                 |n, o| write_timestamp(n, true, o),
+            );
+        }
+    }
+
+    #[test]
+    fn a_usual_timestamp_parses_like_one_with_a_longer_year() {
+        let valid = b"2024-02-29 23:59:50.123456";
+        for (at, byte) in (1..valid.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut text = *valid;
+            text[at] = byte;
+            let longer = [b"0", &text[..]].concat();
+            assert_eq!(
+                parse_timestamp(&text, false),
+                parse_timestamp(&longer, false)
             );
         }
     }

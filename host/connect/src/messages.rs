@@ -172,6 +172,14 @@ impl Messages {
             if self.head.is_empty() && self.body == 0 {
                 self.kind = first;
                 self.is_tapped = first == DATA_ROW && tap.wanted == Some(tap.request);
+                if self.is_tapped {
+                    let rows = complete_rows(&self.input[self.unread.clone()], self.longest);
+                    tap.rows.extend_from_slice(rows);
+                    self.unread.start += rows.len();
+                    if !rows.is_empty() {
+                        continue;
+                    }
+                }
             }
             let is_head = self.body == 0;
             let missing = if is_head {
@@ -239,6 +247,19 @@ impl Messages {
         self.unread = 0..buffer.filled().len();
         Poll::Ready(Ok(()))
     }
+}
+
+/// The complete `DataRow` messages of a valid length at the start of `bytes`, which can be copied at once.
+fn complete_rows(bytes: &[u8], longest: usize) -> &[u8] {
+    let mut rest = bytes;
+    while let [DATA_ROW, a, b, c, d, ..] = *rest {
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        if length < HEAD || length > longest || length >= rest.len() {
+            break;
+        }
+        rest = &rest[1 + length..];
+    }
+    &bytes[..bytes.len() - rest.len()]
 }
 
 impl AsyncRead for Messages {

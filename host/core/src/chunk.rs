@@ -55,6 +55,7 @@ impl Packed {
     ///
     /// # Panics
     /// When `row` is out of range, as for a slice.
+    #[inline]
     pub fn get(&self, row: usize) -> &[u8] {
         &self.data[self.offsets[row] as usize..self.offsets[row + 1] as usize]
     }
@@ -188,6 +189,7 @@ impl Values {
         }
     }
 
+    #[inline]
     fn get(&self, row: usize) -> Value<'_> {
         match self {
             Self::Booleans(v) => Value::Boolean(v[row] != 0),
@@ -219,6 +221,7 @@ impl ColumnData {
     }
 
     /// Whether the value at `row` is NULL.
+    #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         self.validity
             .as_ref()
@@ -229,6 +232,7 @@ impl ColumnData {
     ///
     /// # Panics
     /// When `row` is out of range.
+    #[inline]
     pub fn get(&self, row: usize) -> Value<'_> {
         if self.is_null(row) {
             Value::Null
@@ -250,7 +254,13 @@ impl ColumnData {
     /// Records that the value just appended as number `row` is, or is not, NULL.
     #[inline]
     pub(crate) fn mark(&mut self, row: usize, null: bool) {
-        if null && self.validity.is_none() {
+        if null || self.validity.is_some() {
+            self.push_validity(row, null);
+        }
+    }
+
+    fn push_validity(&mut self, row: usize, null: bool) {
+        if self.validity.is_none() {
             // Every earlier row was not null.
             let mut bits = vec![0xff; row / 8];
             bits.push((1u8 << (row % 8)) - 1);
@@ -376,6 +386,7 @@ impl Chunk {
     }
 
     /// What the row does.
+    #[inline]
     pub fn op(&self, row: usize) -> Op {
         if self.ops[row] == Op::Delete as u8 {
             Op::Delete
@@ -391,6 +402,7 @@ impl Chunk {
     }
 
     /// Records the multiplicity of row `at`, the next one.
+    #[inline]
     pub(crate) fn push_count(&mut self, at: usize, count: u64) {
         if count != 1 && self.counts.is_empty() {
             self.counts = vec![1; at];

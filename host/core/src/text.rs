@@ -3,15 +3,37 @@
 use crate::chunk::{Value, Values};
 use crate::types::ColumnType;
 
+const EACH_BYTE: u64 = u64::MAX / 0xff;
+
 /// Appends the value that `text` stands for; `None` when it is not of type `ty`.
 /// Nothing is appended then.
+#[inline]
 pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
+    // For the most common types, a call would cost as much as the work.
+    match (values, ty) {
+        (Values::Ints(v), ColumnType::Int32 | ColumnType::Int64) => v.push(parse_signed(text)?),
+        (Values::Texts(p), ColumnType::Text | ColumnType::Numeric(_)) if is_ascii(text) => {
+            p.push(text)
+        }
+        (values, _) => push_any(values, ty, text)?,
+    }
+    Some(())
+}
+
+/// Reads overlapping words. The standard library checks a short value byte by byte.
+#[inline]
+fn is_ascii(text: &[u8]) -> bool {
+    let Some(last) = text.last_chunk().filter(|_| text.len() < 64) else {
+        return text.is_ascii();
+    };
+    let words = text.as_chunks().0.iter().chain([last]);
+    words.fold(0, |bits, word| bits | u64::from_ne_bytes(*word)) & (EACH_BYTE * 0x80) == 0
+}
+
+#[inline(never)]
+fn push_any(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
     match values {
-        Values::Booleans(v) => v.push(match text {
-            b"t" => 1,
-            b"f" => 0,
-            _ => return None,
-        }),
+        Values::Booleans(v) => v.push(parse_boolean(text)?.into()),
         Values::Ints(v) => v.push(match ty {
             ColumnType::Date => mz_sink_text::parse_date(text)?,
             ColumnType::Time => mz_sink_text::parse_time(text)?,
@@ -30,7 +52,7 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
             });
         }
         // For short values, this is several times faster than UTF-8 validation.
-        Values::Texts(p) if !matches!(ty, ColumnType::Other(_)) && text.is_ascii() => p.push(text),
+        Values::Texts(p) if !matches!(ty, ColumnType::Other(_)) && is_ascii(text) => p.push(text),
         Values::Texts(p) => {
             let string = std::str::from_utf8(text).ok()?;
             match temporal_element(ty) {
@@ -48,37 +70,58 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
     Some(())
 }
 
+/// Does not branch on the value, which is unpredictable.
+fn parse_boolean(text: &[u8]) -> Option<bool> {
+    let &[byte] = text else { return None };
+    let value = byte == b't';
+    (byte == b"ft"[usize::from(value)]).then_some(value)
+}
+
 /// Like `str::parse`, but the usual case needs neither UTF-8 validation nor overflow checks.
+#[inline]
 pub(crate) fn parse_unsigned(text: &[u8]) -> Option<u64> {
-    parse_digits(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok())
+    parse_digits(text).or_else(|| parse_checked(text))
 }
 
 /// See [`parse_unsigned`].
+#[inline]
 pub(crate) fn parse_signed(text: &[u8]) -> Option<i64> {
-    match parse_digits(text) {
-        Some(number) => number.try_into().ok(),
-        None => std::str::from_utf8(text).ok()?.parse().ok(),
-    }
+    parse_digits(text).map_or_else(|| parse_checked(text), |number| number.try_into().ok())
 }
 
+#[inline(never)]
+fn parse_checked<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Reads overlapping words, because a loop over a varying number of digits is mispredicted.
+#[inline]
 fn parse_digits(text: &[u8]) -> Option<u64> {
-    if !(1..=19).contains(&text.len()) {
-        return None;
+    const E8: u64 = 100_000_000;
+    let word = |at: usize| Some(u64::from_le_bytes(*text.get(at..)?.first_chunk()?));
+    let half = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));
+    match text.len() {
+        1..=3 => text.iter().try_fold(0, |number, byte| {
+            let digit = byte.wrapping_sub(b'0');
+            (digit < 10).then(|| number * 10 + u64::from(digit))
+        }),
+        len @ 4..=8 => {
+            let last = half(text.last_chunk()?) << (8 * (len - 4));
+            parse_word(half(text.first_chunk()?) | last, len)
+        }
+        len @ 9..=16 => Some(parse_word(word(0)?, len - 8)? * E8 + parse_word(word(len - 8)?, 8)?),
+        len @ 17..=19 => {
+            let high = parse_word(word(0)?, len - 16)? * E8 + parse_word(word(len - 16)?, 8)?;
+            Some(high * E8 + parse_word(word(len - 8)?, 8)?)
+        }
+        _ => None,
     }
-    let (start, rest) = match text.split_first_chunk() {
-        Some((eight, rest)) => (parse_eight_digits(*eight)?, rest),
-        None => (0, text),
-    };
-    rest.iter().try_fold(start, |number, byte| {
-        let digit = byte.wrapping_sub(b'0');
-        (digit < 10).then(|| number * 10 + u64::from(digit))
-    })
 }
 
-/// Converts all eight in one register. Every row has a timestamp of 13 digits.
-fn parse_eight_digits(bytes: [u8; 8]) -> Option<u64> {
-    const EACH_BYTE: u64 = u64::MAX / 0xff;
-    let digits = u64::from_le_bytes(bytes) ^ (EACH_BYTE * u64::from(b'0'));
+/// Converts the first 1 to 8 bytes of a little-endian word in one register.
+#[inline]
+fn parse_word(word: u64, len: usize) -> Option<u64> {
+    let digits = (word ^ (EACH_BYTE * u64::from(b'0'))) << (8 * (8 - len));
     if (digits | digits.wrapping_add(EACH_BYTE * 0x76)) & (EACH_BYTE * 0x80) != 0 {
         return None;
     }
@@ -155,6 +198,16 @@ pub(crate) fn map_time(text: &str, ty: &ColumnType, map: fn(i64) -> i64) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_byte_is_refused_at_any_position_of_a_text() {
+        let mut values = Values::for_type(&ColumnType::Text);
+        for (len, at) in (1..70).flat_map(|len| (0..len).map(move |at| (len, at))) {
+            let mut text = vec![b'a'; len];
+            text[at] = 0x80;
+            assert_eq!(push(&mut values, &ColumnType::Text, &text), None);
+        }
+    }
 
     #[test]
     fn integers_parse_as_in_the_standard_library() {

@@ -6,7 +6,7 @@ use mz_sink_core::decode::Fields;
 use tokio_postgres::{Error, SimpleQueryRow};
 
 /// The span of a NULL, which is not a range of any data.
-const NULL: [usize; 2] = [1, 0];
+const NULL: [u32; 2] = [1, 0];
 
 /// A block takes no more rows once it holds this many bytes.
 const FULL_BYTES: usize = 256 * 1024;
@@ -19,8 +19,8 @@ const FULL_ROWS: usize = 4096;
 pub struct RowBlock {
     names: Arc<Vec<String>>,
     data: Vec<u8>,
-    /// Where each value starts and ends in `data`, row by row.
-    spans: Vec<[usize; 2]>,
+    /// Where each value starts and ends in `data`, row by row. A message has less than 2 GiB.
+    spans: Vec<[u32; 2]>,
 }
 
 /// Shows sizes only, since rows are user data.
@@ -55,10 +55,10 @@ impl RowBlock {
 
     /// The rows, in the order they came.
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        let width = self.names.len();
-        (0..self.len()).map(move |row| Row {
-            block: self,
-            first: row * width,
+        let rows = self.spans.chunks_exact(self.names.len().max(1));
+        rows.map(|spans| Row {
+            data: &self.data,
+            spans,
         })
     }
 
@@ -78,61 +78,81 @@ impl RowBlock {
             self.data
                 .extend_from_slice(value.unwrap_or_default().as_bytes());
             self.spans
-                .push(value.map_or(NULL, |_| [start, self.data.len()]));
+                .push(value.map_or(NULL, |_| [start as u32, self.data.len() as u32]));
         }
         Ok(())
     }
 
-    /// Adds the row in the body of a `DataRow` message. `None` if it is malformed.
-    pub(crate) fn push_message(&mut self, body: &[u8]) -> Option<()> {
-        let (count, mut rest) = body.split_first_chunk()?;
-        if usize::from(u16::from_be_bytes(*count)) != self.names.len() {
-            return None;
+    /// Adds complete `DataRow` messages until it is full, and returns their length. Returns `None` if
+    /// one is malformed.
+    pub(crate) fn push_messages(&mut self, messages: &[u8]) -> Option<usize> {
+        let (width, start, first) = (self.names.len(), self.data.len(), self.spans.len());
+        let mut taken = 0;
+        while start + taken < FULL_BYTES
+            && self.spans.len() < FULL_ROWS * width.max(1)
+            && let Some(message) = first_message(&messages[taken..])
+        {
+            if taken == 0 {
+                let rows = messages.len().min(FULL_BYTES) / message.len();
+                self.spans.reserve(rows.min(FULL_ROWS) * width);
+            }
+            let at = self.spans.len();
+            self.spans.resize(at + width, NULL);
+            if find_values(message, start + taken, &mut self.spans[at..]).is_none() {
+                self.spans.truncate(first);
+                return None;
+            }
+            taken += message.len();
         }
-        let (end, before) = (self.data.len() + body.len(), self.spans.len());
-        let mut next = || {
-            let (length, after) = rest.split_first_chunk()?;
-            rest = after;
-            let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
-                return Some(NULL);
-            };
-            rest = after.get(length..)?;
-            Some([end - after.len(), end - rest.len()])
-        };
-        self.spans
-            .extend((0..self.names.len()).map_while(|_| next()));
-        if self.spans.len() - before < self.names.len() {
-            self.spans.truncate(before);
-            return None;
-        }
-        self.data.extend_from_slice(body);
-        Some(())
+        self.data.extend_from_slice(&messages[..taken]);
+        Some(taken)
     }
+}
+
+/// The first message, if it is complete.
+fn first_message(bytes: &[u8]) -> Option<&[u8]> {
+    let &[_, a, b, c, d] = bytes.first_chunk()?;
+    bytes.get(..=(u32::from_be_bytes([a, b, c, d]) as usize).max(4))
+}
+
+/// Sets the spans of the values that are not NULL, for a `DataRow` message that is stored at `offset`.
+fn find_values(message: &[u8], offset: usize, spans: &mut [[u32; 2]]) -> Option<()> {
+    let (&[.., high, low], mut rest) = message.split_first_chunk::<7>()?;
+    if usize::from(u16::from_be_bytes([high, low])) != spans.len() {
+        return None;
+    }
+    let end = u32::try_from(offset + message.len()).ok()?;
+    for span in spans {
+        let (length, value) = rest.split_first_chunk()?;
+        rest = value;
+        if let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) {
+            rest = value.get(length..)?;
+            *span = [end - value.len() as u32, end - rest.len() as u32];
+        }
+    }
+    Some(())
 }
 
 /// One row of a [`RowBlock`].
 #[derive(Clone, Copy)]
 pub struct Row<'a> {
-    block: &'a RowBlock,
-    first: usize,
+    data: &'a [u8],
+    spans: &'a [[u32; 2]],
 }
 
 impl<'a> Row<'a> {
     /// The value at `index`; `None` for NULL and past the end.
     #[inline]
     pub fn value(&self, index: usize) -> Option<&'a [u8]> {
-        if index >= self.len() {
-            return None;
-        }
-        let [start, end] = self.block.spans[self.first + index];
-        self.block.data.get(start..end)
+        let &[start, end] = self.spans.get(index)?;
+        self.data.get(start as usize..end as usize)
     }
 }
 
 impl Fields for Row<'_> {
     #[inline]
     fn len(&self) -> usize {
-        self.block.names.len()
+        self.spans.len()
     }
 
     #[inline]

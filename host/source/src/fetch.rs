@@ -77,11 +77,12 @@ impl Fetch {
 
     /// Moves rows into `block` until it is full or no more have arrived.
     fn fill(&mut self, context: &Context<'_>, block: &mut RowBlock) -> Result<(), ServerError> {
-        while !block.is_full() {
-            if let Some((body, length)) = first_message(&self.messages[self.parsed..]) {
-                block.push_message(body).ok_or_else(malformed)?;
-                self.parsed += length;
-                continue;
+        loop {
+            self.parsed += block
+                .push_messages(&self.messages[self.parsed..])
+                .ok_or_else(malformed)?;
+            if block.is_full() {
+                break;
             }
             self.messages.drain(..std::mem::take(&mut self.parsed));
             if self.tap.poll_take(context, &mut self.messages).is_pending() {
@@ -96,13 +97,6 @@ impl Drop for Fetch {
     fn drop(&mut self) {
         self.tap.select(None);
     }
-}
-
-/// The body and the whole length of the first message, if it is complete.
-fn first_message(bytes: &[u8]) -> Option<(&[u8], usize)> {
-    let &[_, a, b, c, d] = bytes.first_chunk()?;
-    let end = 1 + (u32::from_be_bytes([a, b, c, d]) as usize).max(4);
-    Some((bytes.get(5..end)?, end))
 }
 
 fn malformed() -> ServerError {
