@@ -261,8 +261,8 @@ pub enum CatalogError {
     },
     /// The end of the stream is before its beginning.
     #[error(
-        "source.up_to is {up_to}, but {object} is already at {write}: a first run begins with a \
-         current snapshot, so it cannot read anything earlier; choose a later time"
+        "source.up_to is {up_to}, but {object} is already at {write}: a first run, a swap or lost \
+         history needs a current snapshot, so it cannot read anything earlier; choose a later time"
     )]
     Over {
         /// The object.

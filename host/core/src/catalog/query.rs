@@ -141,8 +141,9 @@ impl QueryLookUp {
                         drop_view(Some(Err(CatalogError::QueryUnsettled)))
                     }
                     Some(columns) => {
+                        let refusal = check_unique(&columns).err();
                         self.found.columns = columns;
-                        drop_view(None)
+                        drop_view(refusal.map(Err))
                     }
                 }
             }
@@ -173,6 +174,21 @@ impl QueryLookUp {
             }
         }
         Ok(std::mem::take(&mut self.found))
+    }
+}
+
+/// Rows are decoded by column name.
+fn check_unique(columns: &[(Column, String)]) -> Result<(), CatalogError> {
+    let mut seen = BTreeSet::new();
+    match columns
+        .iter()
+        .map(|(it, _)| &it.name)
+        .find(|name| !seen.insert(*name))
+    {
+        Some(name) => Err(CatalogError::BadQuery(format!(
+            "has two columns named {name:?}; rename one with AS"
+        ))),
+        None => Ok(()),
     }
 }
 

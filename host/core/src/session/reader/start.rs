@@ -138,6 +138,18 @@ impl Reader {
         let Phase::Holding(plan) = std::mem::replace(&mut self.phase, Phase::Stopped) else {
             return Outcome::Nothing;
         };
+        let mut objects = self.objects.iter().map(|it| &it.object);
+        if let Some(up_to) = self.config.up_to.filter(|up_to| *up_to <= as_of)
+            && let Some(object) =
+                objects.find(|it| it.frontiers.is_none_or(|it| it.write != CLOSED))
+        {
+            let error = CatalogError::Over {
+                object: object.name(),
+                up_to,
+                write: as_of.saturating_add(1),
+            };
+            return Outcome::Failed(error.into());
+        }
         if let Some(from) = plan.from
             && as_of.saturating_add(1) < from
             && !self.is_scheduled()

@@ -253,3 +253,48 @@ async fn a_token_does_not_follow_its_name_into_another_schema() {
     let ended = in_time(request.start(world.url()).unwrap().next()).await;
     assert_eq!(ended.unwrap().unwrap_err().code(), "object-replaced");
 }
+
+/// Returns a batch of `blue.t` from just before an empty table takes its name. The clock stands still.
+async fn batch_before_swap(world: &World, control: &Control) -> Batch {
+    for schema in ["blue", "green"] {
+        control.create_schema(schema);
+        create(control, &format!("{schema}.t"), HOUR);
+    }
+    control.set_clock(Some(insert(control, "blue.t", 1, "a") + 10_000));
+    let batch = next(&mut Subscribe::views(["blue.t"]).start(world.url()).unwrap()).await;
+    control.swap_schemas("blue", "green").unwrap();
+    batch
+}
+
+#[tokio::test]
+async fn a_swap_whose_snapshot_would_be_after_the_end_is_a_typed_error() {
+    let (world, control) = World::controlled().await.unwrap();
+    let first = batch_before_swap(&world, &control).await;
+    let end = first.frontier().unwrap() + 1;
+    for now in [end + 1, end + 1000] {
+        control.set_clock(Some(now));
+        let request = Subscribe::views(["blue.t"])
+            .resume(first.token())
+            .up_to(end);
+        let ended = in_time(request.start(world.url()).unwrap().next()).await;
+        assert_eq!(ended.unwrap().unwrap_err().code(), "up-to-passed");
+    }
+}
+
+#[tokio::test]
+async fn tokens_of_one_frontier_tell_whether_a_swap_was_applied() {
+    let (world, control) = World::controlled().await.unwrap();
+    let before = batch_before_swap(&world, &control).await;
+    let resume = async |batch: &Batch| {
+        let request = Subscribe::views(["blue.t"]).idle_interval(Duration::ZERO);
+        next(&mut request.resume(batch.token()).start(world.url()).unwrap()).await
+    };
+    let after = resume(&before).await;
+    assert_eq!(
+        (after.frontier(), after.replace().count()),
+        (before.frontier(), 1)
+    );
+    control.set_clock(after.frontier().map(|it| it + 1000));
+    assert_eq!(resume(&before).await.replace().count(), 1);
+    assert_eq!(resume(&after).await.replace().count(), 0);
+}

@@ -63,6 +63,7 @@ const SCENARIOS: &[(&str, &[Step])] = &[
 #[rustfmt::skip]
 const QUERY_SCENARIOS: &[(&str, &[Step])] = &[
     ("a token of another query", &[Write(A, 2), CatchUp(&[]), Kill, Start(&["SELECT k, v FROM blue.a WHERE k >= 0"]), CatchUp(&["query"])]),
+    ("two columns of one name", &[Kill, Start(&["SELECT k, v AS k FROM blue.a"]), Fails("bad-query")]),
 ];
 
 fn view_error() -> Failure {
