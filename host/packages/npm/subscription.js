@@ -39,11 +39,11 @@ export async function* subscribe(options) {
   signal?.addEventListener('abort', kill);
   try {
     signal?.throwIfAborted();
-    for await (const line of completeLines(child.stdout)) {
+    for await (const { message, payload } of completeMessages(child.stdout)) {
       signal?.throwIfAborted();
-      const batch = decodeLine(line);
-      if (batch === null) return;
-      yield batch;
+      if (message.type === 'end') return;
+      if (message.type === 'error') throw new SubscribeError(message.code, message.message);
+      yield decode(() => decodeBatch(message, payload));
     }
     await exited;
     signal?.throwIfAborted();
@@ -77,7 +77,6 @@ function command(options) {
   }
   const flags = {
     cluster,
-    key: [key ?? []].flat().join(',') || null,
     resume,
     'up-to': upTo,
     'idle-interval': idleInterval == null ? null : `${Math.ceil(idleInterval)}ms`,
@@ -87,6 +86,7 @@ function command(options) {
   for (const [flag, value] of Object.entries(flags)) {
     if (value != null) args.push(`--${flag}=${value}`);
   }
+  args.push(...[key ?? []].flat().map((name) => `--key-column=${name}`));
   args.push('--', ...(query == null ? names : [query]));
   // Node's own error would quote the value.
   if ([...args, url, password].join().includes('\0')) {
@@ -113,35 +113,42 @@ async function start(args, env) {
 }
 
 /**
- * Unlike `node:readline`, this does not read ahead of a slow consumer, or yield a truncated line.
+ * Yields each line of JSON with the payload that follows it. It does not read ahead of a slow
+ * consumer, or yield a truncated message.
  *
  * @param {import('node:stream').Readable} stream
- * @returns {AsyncGenerator<string>}
  */
-async function* completeLines(stream) {
-  let pending = '';
+async function* completeMessages(stream) {
+  /** @type {Buffer[]} */
+  const pieces = [];
+  let message = null;
+  let missing = 0;
   // If the stream closed before the program was killed, the program could log a write error.
-  for await (const chunk of stream.setEncoding('utf8').iterator({ destroyOnReturn: false })) {
-    const lines = chunk.split('\n');
-    lines[0] = pending + lines[0];
-    pending = lines.pop();
-    yield* lines;
+  for await (let chunk of stream.iterator({ destroyOnReturn: false })) {
+    for (;;) {
+      const end = message ? missing : chunk.indexOf('\n') + 1 || Infinity;
+      if (end > chunk.length) break;
+      const bytes = Buffer.concat([...pieces.splice(0), chunk.subarray(0, end)]);
+      chunk = chunk.subarray(end);
+      if (message) {
+        yield { message, payload: bytes };
+        message = null;
+      } else {
+        message = decode(() => ({ payload: 0, ...JSON.parse(bytes.toString()) }));
+        missing = message.payload;
+      }
+    }
+    pieces.push(chunk);
+    missing -= chunk.length;
   }
 }
 
-/**
- * @param {string} line
- * @returns {Batch | null} null at the end of the stream
- */
-function decodeLine(line) {
-  let message;
+/** @template T @param {() => T} parse @returns {T} */
+function decode(parse) {
   try {
-    message = JSON.parse(line);
-    if (message.type === 'end') return null;
-    if (message.type !== 'error') return decodeBatch(message);
+    return parse();
   } catch {
     // The cause may quote row values.
     throw new SubscribeError('program', 'cannot decode the output of mz-wasm-sink');
   }
-  throw new SubscribeError(message.code, message.message);
 }

@@ -16,7 +16,7 @@ from pathlib import Path
 from unittest import mock
 from uuid import UUID
 
-from mz_wasm_sink import SubscribeError, subscribe
+from mz_wasm_sink import Change, SubscribeError, subscribe
 
 HERE = Path(__file__).resolve().parent
 
@@ -156,7 +156,7 @@ class ScriptedProgram(unittest.TestCase):
         os.environ.update(SCRIPT="batch; end", GROUP=",".join(map(json.dumps, groups)))
         [batch] = subscribe("v")
         self.assertEqual([change.row for change in batch.changes], rows)
-        self.assertEqual(batch.changes, [("v", 7, 1, row) for row in rows])
+        self.assertEqual(batch.changes, [Change("v", 7, 1, row) for row in rows])
         self.assertEqual(len(batch.changes), 3)
 
     def test_values_are_exact(self):
@@ -183,7 +183,7 @@ class ScriptedProgram(unittest.TestCase):
             os.environ["GROUP"] = json.dumps({**group, "columns": [{"name": "c", "type": kind}]})
             [batch] = subscribe("v")
             self.assertEqual(repr(batch.changes[0].row["c"]), repr(expected))
-            self.assertEqual(batch.changes[1], ("v", 7, -1, {"c": None}))
+            self.assertEqual(batch.changes[1], Change("v", 7, -1, {"c": None}))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use mz_sink_core::batch::BatchInfo;
-use mz_sink_core::chunk::Chunk;
+use mz_sink_core::chunk::{Chunk, Value};
 use mz_sink_core::types::{Op, View};
 use mz_sink_text::Type;
 use serde::Deserialize;
@@ -34,14 +34,31 @@ pub struct Batch {
 pub(crate) struct Schema {
     pub(crate) view: View,
     pub(crate) types: Vec<Type>,
+    /// The key columns that can contain both a JSON null and an SQL NULL.
+    json_keys: Vec<usize>,
 }
 
 impl Schema {
     pub(crate) fn new(view: &View) -> Self {
+        let types: Vec<_> = view.columns.iter().map(|it| it.ty.value_type()).collect();
+        let mut json_keys = view.key.clone();
+        json_keys.retain(|at| match &types[*at] {
+            Type::Json => view.columns[*at].nullable,
+            other => has_json(other),
+        });
         Self {
-            types: view.columns.iter().map(|it| it.ty.value_type()).collect(),
             view: view.clone(),
+            types,
+            json_keys,
         }
+    }
+}
+
+fn has_json(ty: &Type) -> bool {
+    match ty {
+        Type::Array(inner) | Type::List(inner) | Type::Map(inner) => has_json(inner),
+        Type::Record(fields) => fields.iter().any(|(_, ty)| has_json(ty)),
+        other => *other == Type::Json,
     }
 }
 
@@ -125,13 +142,48 @@ impl<'a> Change<'a> {
     ///
     /// # Errors
     /// `row-mismatch` if the row does not fit `T`. The message can quote the value.
+    /// `ambiguous-key` if its key has a JSON `null` where an SQL NULL is possible.
     pub fn row<T: Deserialize<'a>>(&self) -> Result<T, Error> {
+        self.check_key()?;
         T::deserialize(row::Row::new(*self)).map_err(|error| {
             Error::new(
                 Kind::Row,
                 format!("cannot deserialize a row of {}: {error}", self.view()),
             )
         })
+    }
+
+    /// Typed values have only one null, so two different keys would overwrite or delete each other.
+    #[inline]
+    pub(crate) fn check_key(&self) -> Result<(), Error> {
+        self.schema
+            .json_keys
+            .iter()
+            .try_for_each(|at| self.check_no_json_null(*at))
+    }
+
+    fn check_no_json_null(&self, column: usize) -> Result<(), Error> {
+        let mut has_null = false;
+        if let Value::Text(text) = self.chunk.columns[column].get(self.index) {
+            let text = String::from_utf8_lossy(text);
+            self.schema.types[column].write_json_with(
+                &text,
+                &mut Vec::new(),
+                &mut |ty, text, _| {
+                    has_null |= *ty == Type::Json && text == "null";
+                    Some(())
+                },
+            );
+        }
+        if has_null {
+            let (view, name) = (self.view(), &self.schema.view.columns[column].name);
+            let message = format!(
+                "the key column {name:?} of {view} contains a JSON null, which looks like SQL NULL; \
+                 cast the column to text, or remove the key"
+            );
+            return Err(Error::new(Kind::Key, message));
+        }
+        Ok(())
     }
 }
 

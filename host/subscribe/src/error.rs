@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     Arguments,
     Token,
     Row,
+    Key,
     Internal,
     Session(&'static str),
 }
@@ -32,6 +33,7 @@ impl Error {
             Kind::Arguments => "arguments",
             Kind::Token => "bad-token",
             Kind::Row => "row-mismatch",
+            Kind::Key => "ambiguous-key",
             Kind::Internal => "internal",
             Kind::Session(code) => code,
         }

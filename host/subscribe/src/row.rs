@@ -1,5 +1,7 @@
 //! A serde deserializer that reads a row directly from its columns.
 
+use std::io::Cursor;
+
 use mz_sink_core::chunk::Value;
 use mz_sink_text::Type;
 use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
@@ -13,17 +15,12 @@ use crate::batch::Change;
 pub(crate) struct Row<'a> {
     change: Change<'a>,
     column: usize,
-    scratch: Vec<u8>,
 }
 
 impl<'a> Row<'a> {
     #[inline]
     pub(crate) fn new(change: Change<'a>) -> Self {
-        Self {
-            change,
-            column: 0,
-            scratch: Vec::new(),
-        }
+        Self { change, column: 0 }
     }
 }
 
@@ -68,6 +65,7 @@ impl<'de> Deserializer<'de> for Row<'de> {
 impl<'de> SeqAccess<'de> for Row<'de> {
     type Error = Error;
 
+    #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
         let Change {
             schema,
@@ -77,16 +75,19 @@ impl<'de> SeqAccess<'de> for Row<'de> {
         let Some(column) = schema.view.columns.get(self.column) else {
             return Ok(None);
         };
-        self.scratch.clear();
         let cell = Cell {
             value: chunk.columns[self.column].get(index),
             ty: &schema.types[self.column],
-            scratch: &mut self.scratch,
         };
         self.column += 1;
         let value = seed.deserialize(cell).map(Some);
-        value.map_err(|error| Error::custom(format!("column {:?}: {error}", column.name)))
+        value.map_err(|error| in_column(&column.name, &error))
     }
+}
+
+#[cold]
+fn in_column(name: &str, error: &Error) -> Error {
+    Error::custom(format!("column {name:?}: {error}"))
 }
 
 impl<'de> MapAccess<'de> for Row<'de> {
@@ -105,10 +106,9 @@ impl<'de> MapAccess<'de> for Row<'de> {
     }
 }
 
-struct Cell<'de, 'a> {
+struct Cell<'de> {
     value: Value<'de>,
     ty: &'de Type,
-    scratch: &'a mut Vec<u8>,
 }
 
 /// Whether the typed form is a JSON document rather than a scalar.
@@ -125,9 +125,9 @@ fn utf8(bytes: &[u8]) -> Result<&str> {
     std::str::from_utf8(bytes).map_err(Error::custom)
 }
 
-impl<'a> Cell<'_, 'a> {
+impl Cell<'_> {
     /// Unlike in the typed form, large integers are numbers, because Rust reads them exactly.
-    fn nested(self, text: &[u8]) -> Result<serde_json::Deserializer<IoRead<&'a [u8]>>> {
+    fn nested(self, text: &[u8]) -> Result<serde_json::Deserializer<IoRead<Cursor<Vec<u8>>>>> {
         let mut write_leaf = |ty: &Type, text: &str, out: &mut Vec<u8>| {
             match ty {
                 Type::Int64 | Type::Uint64 | Type::MzTimestamp => out.extend(text.as_bytes()),
@@ -135,46 +135,48 @@ impl<'a> Cell<'_, 'a> {
             }
             Some(())
         };
+        let mut json = Vec::with_capacity(text.len());
         let written = self
             .ty
-            .write_json_with(utf8(text)?, self.scratch, &mut write_leaf);
+            .write_json_with(utf8(text)?, &mut json, &mut write_leaf);
         written.ok_or_else(|| Error::custom("the value does not have the column's type"))?;
-        Ok(serde_json::Deserializer::from_reader(
-            self.scratch.as_slice(),
-        ))
+        Ok(serde_json::Deserializer::from_reader(Cursor::new(json)))
     }
 }
 
 /// Parses a `numeric` for a field that asks for a number. Aggregates such as `sum` have that type.
 macro_rules! deserialize_numbers {
     ($($method:ident => $visit:ident,)*) => {$(
+        #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             match (self.value, self.ty) {
                 (Value::Text(text), Type::Numeric) => {
                     visitor.$visit(utf8(text)?.parse().map_err(Error::custom)?)
                 }
                 (Value::Float(x), _) => visitor.visit_f64(x),
+                (Value::Int(n), Type::Int32 | Type::Int64) => visitor.visit_i64(n),
                 _ => self.deserialize_any(visitor),
             }
         }
     )*};
 }
 
-impl<'de> Deserializer<'de> for Cell<'de, '_> {
+impl<'de> Deserializer<'de> for Cell<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let mut scratch = Vec::new();
         match (self.value, self.ty) {
-            (Value::Int(days), Type::Date) => mz_sink_text::write_iso_date(days, self.scratch),
-            (Value::Int(micros), Type::Time) => mz_sink_text::write_time(micros, self.scratch),
+            (Value::Int(days), Type::Date) => mz_sink_text::write_iso_date(days, &mut scratch),
+            (Value::Int(micros), Type::Time) => mz_sink_text::write_time(micros, &mut scratch),
             (Value::Int(micros), Type::Timestamp | Type::TimestampTz) => {
-                self.scratch.reserve(32);
+                scratch = Vec::with_capacity(32);
                 let is_utc = matches!(self.ty, Type::TimestampTz);
-                mz_sink_text::write_iso_timestamp(micros, is_utc, self.scratch);
+                mz_sink_text::write_iso_timestamp(micros, is_utc, &mut scratch);
             }
-            (Value::Bytes(bytes), _) => mz_sink_text::write_base64(bytes, self.scratch),
+            (Value::Bytes(bytes), _) => mz_sink_text::write_base64(bytes, &mut scratch),
             // As a number, `serde_json::Value` would turn it into null.
-            (Value::Float(x), _) if !x.is_finite() => mz_sink_text::write_float64(x, self.scratch),
+            (Value::Float(x), _) if !x.is_finite() => mz_sink_text::write_float64(x, &mut scratch),
             (Value::Float(x), _) => return visitor.visit_f64(x),
             (Value::Null, _) => return visitor.visit_unit(),
             (Value::Boolean(value), _) => return visitor.visit_bool(value),
@@ -186,7 +188,15 @@ impl<'de> Deserializer<'de> for Cell<'de, '_> {
             (Value::Text(text), _) => return visitor.visit_borrowed_str(utf8(text)?),
             _ => return Err(Error::custom("the type is not supported")),
         }
-        visitor.visit_str(utf8(self.scratch)?)
+        visitor.visit_string(String::from_utf8(scratch).map_err(Error::custom)?)
+    }
+
+    #[inline]
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.value {
+            Value::Text(text) if !is_nested(self.ty) => visitor.visit_borrowed_str(utf8(text)?),
+            _ => self.deserialize_any(visitor),
+        }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -263,6 +273,6 @@ impl<'de> Deserializer<'de> for Cell<'de, '_> {
     }
 
     forward_to_deserialize_any! {
-        bool char str string unit unit_struct tuple tuple_struct map struct identifier
+        bool char string unit unit_struct tuple tuple_struct map struct identifier
     }
 }

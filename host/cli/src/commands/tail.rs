@@ -38,7 +38,7 @@ pub struct Arguments {
     /// Continue after the batch with this token, or with a new snapshot if its history has expired.
     #[arg(long, value_name = "TOKEN")]
     resume: Option<String>,
-    /// The output format. parts-v1 has typed columns, and is what the Python and npm packages read.
+    /// The output format. parts-v1 is binary, and is what the Python and npm packages read.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
     /// Exit when standard input is closed, so that the process does not outlive its parent.
@@ -50,6 +50,9 @@ pub struct Arguments {
     /// key, instead of added and removed rows.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     key: Vec<String>,
+    /// Like --key, for one column whose name may contain commas. Can be repeated.
+    #[arg(long, value_name = "COLUMN", conflicts_with = "key")]
+    key_column: Vec<String>,
     /// Skip the initial snapshot of existing rows.
     #[arg(long)]
     no_snapshot: bool,
@@ -84,6 +87,10 @@ impl Arguments {
     /// Otherwise one plain SUBSCRIBE is used, which also accepts queries that a session refuses.
     fn is_resumable(&self) -> bool {
         self.resumable || self.resume.is_some() || self.of.len() > 1 || self.format != Format::Rows
+    }
+
+    fn key(&self) -> Vec<String> {
+        [&self.key[..], &self.key_column].concat()
     }
 
     fn spill_dir(&self) -> PathBuf {
@@ -147,7 +154,7 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let live = Live::new(LiveConfig {
         of,
         columns,
-        key: arguments.key.clone(),
+        key: arguments.key(),
         with_snapshot: !arguments.no_snapshot,
         as_of: arguments.as_of,
         up_to: arguments.up_to,

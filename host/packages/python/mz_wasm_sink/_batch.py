@@ -1,15 +1,16 @@
 """Batches and their changes."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
-from itertools import chain, repeat
-from typing import Any, NamedTuple
+from itertools import chain
+from typing import Any
 
 from ._values import decode_column
 
 
-class Change(NamedTuple):
+@dataclass(slots=True)
+class Change:
     """A row that was added or removed. Within a view and timestamp, removals come first."""
 
     view: str
@@ -38,37 +39,50 @@ class Batch:
     """On a last part: the value for `resume` that continues after this batch."""
 
 
-@cache
-def _row_builder(width: int) -> Any:
-    """Compiles a function from column names and tuples of values to rows.
+_GENERATOR = """
+def changes(view, timestamp, tuples, {keys}):
+    for diff, {values} in tuples:
+        change = new(Change)
+        change.view = view
+        change.timestamp = timestamp
+        change.diff = diff
+        change.row = {{{items}}}
+        yield change
+"""
 
-    A dictionary display is much faster than `dict(zip(...))`. The source depends only on `width`.
+
+@cache
+def _generator(width: int) -> Callable[..., Iterator[Change]]:
+    """Compiles a generator of changes. The source depends only on the number of columns.
+
+    It is much faster than calling `Change(...)` and `dict(zip(...))` for each row.
     """
-    keys = ", ".join(f"k{i}" for i in range(width))
-    values = ", ".join(f"v{i}" for i in range(width))
-    items = ", ".join(f"k{i}: v{i}" for i in range(width))
-    return eval(f"lambda tuples, {keys}: ({{{items}}} for [{values}] in tuples)")
+    source = _GENERATOR.format(
+        keys=", ".join(f"k{i}" for i in range(width)),
+        values=", ".join(f"v{i}" for i in range(width)),
+        items=", ".join(f"k{i}: v{i}" for i in range(width)),
+    )
+    scope: dict[str, Callable[..., Any]] = {"Change": Change, "new": object.__new__}
+    exec(source, scope)
+    return scope["changes"]
 
 
 class _Group:
     """The changes of one view at one timestamp, stored by column."""
 
-    def __init__(self, group: dict[str, Any]) -> None:
+    def __init__(self, group: dict[str, Any], payload: memoryview) -> None:
         self.view = group["view"]
         self.timestamp = int(group["timestamp"])
-        self.diffs = group["diffs"]
+        self.diffs = decode_column("int64", group["diffs"], payload)
         self.names = [column["name"] for column in group["columns"]]
         self.columns = [
-            decode_column(column["type"], values)
+            decode_column(column["type"], values, payload)
             for column, values in zip(group["columns"], group["values"], strict=True)
         ]
 
     def __iter__(self) -> Iterator[Change]:
-        tuples = zip(*self.columns) if self.columns else repeat(())
-        rows = _row_builder(len(self.names))(tuples, *self.names)
-        fields = zip(repeat(self.view), repeat(self.timestamp), self.diffs, rows)
-        # Unlike `Change(...)`, this runs no Python function for each row.
-        return map(tuple.__new__, repeat(Change), fields)
+        tuples = zip(self.diffs, *self.columns)
+        return _generator(len(self.names))(self.view, self.timestamp, tuples, *self.names)
 
 
 class _Changes(Sequence[Change]):
@@ -98,7 +112,7 @@ class _Changes(Sequence[Change]):
         return repr(self._list)
 
 
-def decode_batch(message: dict[str, Any]) -> Batch:
-    changes = _Changes([_Group(group) for group in message["changes"]])
+def decode_batch(message: dict[str, Any], payload: memoryview) -> Batch:
+    changes = _Changes([_Group(group, payload) for group in message["changes"]])
     frontier = None if message["frontier"] is None else int(message["frontier"])
     return Batch(message["first"], message["replace"], changes, frontier, message["token"])

@@ -49,7 +49,6 @@ class Subscription:
                 env=environment,
                 stdin=PIPE,
                 stdout=PIPE,
-                bufsize=PIPE_BYTES,
                 start_new_session=True,
             )
         except OSError as error:
@@ -87,22 +86,27 @@ class Subscription:
             self.close()
             raise
 
-    def _read(self) -> Batch:
-        assert self._process.stdout
-        line = b""
+    def _receive(self, size: int | None = None) -> bytes:
+        """Reads so many bytes, or else a line."""
+        pipe, data = self._process.stdout, b""
+        assert pipe
         with suppress(ValueError):  # The pipe was closed by `close`.
-            line = self._process.stdout.readline()
+            data = pipe.readline() if size is None else pipe.read(size)
         if not self._stop.alive:
             raise StopIteration
-        if not line.endswith(b"\n"):
+        if not (data.endswith(b"\n") if size is None else len(data) == size):
             raise _exit_error(self._process.wait())
+        return data
+
+    def _read(self) -> Batch:
+        line = self._receive()
         try:
             message = json.loads(line)
             if message["type"] == "end":
                 raise StopIteration
             if message["type"] == "error":
                 raise SubscribeError(message["code"], message["message"])
-            return decode_batch(message)
+            return decode_batch(message, memoryview(self._receive(message.get("payload", 0))))
         except (ArithmeticError, LookupError, RecursionError, TypeError, ValueError):
             # The cause may quote row values.
             raise SubscribeError("program", "cannot decode the output of mz-wasm-sink") from None
@@ -160,7 +164,6 @@ def subscribe(
         raise SubscribeError("arguments", "pass the URL as `url`, not as a view")
     flags = {
         "cluster": cluster,
-        "key": ",".join(_as_list(key)) or None,
         "resume": resume,
         "up-to": up_to,
         "idle-interval": None if idle_interval is None else f"{math.ceil(idle_interval * 1000)}ms",
@@ -173,4 +176,5 @@ def subscribe(
         flags["password-env"] = PASSWORD_VARIABLE
     arguments = ["tail", "--format=parts-v1", "--until-stdin-closes"]
     arguments += [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
+    arguments += [f"--key-column={name}" for name in _as_list(key)]
     return Subscription([*arguments, "--", *names, *_as_list(query)], environment)

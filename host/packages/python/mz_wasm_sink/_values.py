@@ -5,7 +5,7 @@ from base64 import b64decode
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, time
-from decimal import Decimal
+from decimal import MAX_PREC, Context, Decimal
 from typing import Any
 from uuid import UUID
 
@@ -25,7 +25,8 @@ _TEMPORAL: dict[str, Callable[[Any], Any]] = {
 _SCALARS: dict[str, Callable[[Any], Any]] = {
     "int64": int,
     "float": float,
-    "numeric": Decimal,
+    # As exact as `Decimal`, which looks up the thread's context for each value.
+    "numeric": Context(prec=MAX_PREC).create_decimal,
     "bytes": b64decode,
     "uuid": UUID,
     **_TEMPORAL,
@@ -56,7 +57,27 @@ def _value(kind: Any, value: Any) -> Any:
     return value
 
 
-def decode_column(kind: Any, values: list[Any]) -> list[Any]:
+def _unpack(column: dict[str, Any], payload: memoryview) -> list[Any]:
+    data = payload[column["start"] : column["end"]]
+    values: list[Any]
+    match column["encoding"]:
+        case "boolean":
+            values = data.cast("?").tolist()
+        case "int64":  # All supported platforms are little-endian.
+            values = data.cast("q").tolist()
+        case "utf8":
+            values = str(data[:-1], "utf-8").split("\0")
+        case _:
+            raise ValueError("unknown encoding")
+    for row in column["nulls"]:
+        values[row] = None
+    return values
+
+
+def decode_column(kind: Any, column: list[Any] | dict[str, Any], payload: memoryview) -> list[Any]:
+    values = column if isinstance(column, list) else _unpack(column, payload)
+    if kind == "int64" and values is not column:
+        return values
     if kind == "json" or isinstance(kind, dict):
         return [None if text is None else _value(kind, _parse_exact(text)) for text in values]
     convert = _SCALARS.get(kind)

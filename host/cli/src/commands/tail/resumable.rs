@@ -38,19 +38,20 @@ pub async fn tail(
 
 async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
     let mut batches = subscribe(arguments)?;
-    let escapes = arguments.format == Format::Rows || io::stdout().is_terminal();
-    let mut line = Vec::new();
+    let (mut line, mut payload) = (Vec::new(), Vec::new());
     while let Some(batch) = batches.try_next().await.map_err(failure)? {
         line.clear();
-        match arguments.format {
-            Format::Rows => lines::write_rows(&batch, &mut line),
-            Format::PartsV1 => lines::write_part(&batch, &mut line),
-        }
+        payload.clear();
         // This blocks only the main thread. The session runs on the runtime's workers.
-        let written = if escapes {
-            show(&line)
-        } else {
-            io::stdout().write_all(&line)
+        let written = match arguments.format {
+            Format::Rows => {
+                lines::write_rows(&batch, &mut line);
+                show(&line)
+            }
+            Format::PartsV1 => {
+                lines::write_part(&batch, &mut line, &mut payload).map_err(failure)?;
+                write_binary(&line, &payload)
+            }
         };
         match written {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
@@ -62,7 +63,18 @@ async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
+fn write_binary(line: &[u8], payload: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(line)?;
+    out.write_all(payload)?;
+    out.flush()
+}
+
 fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
+    if arguments.format == Format::PartsV1 && io::stdout().is_terminal() {
+        let message = "--format parts-v1 is binary; redirect standard output";
+        return Err(Failure::usage("arguments", message));
+    }
     if arguments.as_of.is_some() || arguments.no_snapshot {
         let message = "--as-of and --no-snapshot work only for one object or query that is not resumable; \
                        remove them, and use --resume to continue from a token";
@@ -84,7 +96,7 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
         names => Subscribe::views(names),
     };
     let mut request = request
-        .key(&arguments.key)
+        .key(arguments.key())
         .resume(arguments.resume.as_deref())
         .idle_interval(arguments.idle_interval)
         .buffer(

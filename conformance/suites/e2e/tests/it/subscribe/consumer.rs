@@ -25,6 +25,16 @@ pub enum Language {
 impl Language {
     /// `sources` are views, or one SELECT.
     pub fn subscribe(self, url: &str, sources: &[&str], token: Option<&str>) -> Consumer {
+        self.subscribe_by(&[], url, sources, token)
+    }
+
+    pub fn subscribe_by(
+        self,
+        key: &[&str],
+        url: &str,
+        sources: &[&str],
+        token: Option<&str>,
+    ) -> Consumer {
         let query = Some(sources[0]).filter(|it| it.starts_with("SELECT"));
         let (program, script) = match self {
             Self::Python => ("python3", "consumer.py"),
@@ -34,6 +44,7 @@ impl Language {
                     query.map_or_else(|| Subscribe::views(sources.to_vec()), Subscribe::query);
                 return match request
                     .idle_interval(Duration::from_millis(100))
+                    .key(key.to_vec())
                     .resume(token)
                     .start(url)
                 {
@@ -45,7 +56,7 @@ impl Language {
         let views = query.is_none().then_some(sources);
         let mut child = interpreter(program, url)
             .arg(root().join("conformance/suites/e2e/consumers").join(script))
-            .arg(json!({ "views": views, "query": query, "resume": token }).to_string())
+            .arg(json!({ "views": views, "query": query, "key": key, "resume": token }).to_string())
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -78,6 +89,12 @@ pub fn interpreter(program: &str, url: &str) -> Command {
 }
 
 fn echo(batch: Result<Batch, Error>) -> Value {
+    let batch = batch.and_then(|batch| {
+        batch
+            .changes()
+            .try_for_each(|it| it.row::<Value>().map(drop))?;
+        Ok(batch)
+    });
     let batch = match batch {
         Ok(batch) => batch,
         Err(error) => return json!({ "error": error.code() }),

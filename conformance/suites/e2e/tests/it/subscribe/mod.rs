@@ -33,6 +33,7 @@ async fn until(condition: impl Fn() -> bool) {
 async fn conforms(language: Language) {
     scenarios::play_all(language).await;
     values::check(language).await;
+    values::check_keys(language).await;
     examples::check(language).await;
 }
 

@@ -27,6 +27,7 @@ const VALUES: &[(&str, &str, &str)] = &[
     ("double precision", "NaN", r#""NaN""#),
     ("numeric", "12345678901234567890.1234567890123456789", r#""12345678901234567890.1234567890123456789""#),
     ("text", "a\n\"\\\u{2028}é😀", r#""a\n\"\\\u2028é😀""#),
+    ("text", "a\0b", r#""a\u0000b""#),
     ("varchar", "", r#""""#),
     ("bytea", r"\x00ff10", r#""AP8Q""#),
     ("uuid", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11", r#""a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11""#),
@@ -72,5 +73,32 @@ pub async fn check(language: Language) {
             (&expected, Some(&Value::Null)),
             "{ty}"
         );
+    }
+}
+
+/// A key's name can contain a comma, and no two keys arrive as the same value.
+pub async fn check_keys(language: Language) {
+    let (world, control) = e2e::World::controlled().await.unwrap();
+    let column = |ty| Column::declared("a,b", ty).unwrap();
+    for (table, column, value, error) in [
+        ("a", column("jsonb"), Some("null"), Some("ambiguous-key")),
+        (
+            "b",
+            column("jsonb[]"),
+            Some(r#"{"null"}"#),
+            Some("ambiguous-key"),
+        ),
+        ("c", column("jsonb"), None, None),
+        ("d", column("jsonb"), Some("[null]"), None),
+        ("e", column("jsonb").not_null(), Some("null"), None),
+    ] {
+        control.create_table(table, vec![column], None).unwrap();
+        control
+            .apply(table, vec![(vec![value.map(Into::into)], 1)])
+            .unwrap();
+        let mut consumer = language.subscribe_by(&["a,b"], world.url(), &[table], None);
+        let batch = in_time(consumer.next()).await.unwrap();
+        assert_eq!(batch["error"].as_str(), error, "{table}");
+        assert_eq!(batch["changes"][0]["diff"] == 1, error.is_none(), "{table}");
     }
 }
