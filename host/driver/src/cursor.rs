@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_core::catalog::Table;
 use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::decode::Fields;
 use mz_sink_core::scan::Scan;
@@ -41,6 +42,10 @@ pub(crate) struct Cursor<'a, S: Source> {
     since: Instant,
     has_rows: bool,
     proves_end: bool,
+    /// A query to run before the next piece, when the connection is not in a transaction.
+    pub(crate) pending_query: Option<String>,
+    /// Its result.
+    pub(crate) query_result: Option<Table>,
 }
 
 impl<'a, S: Source> Cursor<'a, S> {
@@ -53,6 +58,8 @@ impl<'a, S: Source> Cursor<'a, S> {
             since: Instant::now(),
             has_rows: false,
             proves_end: false,
+            pending_query: None,
+            query_result: None,
         };
         cursor.declare().await?;
         Ok(cursor)
@@ -70,6 +77,9 @@ impl<'a, S: Source> Cursor<'a, S> {
 
     async fn next_piece(&mut self) -> Result<(), SessionError> {
         run(self.source, "ROLLBACK").await?;
+        if let Some(sql) = self.pending_query.take() {
+            self.query_result = Some(run(self.source, &sql).await?);
+        }
         self.declare().await
     }
 

@@ -179,15 +179,8 @@ impl Director {
             return;
         }
         let mut verified = tokio::spawn(proof::verify(self.sim.clone(), target));
-        // With a tiny result limit, the tables can change faster than `verify` catches up.
-        let mut changes = 0..200;
         let verified = loop {
-            if changes.next().is_some() {
-                self.tick();
-            } else {
-                let elapsed = self.sim.millis();
-                self.sim.state().world.advance(elapsed);
-            }
+            self.tick();
             tokio::select! {
                 biased;
                 verified = &mut verified => break verified,

@@ -22,7 +22,7 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::{StreamError, resume_as_of};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
-use mz_sink_core::types::{CLOSED, Frontier, View};
+use mz_sink_core::types::{Frontier, View};
 use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
@@ -32,7 +32,7 @@ use crate::source::Source;
 use crate::writer::Writer;
 use parts::{Expired, Parts, Sample};
 pub(crate) use view::estimate;
-use view::{Reading, ViewRows};
+use view::{End, Reading, ViewRows};
 
 /// How often the checkpoint is looked at while the worker has to commit more.
 const LOOK: Duration = Duration::from_millis(200);
@@ -299,7 +299,7 @@ async fn one<S: Source>(
     }
     let (caught_up, mut has_caught_up) = watch::channel(false);
     let (is_held, view_rows) = (reading.is_held, reading.estimated_rows);
-    let (until, end) = watch::channel(None);
+    let until = watch::Sender::new(End::Unknown);
     let targets = async {
         let of_target =
             target::read(sink, index as u32, &form, view_rows, of_target, progress).await?;
@@ -309,21 +309,26 @@ async fn one<S: Source>(
             false => {
                 if is_held {
                     // The hold's transaction cannot read the catalog. A stream that has ended needs it no more.
+                    until.send_replace(End::Present);
                     let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
                     crate::look_up::run(side, "ROLLBACK").await?;
                 }
-                view::written(side, found).await?
+                let known = *until.borrow();
+                match known {
+                    End::At(end) => end,
+                    End::Unknown | End::Present => view::written(side, found).await?,
+                }
             }
         };
-        until.send_replace(Some(end.max(starts_at.saturating_add(1))));
-        Ok::<_, VerifyFailure>(of_target)
+        let end = end.max(starts_at.saturating_add(1));
+        until.send_replace(End::At(end));
+        Ok::<_, VerifyFailure>((of_target, end))
     };
-    let views = reading.read(end, caught_up, progress);
-    let ((), of_target) = tokio::try_join!(views, targets)?;
+    let views = reading.read(found, &until, caught_up, progress);
+    let ((), (of_target, end)) = tokio::try_join!(views, targets)?;
     if is_held && options.is_transactional {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
-    let end = until.borrow().unwrap_or(CLOSED);
     let rejected = crate::disk::blocking(|| (options.rejected)());
     let is_own = |entry: &&Entry| entry.sink_id == config.sink_id && entry.view == view.name;
     let rejected = Rejections::new(&form, rejected.iter().filter(is_own));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mz_sink_core::catalog::{self, Object, ResolvedObject};
+use mz_sink_core::catalog::{self, Object, ResolvedObject, Table};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::decode::{Decoded, Decoder, Fields};
@@ -28,6 +28,16 @@ pub(super) struct Reading<'a, S: Source> {
     /// Whether the side connection holds the snapshot's time readable.
     pub(super) is_held: bool,
     pub(super) estimated_rows: u64,
+}
+
+/// The frontier up to which a view must be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    /// The target is still being read.
+    Unknown,
+    /// The object's current write frontier, which has yet to be looked up.
+    Present,
+    At(Frontier),
 }
 
 /// Stores the rows of a view's stream.
@@ -128,16 +138,29 @@ impl<'a, S: Source> Reading<'a, S> {
     /// needs no more history.
     pub(super) async fn read(
         mut self,
-        mut end: watch::Receiver<Option<Frontier>>,
+        found: &ResolvedObject,
+        until: &watch::Sender<End>,
         caught_up: watch::Sender<bool>,
         progress: &VerifyProgress,
     ) -> Result<(), VerifyFailure> {
+        let mut end = until.subscribe();
         loop {
+            // The target's pages are requested by the same task.
+            tokio::task::yield_now().await;
+            // A view can change so fast that the side connection must hold its history to the end.
+            if *end.borrow() == End::Present {
+                if let Some(table) = self.cursor.query_result.take() {
+                    let written = write_frontier(found, &table)?;
+                    until.send_replace(End::At(written.max(self.starts_at().saturating_add(1))));
+                } else {
+                    self.cursor.pending_query = Some(statements::frontiers(found.frontier_ids()));
+                }
+            }
             progress.add_view(self.rows.chunk.rows());
             self.rows.chunk.truncate(0);
             let (closed, is_last_piece) = (self.rows.closed, self.cursor.is_last_piece());
             let is_enough = async {
-                end.wait_for(|end| end.is_some_and(|end| closed >= end))
+                end.wait_for(|end| matches!(*end, End::At(end) if closed >= end))
                     .await
                     .is_ok()
             };
@@ -277,6 +300,10 @@ pub(super) async fn written(
     found: &ResolvedObject,
 ) -> Result<Frontier, VerifyFailure> {
     let table = run(source, &statements::frontiers(found.frontier_ids())).await?;
-    let frontiers = catalog::frontiers(&table).map_err(SessionError::from)?;
+    write_frontier(found, &table)
+}
+
+fn write_frontier(found: &ResolvedObject, table: &Table) -> Result<Frontier, VerifyFailure> {
+    let frontiers = catalog::frontiers(table).map_err(SessionError::from)?;
     Ok(found.frontiers_in(&frontiers).map_or(CLOSED, |it| it.write))
 }
