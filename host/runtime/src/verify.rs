@@ -1,7 +1,11 @@
 //! Compares a deployed sink's target with its views, and repairs rows that differ.
 
-use std::collections::BTreeMap;
+mod spawned;
 
+use std::collections::BTreeMap;
+use std::pin::Pin;
+
+use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
@@ -10,6 +14,7 @@ use mz_sink_core::verify::Fault;
 use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
+use spawned::SpawnedReadBack;
 
 /// What to compare.
 pub struct VerifyRequest {
@@ -28,6 +33,24 @@ pub struct VerifyRequest {
 /// # Errors
 /// When either side or the dead letters cannot be read.
 pub async fn compare(
+    deployment: &Deployment,
+    request: VerifyRequest,
+    progress: &VerifyProgress,
+) -> Result<Vec<Verified>, Failure> {
+    boxed(deployment, request, progress).await
+}
+
+/// Keeps the data path in this crate. An `async fn` is compiled in its callers, which are optimised for size.
+#[inline(never)]
+fn boxed<'a>(
+    deployment: &'a Deployment,
+    request: VerifyRequest,
+    progress: &'a VerifyProgress,
+) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
+    Box::pin(compare_views(deployment, request, progress))
+}
+
+async fn compare_views(
     deployment: &Deployment,
     request: VerifyRequest,
     progress: &VerifyProgress,
@@ -51,7 +74,10 @@ pub async fn compare(
         },
     };
     let (mut source, mut side) = (deployment.source(), deployment.source());
-    let (mut sink, session) = (deployment.sink()?, deployment.session());
+    let (mut sink, session) = (
+        SpawnedReadBack::new(deployment.sink()?),
+        deployment.session(),
+    );
     mz_sink_driver::verify(
         &mut source,
         &mut side,
@@ -138,6 +164,19 @@ pub async fn repair(
 pub fn failure(error: VerifyFailure) -> Failure {
     // Exit code 1 says that the target differs, so that this needs another one.
     let code = match &error {
+        // The usual advice is for a worker.
+        VerifyFailure::Session(
+            cause @ SessionError::Server {
+                class: ErrorClass::StreamPoisoned,
+                error,
+            },
+        ) => {
+            let message = format!(
+                "the object produced an error: {error}. Fix its cause, and run `verify` again once the sink \
+                 has recovered; a sink that has stopped on the error needs `mz-wasm-sink resnapshot`"
+            );
+            return Failure::needs_operator(cause.code(), message);
+        }
         VerifyFailure::Session(cause @ SessionError::Server { .. }) => cause.code(),
         VerifyFailure::Session(cause) if cause.needs_operator() => {
             return Failure::needs_operator(cause.code(), cause);

@@ -164,6 +164,27 @@ async fn documents_that_were_edited_are_found() {
     assert_eq!(counts(&wrong), [1, 1, 0, 0], "{wrong}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_in_the_view_has_advice_for_verify() {
+    let world = World::simulated(materialize_sim::Options::default());
+    let world = world.await.unwrap();
+    let table = world.table(&COLUMNS).await.unwrap();
+    let mut host = world.host(&table).unwrap();
+    world.caught_up(&table, &mut host).await.unwrap();
+    let error = materialize_sim::Failure::new("XX000", "Evaluation error: division by zero");
+    world.control().unwrap().poison(&table.name, error).unwrap();
+    let ended = verify(&world, &guest("turbopuffer").unwrap(), &[]).await;
+    ended.assert(
+        3,
+        &[
+            "error[stream-poisoned]",
+            "division by zero",
+            "run `verify` again",
+        ],
+    );
+    assert!(!ended.output.contains("on_view_error"), "{}", ended.output);
+}
+
 /// No write of the sink replaces a document with another id.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_that_does_not_reach_every_row_is_no_success() {

@@ -1,0 +1,78 @@
+//! Reads a target's pages on another thread, in parallel with the decoding of its view.
+
+use std::sync::Arc;
+
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::types::View;
+use mz_sink_driver::state::SinkState;
+use mz_sink_driver::{Page, ReadBack, Sink};
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, oneshot};
+use tracing::Instrument;
+
+/// A sink whose [`ReadBack::rows`] runs on a blocking thread. Dropping that call cancels it.
+pub(super) struct SpawnedReadBack<S> {
+    state: Option<Arc<dyn SinkState>>,
+    sink: Arc<Mutex<S>>,
+}
+
+impl<S: Sink> SpawnedReadBack<S> {
+    pub(super) fn new(sink: S) -> Self {
+        Self {
+            state: sink.state(),
+            sink: Arc::new(Mutex::new(sink)),
+        }
+    }
+}
+
+impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
+    async fn rows(
+        &mut self,
+        view: u32,
+        after: Option<Vec<u8>>,
+        max: u32,
+    ) -> Result<Option<Page>, SinkError> {
+        let mut sink = self.sink.clone().lock_owned().await;
+        let (_waiting, abandoned) = oneshot::channel::<()>();
+        let read = async move {
+            tokio::select! {
+                page = sink.rows(view, after, max) => Some(page),
+                _ = abandoned => None,
+            }
+        };
+        let read = Box::pin(read.in_current_span());
+        match tokio::task::spawn_blocking(|| Handle::current().block_on(read)).await {
+            Ok(Some(page)) => page,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and drops the caller next.
+            _ => std::future::pending().await,
+        }
+    }
+}
+
+impl<S: Sink> Sink for SpawnedReadBack<S> {
+    async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
+        self.sink.lock().await.open(views).await
+    }
+
+    async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        self.sink.lock().await.checkpoint().await
+    }
+
+    async fn write(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        self.sink.lock().await.write(rows, expected, next).await
+    }
+
+    fn state(&self) -> Option<Arc<dyn SinkState>> {
+        self.state.clone()
+    }
+
+    async fn close(&mut self) {
+        self.sink.lock().await.close().await;
+    }
+}
