@@ -332,11 +332,14 @@ fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
 }
 
 /// The text of a value in a page that is in text form.
+#[inline]
 fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
     match json.as_bytes() {
         b"true" => "t".into(),
         b"false" => "f".into(),
-        [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => json[1..json.len() - 1].into(),
+        [b'"', inner @ .., b'"'] if page::first_special(inner).is_none() => {
+            json[1..json.len() - 1].into()
+        }
         digits if digits.iter().all(u8::is_ascii_digit) => json.into(),
         // Parsed once, at the width of the column.
         [b'-' | b'0'..=b'9', ..] if matches!(ty, ColumnType::Float32 | ColumnType::Float64) => {
@@ -351,9 +354,12 @@ fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
 }
 
 /// Writes a value as Materialize spells it. What is not of the type stays as it is, so that it is different.
+#[inline]
 fn write_canonical(text: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec<u8>) {
     let is_canonical = match ty {
-        ColumnType::Text => true,
+        ColumnType::Text | ColumnType::Boolean | ColumnType::Numeric(_) => true,
+        ColumnType::Timestamp => is_plain_timestamp(text),
+        ColumnType::TimestampTz => text.strip_suffix("+00").is_some_and(is_plain_timestamp),
         ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64 => {
             text.starts_with(|first| matches!(first, '1'..='9'))
         }
@@ -369,6 +375,20 @@ fn write_canonical(text: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mu
     }
 }
 
+/// Whether this is either Materialize's spelling of a timestamp, or none at all.
+fn is_plain_timestamp(text: &str) -> bool {
+    text.as_bytes()
+        .split_first_chunk::<19>()
+        .is_some_and(|(head, fraction)| {
+            [head[4], head[7], head[10], head[13], head[16]] == *b"-- ::"
+                && matches!(
+                    [head[0], head[17], head[18]],
+                    [b'1'..=b'9', b'0'..=b'5', b'0'..=b'9']
+                )
+                && matches!(fraction, [] | [b'.', .., b'1'..=b'9'])
+        })
+}
+
 /// Targets can keep another scale than the view: 1.50 is 1.5.
 fn drop_zeros(out: &mut Vec<u8>, from: usize) {
     if !out[from..].contains(&b'.') {
@@ -379,5 +399,25 @@ fn drop_zeros(out: &mut Vec<u8>, from: usize) {
     }
     if out.last() == Some(&b'.') {
         out.pop();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_timestamp_is_unchanged_by_parsing_and_writing() {
+        for text in ["2000-02-29 23:59:50", "2000-01-01 00:00:00.25"] {
+            assert!(is_plain_timestamp(text));
+            for at in 0..text.len() {
+                for new in ["", "0", "00", "6", ".", "-", ":", " ", "1 BC"] {
+                    let edited = [&text[..at], new, &text[at + 1..]].concat();
+                    let written = text::map_time(&edited, &ColumnType::Timestamp, |micros| micros);
+                    let is_changed = written.is_some_and(|written| written != edited);
+                    assert!(!(is_changed && is_plain_timestamp(&edited)), "{edited}");
+                }
+            }
+        }
     }
 }

@@ -26,6 +26,7 @@ impl<'a> PageRow<'a> {
     }
 
     /// The JSON of a member. The search begins at the position where it usually is.
+    #[inline]
     pub(super) fn get(&self, name: &str, hint: usize) -> Option<&'a str> {
         let mut members = self.0.get(hint).into_iter().chain(&self.0);
         members
@@ -60,11 +61,32 @@ pub(super) fn for_each_row<'a>(
     is_complete.then_some(expiry).ok_or(PageError::NoRows)
 }
 
+/// The position of the first quote, backslash or control character. Tests eight bytes at a time.
+#[inline]
+pub(super) fn first_special(bytes: &[u8]) -> Option<usize> {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    // A borrow can also mark later bytes, but never an earlier one.
+    let below = |word: u64, limit| word.wrapping_sub(each(limit)) & !word & each(0x80);
+    let (words, rest) = bytes.as_chunks();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let marks = below(word, b' ') | below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1);
+        if marks != 0 {
+            return Some(index * 8 + marks.trailing_zeros() as usize / 8);
+        }
+    }
+    let at = rest
+        .iter()
+        .position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?;
+    Some(words.len() * 8 + at)
+}
+
 /// The unread part of a page. Its methods return `None` for invalid JSON.
 struct Scanner<'a>(&'a str);
 
 impl<'a> Scanner<'a> {
     /// Skips whitespace, and returns the next byte.
+    #[inline(always)]
     fn peek(&mut self) -> Option<u8> {
         loop {
             match self.0.bytes().next()? {
@@ -74,12 +96,14 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    #[inline(always)]
     fn take(&mut self, len: usize) -> Option<&'a str> {
         let taken;
         (taken, self.0) = self.0.split_at_checked(len)?;
         Some(taken)
     }
 
+    #[inline(always)]
     fn eat(&mut self, expected: u8) -> Option<()> {
         self.peek().filter(|byte| *byte == expected)?;
         self.take(1).map(drop)
@@ -99,6 +123,7 @@ impl<'a> Scanner<'a> {
         self.eat(close)
     }
 
+    #[inline(always)]
     fn name(&mut self) -> Option<Cow<'a, str>> {
         self.peek().filter(|byte| *byte == b'"')?;
         match self.plain_string_len() {
@@ -108,6 +133,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// The JSON of the next value.
+    #[inline(always)]
     fn value(&mut self) -> Option<&'a str> {
         let len = match self.peek()? {
             b'"' => self.plain_string_len(),
@@ -127,14 +153,14 @@ impl<'a> Scanner<'a> {
     }
 
     /// The length of the string that begins here, if it is short and has no escapes.
+    #[inline(always)]
     fn plain_string_len(&self) -> Option<usize> {
         let content = self.0.as_bytes().get(1..self.0.len().min(SHORT_STRING))?;
-        let end = content
-            .iter()
-            .position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?;
+        let end = first_special(content)?;
         (content[end] == b'"').then_some(end + 2)
     }
 
+    #[inline(never)]
     fn parse<T: Deserialize<'a>>(&mut self) -> Option<T> {
         let mut values = serde_json::Deserializer::from_str(self.0).into_iter();
         let value = values.next()?.ok()?;
