@@ -70,7 +70,17 @@ impl Finder {
         let mut plain = self.start;
         let mut others = Vec::new();
         let mut later: [Vec<StateID>; AHEAD] = Default::default();
-        for at in part.start..=part.end {
+        // No escape ends at or after `settled`.
+        let (mut at, mut settled) = (part.start, part.start);
+        while at <= part.end {
+            if others.is_empty() && at >= settled {
+                // Without escapes there is only one state, which needs none of the bookkeeping below.
+                while at < part.end && !is_lead(text[at]) && !self.heads.is_match(plain) {
+                    plain = next(plain, text[at]);
+                    at += 1;
+                    moves += 1;
+                }
+            }
             let arrived = &mut later[at % AHEAD];
             if !arrived.is_empty() {
                 // What looks like an escape mostly is one, so these ways come first.
@@ -96,6 +106,7 @@ impl Finder {
                 for (escaped, length) in escapes(&text[at..]).into_iter().flatten() {
                     let states = others.iter().copied().chain([plain]);
                     let states = states.map(|state| next(state, escaped));
+                    settled = settled.max(at + length + 1);
                     let arrives = &mut later[(at + length) % AHEAD];
                     arrives.extend(states.filter(|state| *state != self.start));
                 }
@@ -104,6 +115,7 @@ impl Finder {
             for state in &mut others {
                 *state = next(*state, byte);
             }
+            at += 1;
         }
         (found, moves + compared)
     }
