@@ -62,10 +62,10 @@ impl PlainText {
         match (self, value) {
             (PlainText::Bool, ValueRef::Bool(value)) => push_bool(value, out),
             (PlainText::Integer, ValueRef::Int(value)) => {
-                out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+                text::append(itoa::Buffer::new().format(value).as_bytes(), out);
             }
             (PlainText::Integer, ValueRef::Uint(value)) => {
-                out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+                text::append(itoa::Buffer::new().format(value).as_bytes(), out);
             }
             (PlainText::Float, ValueRef::Float(value)) => text::write_float64(value, out),
             (PlainText::Float32, ValueRef::Float(value)) => text::write_float32(value, out),
@@ -104,7 +104,7 @@ pub fn push_plain(
 
 /// Appends `true` or `false`.
 pub fn push_bool(value: bool, out: &mut Vec<u8>) {
-    out.extend_from_slice(if value { b"true" } else { b"false" });
+    text::append(if value { b"true" } else { b"false" }, out);
 }
 
 /// Appends UTF-8 text as a JSON string.

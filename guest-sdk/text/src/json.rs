@@ -170,6 +170,7 @@ pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
         }
     }
     match bytes.len() {
+        0 => {}
         1 => out.push(bytes[0]),
         2..4 => both_ends::<2>(bytes, out),
         4..8 => both_ends::<4>(bytes, out),

@@ -71,7 +71,15 @@ impl<H: Postgres + Log> TableSink<H> {
             .columns
             .iter()
             .map(|column| expression(column).unwrap_or_else(|| "NULL::text".into()));
-        let position = key.clone().map(|column| format!("{column}::text"));
+        let position = table.key.iter().map(|at| {
+            let column = &table.columns[*at];
+            // An integer is taken from its own field, which saves the server a tenth of its time.
+            if expression(column).is_some_and(|sql| sql.ends_with("::bigint")) {
+                "NULL::text".into()
+            } else {
+                format!("{}::text", column.operand())
+            }
+        });
         let columns: Vec<_> = values.chain(position).collect();
         // IS NOT NULL would look at the fields of a composite value.
         let is_set = key.clone().map(|it| format!("{it} IS DISTINCT FROM NULL"));
@@ -121,7 +129,11 @@ impl<H: Postgres + Log> TableSink<H> {
         let key = |row: &[Field<'_>]| -> Vec<String> {
             row.iter()
                 .skip(table.columns.len())
-                .map(|value| value.text().unwrap_or_default().to_owned())
+                .zip(&table.key)
+                .map(|(value, at)| match row[*at] {
+                    Field::Int(number) => number.to_string(),
+                    _ => value.text().unwrap_or_default().to_owned(),
+                })
                 .collect()
         };
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
@@ -145,7 +157,7 @@ impl<H: Postgres + Log> TableSink<H> {
                     );
                 }
                 for (at, name) in &members {
-                    json.extend_from_slice(name.as_bytes());
+                    text::append(name.as_bytes(), &mut json);
                     push_value(&table.columns[*at], row[*at], &mut json);
                     json.push(b',');
                 }
@@ -232,6 +244,9 @@ fn push_value(column: &Column, field: Field<'_>, json: &mut Vec<u8>) {
             json.push(b'"');
             text::write_timestamp(micros, is_utc, json);
             json.push(b'"');
+        }
+        Field::Text(text) if matches!(column.form, Form::Scalar(ColumnType::Text)) => {
+            push_text(text.as_bytes(), json)
         }
         Field::Text(text) => {
             if column.form.read(text, json).is_none() {

@@ -1,6 +1,6 @@
 //! How the rows of each view become keys and values.
 
-use mz_sink_guest::{Chunk, ColumnType, Error, Result, ValueRef, View};
+use mz_sink_guest::{Chunk, ColumnType, Error, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use redis_fence::{Action, Pattern, Shape, split_template};
 
@@ -166,9 +166,9 @@ impl Layout {
             Format::Column(column) => column..column + 1,
             Format::Row(_) => 0..self.codecs.len(),
         };
-        let size = |column| match value(column) {
-            Some(ValueRef::Text(text)) => text.len(),
-            Some(ValueRef::Bytes(bytes)) => bytes.len(),
+        let size = |column: usize| match chunk.columns()[column].values() {
+            Values::Texts(texts) => texts.get(row).len(),
+            Values::Bytes(bytes) => bytes.get(row).len(),
             _ => 0,
         };
         let bytes: usize = stored.clone().map(size).sum();
@@ -192,11 +192,12 @@ impl Layout {
             }
             Format::Row(RowFormat::Json) => {
                 let mut out = Vec::with_capacity(bytes + 32 * self.codecs.len());
-                for (column, codec) in self.codecs.iter().enumerate() {
+                for (column, codec) in chunk.columns().iter().zip(&self.codecs) {
+                    let value = column.get(row);
                     // `null` there is the JSON value.
-                    if value(column).is_some() || codec.ty != ColumnType::Json {
+                    if value.is_some() || codec.ty != ColumnType::Json {
                         out.push(if out.is_empty() { b'{' } else { b',' });
-                        codec.push_member(value(column), &mut out);
+                        codec.push_member(value, &mut out);
                     }
                 }
                 out.push(b'}');

@@ -1,6 +1,6 @@
 //! The values of one column as Redis stores them, and as `verify` reads them.
 
-use mz_sink_guest::json::{PlainText, push_plain, push_text};
+use mz_sink_guest::json::{PlainText, push_bool, push_plain, push_text};
 use mz_sink_guest::text::{self, Type};
 use mz_sink_guest::{Column, ColumnType, ValueRef, View};
 use serde::de::IgnoredAny;
@@ -63,8 +63,9 @@ impl Codec {
     }
 
     /// Appends the name and the value as a member of a JSON object.
+    #[inline]
     pub fn push_member(&self, value: Option<ValueRef<'_>>, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.member);
+        text::append(&self.member, out);
         let Some(value) = value else {
             return out.extend_from_slice(b"null");
         };
@@ -78,11 +79,16 @@ impl Codec {
                 return out.extend_from_slice(b"-0.0");
             }
             ValueRef::Float(number) => number.is_finite(),
-            ValueRef::Int(number) => {
-                self.plain == Some(PlainText::Integer) && number.unsigned_abs() <= EXACT
+            ValueRef::Int(number)
+                if self.plain == Some(PlainText::Integer) && number.unsigned_abs() <= EXACT =>
+            {
+                PlainText::Integer.push(value, out);
+                return;
             }
+            ValueRef::Int(_) => false,
             ValueRef::Uint(number) => number <= EXACT,
-            ValueRef::Text(_) | ValueRef::Bool(_) => true,
+            ValueRef::Bool(value) => return push_bool(value, out),
+            ValueRef::Text(_) => true,
         };
         out.extend((!is_bare).then_some(b'"'));
         self.push_value(value, out);

@@ -3,6 +3,7 @@
 //! A value that is followed by another has `%` and the separator's first character percent-encoded. The
 //! last value is written as it is.
 
+use mz_sink_guest::text::append;
 use percent_encoding::{percent_decode, percent_encode_byte};
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +115,7 @@ impl Pattern {
     /// Makes a key. `value` appends the text of a field, or returns false if it has none.
     pub fn render(&self, mut value: impl FnMut(usize, &mut Vec<u8>) -> bool) -> Option<Vec<u8>> {
         let mut key = Vec::with_capacity(self.prefix.len() + 24);
-        key.extend_from_slice(self.prefix.as_bytes());
+        append(self.prefix.as_bytes(), &mut key);
         for (index, field) in self.fields.iter().enumerate() {
             let start = key.len();
             if !value(index, &mut key) {
@@ -129,7 +130,7 @@ impl Pattern {
                     }
                 }
             }
-            key.extend_from_slice(field.suffix.as_bytes());
+            append(field.suffix.as_bytes(), &mut key);
         }
         Some(key)
     }
