@@ -160,3 +160,38 @@ impl Fields for Row<'_> {
         self.value(index)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROW: &[u8] = b"D\0\0\0\x10\0\x02\xff\xff\xff\xff\0\0\0\x02ab";
+
+    fn block() -> RowBlock {
+        let mut block = RowBlock::default();
+        block.clear(Arc::new(vec![String::new(); 2]));
+        block
+    }
+
+    #[test]
+    fn messages_can_be_split_anywhere() {
+        let messages = ROW.repeat(3);
+        for split in 0..=messages.len() {
+            let mut block = block();
+            let taken = block.push_messages(&messages[..split]).unwrap();
+            block.push_messages(&messages[taken..]).unwrap();
+            let rows = block.rows().map(|row| [row.value(0), row.value(1)]);
+            assert!(rows.eq([[None, Some(&b"ab"[..])]; 3]));
+        }
+    }
+
+    #[test]
+    fn a_wrong_length_or_number_of_values_is_refused() {
+        for at in [4, 6, 14] {
+            let (mut block, mut message) = (block(), ROW.to_vec());
+            message[at] = 3;
+            assert_eq!(block.push_messages(&[ROW, &message].concat()), None);
+            assert!(block.is_empty());
+        }
+    }
+}

@@ -63,7 +63,7 @@ def _generator(width: int) -> Callable[..., Iterator[Change]]:
         items=", ".join(f"k{i}: v{i}" for i in range(width)),
     )
     scope: dict[str, Callable[..., Any]] = {"Change": Change, "new": object.__new__}
-    exec(source, scope)
+    exec(source, scope)  # noqa: S102 (no name or value is in the source)
     return scope["changes"]
 
 

@@ -57,27 +57,27 @@ def _value(kind: Any, value: Any) -> Any:
     return value
 
 
-def _unpack(column: dict[str, Any], payload: memoryview) -> list[Any]:
-    data = payload[column["start"] : column["end"]]
-    values: list[Any]
-    match column["encoding"]:
+def _unpack(encoding: str, data: memoryview) -> list[Any]:
+    match encoding:
         case "boolean":
-            values = data.cast("?").tolist()
+            return data.cast("?").tolist()
         case "int64":  # All supported platforms are little-endian.
-            values = data.cast("q").tolist()
+            return data.cast("q").tolist()
         case "utf8":
-            values = str(data[:-1], "utf-8").split("\0")
-        case _:
-            raise ValueError("unknown encoding")
-    for row in column["nulls"]:
-        values[row] = None
-    return values
+            return str(data[:-1], "utf-8").split("\0")
+    raise ValueError("unknown encoding")
 
 
 def decode_column(kind: Any, column: list[Any] | dict[str, Any], payload: memoryview) -> list[Any]:
-    values = column if isinstance(column, list) else _unpack(column, payload)
-    if kind == "int64" and values is not column:
-        return values
+    if isinstance(column, list):
+        return _convert(kind, column)
+    values = _unpack(column["encoding"], payload[column["start"] : column["end"]])
+    for row in column["nulls"]:
+        values[row] = None
+    return _convert(kind, values) if column["encoding"] == "utf8" else values
+
+
+def _convert(kind: Any, values: list[Any]) -> list[Any]:
     if kind == "json" or isinstance(kind, dict):
         return [None if text is None else _value(kind, _parse_exact(text)) for text in values]
     convert = _SCALARS.get(kind)
