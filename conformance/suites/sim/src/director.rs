@@ -179,8 +179,15 @@ impl Director {
             return;
         }
         let mut verified = tokio::spawn(proof::verify(self.sim.clone(), target));
+        // With a tiny result limit, the worker needs very long for the backlog of a slow `verify`.
+        let mut changes = 0..200;
         let verified = loop {
-            self.tick();
+            if changes.next().is_some() {
+                self.tick();
+            } else {
+                let elapsed = self.sim.millis();
+                self.sim.state().world.advance(elapsed);
+            }
             tokio::select! {
                 biased;
                 verified = &mut verified => break verified,
