@@ -171,3 +171,23 @@ fn every_test_that_holds_a_promise_exists() {
     }
     assert!(tests > 30, "only {tests} tests are named");
 }
+
+/// clap checks this only with debug assertions, which dependencies are compiled without.
+#[test]
+fn no_command_has_two_arguments_with_one_name() {
+    let mut commands = vec![<Arguments as clap::CommandFactory>::command()];
+    while let Some(command) = commands.pop() {
+        let mut seen = std::collections::HashSet::new();
+        for argument in command.get_arguments() {
+            let long = argument.get_long().map(|it| format!("--{it}"));
+            let short = argument.get_short().map(|it| format!("-{it}"));
+            for name in [Some(argument.get_id().to_string()), long, short]
+                .into_iter()
+                .flatten()
+            {
+                assert!(seen.insert(name), "{command}: {}", argument.get_id());
+            }
+        }
+        commands.extend(command.get_subcommands().cloned());
+    }
+}

@@ -162,6 +162,30 @@ impl Scope {
         Ok(self.summarized(argument, endpoints)?.0)
     }
 
+    /// Whether the sink is looked up by its name, so that flags cannot change it.
+    fn is_named(&self, argument: Option<&ComponentPlace>, endpoints: &Endpoints) -> bool {
+        let name = argument
+            .and_then(locate::as_name)
+            .filter(|_| !endpoints.is_given());
+        self.config_dir.is_some()
+            || self.sink.is_some()
+            || name.is_some_and(|it| Builtin::named(it).is_none())
+    }
+
+    /// `--sink-id` as a filter of dead letters. A sink that is looked up by its name keeps its id.
+    pub fn sink_id_filter(
+        &mut self,
+        argument: Option<&ComponentPlace>,
+        endpoints: &Endpoints,
+        server: &ProcessArguments,
+    ) -> Option<String> {
+        if self.is_named(argument, endpoints) || server.is_explicit() {
+            self.overrides.sink_id.take()
+        } else {
+            self.overrides.sink_id.clone()
+        }
+    }
+
     fn summarized(
         &self,
         argument: Option<&ComponentPlace>,
@@ -170,13 +194,7 @@ impl Scope {
         if !endpoints.is_given() && self.overrides.is_empty() {
             return Ok((self.locate(argument)?, Vec::new()));
         }
-        let name = argument
-            .and_then(locate::as_name)
-            .filter(|_| !endpoints.is_given());
-        if self.config_dir.is_some()
-            || self.sink.is_some()
-            || name.is_some_and(|it| Builtin::named(it).is_none())
-        {
+        if self.is_named(argument, endpoints) {
             let text = "--from, --set, --secret, --allow and --sink-id cannot be combined with a sink's \
                         name, --config-dir or --sink; pass its component or file instead";
             return Err(Failure::usage("arguments", text));

@@ -26,7 +26,7 @@ pub struct OverrideArguments {
     allow: Vec<String>,
     /// The id under which the checkpoint is stored. Sinks that differ only in `--set` each need one.
     #[arg(long, value_name = "ID")]
-    sink_id: Option<String>,
+    pub(super) sink_id: Option<String>,
     /// Deliver arrays, jsonb, times and bytea as typed JSON. Sets source.typed_values.
     #[arg(long)]
     typed_values: bool,

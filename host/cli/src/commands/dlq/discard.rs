@@ -26,10 +26,11 @@ pub struct Arguments {
 /// # Errors
 /// When the file cannot be rewritten: nothing is taken out then.
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    let place = &arguments.place;
+    let place = &mut arguments.place;
     let sink = arguments
         .chosen
         .take_sink(place.file.is_some() || place.scope.names_sink())?;
+    arguments.chosen.filters.sink_id = place.sink_id_filter(sink.as_ref());
     if let Some(sink) = place.on_server(sink.as_ref())? {
         let (count, requests) = arguments.chosen.on_server(&sink, arguments.yes)?;
         if !is_confirmed(count, arguments.yes)? {

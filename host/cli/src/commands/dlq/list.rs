@@ -50,11 +50,12 @@ pub struct ShowArguments {
 ///
 /// # Errors
 /// When the file cannot be read.
-pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
+pub fn list(mut arguments: ListArguments) -> Result<(), Failure> {
+    arguments.filters.sink_id = arguments.place.sink_id_filter(arguments.component.as_ref());
     let (place, sink) = (&arguments.place, arguments.component.as_ref());
     let selection = arguments.filters.selection(&[]);
     if let Some(sink) = place.on_server(sink)? {
-        return print(&select(&selection, sink.dead_letters()?)?, arguments);
+        return print(&select(&selection, sink.dead_letters()?)?, &arguments);
     }
     let store = if place.file.is_some() {
         place.read(sink)?
@@ -70,7 +71,7 @@ pub fn list(arguments: &ListArguments) -> Result<(), Failure> {
     warn_of_cut(&*store);
     let chosen = entries(&*store, &selection)?;
     let chosen: Vec<_> = chosen.iter().map(DeadLetterSummary::from).collect();
-    print(&chosen, arguments)
+    print(&chosen, &arguments)
 }
 
 fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), Failure> {

@@ -37,6 +37,7 @@ pub struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// List the dead letters with their keys, but without other values.
+    #[command(mut_args(describe_sink_id))]
     List(list::ListArguments),
     /// Show one row with its values.
     Show(list::ShowArguments),
@@ -46,9 +47,19 @@ enum Command {
     /// receives the original event, with its idempotency key. Pause a running worker first, unless
     /// its dead letters are in a table or you use --server. A dead letter is kept if the sink rejects
     /// it again, or if several rows still have its key.
+    #[command(mut_args(describe_sink_id))]
     Replay(replay::Arguments),
     /// Delete dead letters without delivering their rows.
+    #[command(mut_args(describe_sink_id))]
     Discard(discard::Arguments),
+}
+
+fn describe_sink_id(argument: clap::Arg) -> clap::Arg {
+    if argument.get_id() != "sink_id" {
+        return argument;
+    }
+    argument
+        .help("Select only dead letters with this sink id. Also sets the id, as it does for `run`")
 }
 
 /// Runs one of the commands.
@@ -58,7 +69,7 @@ enum Command {
 pub fn run(arguments: Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     match arguments.command {
-        Command::List(arguments) => list::list(&arguments),
+        Command::List(arguments) => list::list(arguments),
         Command::Show(arguments) => list::show(&arguments),
         Command::Replay(arguments) => replay::run(arguments),
         Command::Discard(arguments) => discard::run(arguments),
@@ -81,6 +92,11 @@ struct FileArguments {
 }
 
 impl FileArguments {
+    fn sink_id_filter(&mut self, sink: Option<&ComponentPlace>) -> Option<String> {
+        self.scope
+            .sink_id_filter(sink, &self.endpoints, &self.server)
+    }
+
     fn on_server(&self, sink: Option<&ComponentPlace>) -> Result<Option<ServedSink>, Failure> {
         let is_local = self.file.is_some() || self.endpoints.is_given();
         self.scope.on_server(sink, is_local, &self.server)
@@ -127,8 +143,8 @@ struct Filters {
     /// Select only dead letters of this category.
     #[arg(long, value_name = "WORD")]
     category: Option<String>,
-    /// Select only dead letters with this sink id.
-    #[arg(long, value_name = "ID")]
+    /// From [`Scope::sink_id_filter`].
+    #[arg(skip)]
     sink_id: Option<String>,
 }
 
@@ -152,7 +168,7 @@ struct Chosen {
     #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// Select all dead letters.
-    #[arg(long, conflicts_with_all = ["ids", "view", "category", "sink_id"])]
+    #[arg(long, conflicts_with_all = ["ids", "view", "category"])]
     all: bool,
     #[command(flatten)]
     filters: Filters,
@@ -193,7 +209,7 @@ impl Chosen {
     ) -> Result<(usize, Vec<Vec<String>>), Failure> {
         sink.require_recovery()?;
         let chosen = select(&self.selection()?, sink.dead_letters()?)?;
-        if self.all && is_unprompted {
+        if self.all && self.filters.sink_id.is_none() && is_unprompted {
             return Ok((chosen.len(), vec![Vec::new()]));
         }
         let ids: Vec<_> = chosen.into_iter().map(|letter| letter.id).collect();

@@ -38,6 +38,10 @@ pub struct Arguments {
 /// When they could not be written; they stay in the file then.
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let named = arguments.chosen.take_sink(arguments.scope.names_sink())?;
+    arguments.chosen.filters.sink_id =
+        arguments
+            .scope
+            .sink_id_filter(named.as_ref(), &arguments.endpoints, &arguments.server);
     let is_local = arguments.endpoints.is_given();
     if let Some(sink) = arguments
         .scope

@@ -152,6 +152,18 @@ async fn what_is_still_wrong_stays_until_it_is_given_up() {
     let list = dlq(&world, "list --config CONFIG --json").await;
     let left: serde_json::Value = serde_json::from_str(list.output.trim()).unwrap();
     assert_eq!(left["category"], "null-key");
+    let own = left["sink_id"].as_str().unwrap();
+    for (sink_id, expected) in [("other", ""), (own, &list.output)] {
+        let list = format!("list --config CONFIG --json --sink-id {sink_id}");
+        assert_eq!(dlq(&world, &list).await.output, expected);
+    }
+    dlq(
+        &world,
+        "discard --config CONFIG --sink-id other --all --yes",
+    )
+    .await;
+    let replay = format!("replay COMPONENT --config CONFIG --sink-id {own} --all --yes");
+    says(&dlq(&world, &replay).await, 1, "NULL in its key");
     let id = &left["id"].as_str().unwrap()[..8];
     let shown = dlq(&world, &format!("show {id} --config CONFIG")).await;
     says(&shown, 0, "no key");

@@ -85,7 +85,7 @@ async fn dead_letters(fixture: &mut Fixture) {
     let large = "x".repeat(300 << 10);
     let insert = format!("INSERT INTO TABLE VALUES (71, '{large}'), (72, '{large}')");
     commit(fixture, &insert).await;
-    for flags in ["", " --json", " --category none"] {
+    for flags in ["", " --json", " --category none", " --sink-id other"] {
         let words = format!("dlq list acme/s0{flags}");
         let remote = fixture.run(RECOVERY, &words).await.output;
         assert_eq!(remote, fixture.locally(&words).await.output);
