@@ -5,6 +5,7 @@
 //! Canonical JSON (RFC 8785), so that equal checkpoints are equal texts. All formats are pinned by
 //! `conformance/fixtures/vectors/checkpoint.json`.
 
+use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::CatalogError;
@@ -78,6 +79,44 @@ pub struct ViewIdentity {
     pub needs_snapshot: bool,
 }
 
+/// Serializes with sorted keys, which makes these types RFC 8785 JSON. A general canonicalizer would
+/// allocate and sort every object in each commit.
+struct Canonical<'a, T>(&'a T);
+
+impl Serialize for Canonical<'_, Checkpoint> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (checkpoint, mut map) = (self.0, serializer.serialize_map(None)?);
+        let needs_snapshot = checkpoint.views.iter().any(|view| view.needs_snapshot);
+        map.serialize_entry("component", &checkpoint.component)?;
+        map.serialize_entry("epoch", &checkpoint.epoch)?;
+        map.serialize_entry("format", &if needs_snapshot { 2 } else { 1 })?;
+        map.serialize_entry("frontier", &checkpoint.frontier.map(|it| it.to_string()))?;
+        map.serialize_entry("generation", &checkpoint.generation)?;
+        map.serialize_entry("nonce", &checkpoint.nonce)?;
+        map.serialize_entry("sink_id", &checkpoint.sink_id)?;
+        let views = Vec::from_iter(checkpoint.views.iter().map(Canonical));
+        map.serialize_entry("views", &views)?;
+        map.end()
+    }
+}
+
+impl Serialize for Canonical<'_, ViewIdentity> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (view, mut map) = (self.0, serializer.serialize_map(None)?);
+        map.serialize_entry("columns", &view.columns)?;
+        map.serialize_entry("envelope", &view.envelope)?;
+        map.serialize_entry("id", &view.id)?;
+        map.serialize_entry("key", &view.key)?;
+        map.serialize_entry("name", &view.name)?;
+        if view.needs_snapshot {
+            map.serialize_entry("needs_snapshot", &true)?;
+        }
+        map.serialize_entry("object", &view.object)?;
+        map.serialize_entry("shard", &view.shard)?;
+        map.end()
+    }
+}
+
 /// Why a stored checkpoint cannot be used. Never contains the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -122,12 +161,7 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError::TooLong`] when there are more columns than a checkpoint can name.
     pub fn encode(&self) -> Result<String, CheckpointError> {
-        let needs_snapshot = self.views.iter().any(|view| view.needs_snapshot);
-        let written = Self {
-            format: if needs_snapshot { 2 } else { 1 },
-            ..self.clone()
-        };
-        let text = serde_json_canonicalizer::to_string(&written)
+        let text = serde_json::to_string(&Canonical(self))
             .map_err(|e| CheckpointError::Unreadable(e.to_string()))?;
         if text.len() > MAX_BYTES {
             return Err(CheckpointError::TooLong(text.len()));
@@ -329,6 +363,15 @@ mod tests {
             let read = Checkpoint::parse(&text, "s").unwrap();
             prop_assert_eq!(&read, &written);
             prop_assert_eq!(read.encode().unwrap(), text);
+        }
+
+        #[test]
+        fn the_text_is_canonical_json(mut written in any_checkpoint(), format in 1..=FORMAT) {
+            written.format = format;
+            written.views[0].needs_snapshot = format == 2;
+            written.nonce.extend('\0'..='\u{a0}');
+            let canonical = serde_json_canonicalizer::to_string(&written).unwrap();
+            prop_assert_eq!(written.encode().unwrap(), canonical);
         }
 
         /// One character is replaced or removed. The result is refused or has another meaning. It
