@@ -372,7 +372,8 @@ impl Chunk {
     }
 
     /// Bytes of some rows, counted as in [`Chunk::byte_len`] but for the bitmaps.
-    fn bytes_of(&self, rows: Range<usize>) -> usize {
+    #[doc(hidden)]
+    pub fn bytes_of(&self, rows: Range<usize>) -> usize {
         let counts = if self.counts.is_empty() { 0 } else { 8 };
         let columns = self.columns.iter().map(|column| match &column.values {
             Values::Booleans(_) => rows.len(),

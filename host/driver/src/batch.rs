@@ -19,7 +19,7 @@ use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 use crate::spill::Spill;
 pub(crate) use acknowledged::Acknowledged;
-use part::{Part, load};
+use part::{Part, concat, load};
 use streamed::{RowRequests, Streamed};
 
 mod acknowledged;
@@ -345,23 +345,21 @@ impl BatchRows for BatchReader {
         };
         // A row that is larger comes alone.
         let end = part.end_within(row, max_bytes).max(row + 1);
-        let mut pulled = if row == 0 && end == part.rows() {
-            part
-        } else {
-            Arc::new(part.slice(row..end))
-        };
+        let (view, mut bytes) = (part.view, part.bytes_of(row..end));
+        let mut pieces = vec![(part, row..end)];
         self.position += (end - row) as u64;
         // A part has only about 1 MiB. Sinks send what they get at once in one request, so more rows
         // make fewer requests. If the next part cannot be read, the next call returns the error.
         while let Ok(Some((part, row))) = self.load(access) {
-            let end = part.end_within(row, max_bytes.saturating_sub(pulled.byte_len()));
-            if part.view != pulled.view || end == row {
+            let end = part.end_within(row, max_bytes.saturating_sub(bytes));
+            if part.view != view || end == row {
                 break;
             }
-            Arc::make_mut(&mut pulled).extend_from(&part, row..end);
+            bytes += part.bytes_of(row..end);
+            pieces.push((part, row..end));
             self.position += (end - row) as u64;
         }
-        Ok(Some((at, pulled)))
+        Ok(Some((at, concat(&pieces))))
     }
 
     fn acknowledge(&mut self, rows: Range<u64>) {

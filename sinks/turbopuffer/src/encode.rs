@@ -10,7 +10,7 @@ use crate::scalar::{MICROS_PER_DAY, push_datetime, push_decimal, push_float, pus
 use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::transform::{EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::Encoding;
-use crate::vector::ColumnVectors;
+use crate::vector::{self, ColumnVectors};
 use crate::{array, ids};
 
 /// Values that are the same for all rows of a batch.
@@ -64,8 +64,10 @@ pub(crate) fn body(
             open_column(&attribute.name, &mut out);
             let placeholder = table.placeholder(&attribute.name);
             separated(rows, &mut out, |row, out| {
-                let vector = vectors.get(&(attribute.column, row));
-                push_quoted(vector.map_or(placeholder.as_bytes(), Vec::as_slice), out);
+                match vectors.get(&(attribute.column, row)) {
+                    Some(numbers) => vector::push_encoded(numbers, out),
+                    None => push_quoted(placeholder.as_bytes(), out),
+                }
             });
         } else if table.embedded_columns.contains(&attribute.column) {
             push_embedded(table, attribute, chunk, rows, &mut out)?;

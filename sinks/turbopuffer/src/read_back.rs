@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::PlainText;
 use mz_sink_guest::text::Type;
@@ -321,7 +320,7 @@ fn of_column(encoding: Encoding, ty: &Type, stored: Value) -> Value {
         // NaN and infinities are text in JSON rows, too.
         PlainText::Float | PlainText::Float32 => number(),
         PlainText::Base64 => {
-            let bytes = STANDARD.decode(text).ok();
+            let bytes = STANDARD.decode_to_vec(text).ok();
             bytes.map(|bytes| json!(format!("\\x{}", hex::encode(bytes))))
         }
         PlainText::Date | PlainText::Time | PlainText::Timestamp | PlainText::TimestampTz => None,

@@ -207,7 +207,7 @@ fn screen_attribute(
                     None if is_deleted => continue,
                     None => "is null, and every document must have a vector",
                     Some(Some(numbers)) if numbers.len() == dimensions as usize => {
-                        vectors.insert((attribute.column, row), vector::base64(&numbers));
+                        vectors.insert((attribute.column, row), numbers);
                         continue;
                     }
                     Some(Some(_)) => "does not have the number of dimensions set in `vectors`",

@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64_simd::STANDARD;
 use mz_sink_guest::Error;
 use serde_json::{Value, json};
 
@@ -13,8 +12,8 @@ use crate::config::{Element, Vector, invalid};
 const MAX_DIMENSIONS: u32 = 10_752;
 pub(crate) const MAX_VECTORS: usize = 8;
 
-/// The encoded vectors of a chunk, by column and row.
-pub(crate) type ColumnVectors = HashMap<(usize, usize), Vec<u8>>;
+/// The [`parsed`] vectors of a chunk, by column and row.
+pub(crate) type ColumnVectors = HashMap<(usize, usize), Vec<[u8; 4]>>;
 
 impl Vector {
     /// The attribute's entry in a schema; an error when the dimensions are out of range.
@@ -46,20 +45,19 @@ impl Vector {
 /// digits.
 pub(crate) fn encoded(numbers: &[f32]) -> String {
     let words: Vec<_> = numbers.iter().map(|n| n.to_le_bytes()).collect();
-    STANDARD.encode(words.as_flattened())
+    STANDARD.encode_to_string(words.as_flattened())
 }
 
-/// Like [`encoded`] for the result of [`parsed`]. A `String` would cost a pass that validates it.
-pub(crate) fn base64(numbers: &[[u8; 4]]) -> Vec<u8> {
-    let bytes = numbers.as_flattened();
-    let mut out = vec![0; bytes.len().div_ceil(3) * 4];
-    let written = STANDARD.encode_slice(bytes, &mut out);
-    debug_assert_eq!(written, Ok(out.len()));
-    out
+/// Appends the result of [`parsed`] as a JSON string, in the form of [`encoded`].
+pub(crate) fn push_encoded(numbers: &[[u8; 4]], out: &mut Vec<u8>) {
+    out.push(b'"');
+    STANDARD.encode_append(numbers.as_flattened(), out);
+    out.push(b'"');
 }
 
 /// The little-endian numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
 /// all of them are finite. The shared decoder would scan each number once more, to find its end.
+#[inline(never)]
 pub(crate) fn parsed(text: &str) -> Option<Vec<[u8; 4]>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.as_bytes();
     let mut numbers = Vec::with_capacity(rest.len() / 8);

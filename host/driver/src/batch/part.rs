@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use mz_sink_core::batch::PullError;
-use mz_sink_core::chunk::Chunk;
+use mz_sink_core::chunk::{Chunk, Values};
 use mz_sink_core::pairing::{self, Pairs};
 use mz_sink_core::release::{STREAMED, Segment, SegmentId};
 
@@ -103,4 +103,31 @@ pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> 
         }
         Part::Snapshot(part) => Ok(Arc::new(pairing::of_snapshot(&*load(part, spill)?))),
     }
+}
+
+/// Joins rows of one or more chunks. Text is allocated once, because growing would copy it again.
+pub(super) fn concat(pieces: &[(Arc<Chunk>, Range<usize>)]) -> Arc<Chunk> {
+    if let [(chunk, rows)] = pieces
+        && rows.len() == chunk.rows()
+    {
+        return chunk.clone();
+    }
+    let mut joined = pieces[0].0.empty_like();
+    for (index, column) in joined.columns.iter_mut().enumerate() {
+        let lengths = pieces
+            .iter()
+            .map(|(chunk, rows)| match &chunk.columns[index].values {
+                Values::Texts(texts) => {
+                    (texts.offsets[rows.end] - texts.offsets[rows.start]) as usize
+                }
+                _ => 0,
+            });
+        if let Values::Texts(texts) = &mut column.values {
+            texts.data.reserve_exact(lengths.sum());
+        }
+    }
+    for (chunk, rows) in pieces {
+        joined.extend_from(chunk, rows.clone());
+    }
+    Arc::new(joined)
 }
