@@ -13,7 +13,8 @@ use crate::layout::{self, Format, Layout, TOO_LARGE};
 use crate::settings::{ExistingKeys, RowFormat, Settings};
 use crate::sweep::{WrittenKeys, any_key, sweep};
 
-const PULL_BYTES: u32 = 1 << 20;
+/// Small enough for a chunk to stay in the CPU's cache.
+const PULL_BYTES: u32 = 128 << 10;
 
 /// The Redis sink.
 pub struct RedisSink<H> {
