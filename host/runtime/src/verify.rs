@@ -162,21 +162,22 @@ pub async fn repair(
 
 /// Converts an error of reading a target or its views.
 pub fn failure(error: VerifyFailure) -> Failure {
+    // The usual advice is for a worker.
+    if let VerifyFailure::Session(
+        cause @ SessionError::Server {
+            class: ErrorClass::StreamPoisoned,
+            error,
+        },
+    ) = &error
+    {
+        let message = format!(
+            "the object produced an error: {error}. Fix its cause, and run `verify` again once the sink \
+             has recovered; a sink that has stopped on the error needs `mz-wasm-sink resnapshot`"
+        );
+        return Failure::needs_operator(cause.code(), message);
+    }
     // Exit code 1 says that the target differs, so that this needs another one.
     let code = match &error {
-        // The usual advice is for a worker.
-        VerifyFailure::Session(
-            cause @ SessionError::Server {
-                class: ErrorClass::StreamPoisoned,
-                error,
-            },
-        ) => {
-            let message = format!(
-                "the object produced an error: {error}. Fix its cause, and run `verify` again once the sink \
-                 has recovered; a sink that has stopped on the error needs `mz-wasm-sink resnapshot`"
-            );
-            return Failure::needs_operator(cause.code(), message);
-        }
         VerifyFailure::Session(cause @ SessionError::Server { .. }) => cause.code(),
         VerifyFailure::Session(cause) if cause.needs_operator() => {
             return Failure::needs_operator(cause.code(), cause);

@@ -272,3 +272,51 @@ async fn what_turbopuffer_converts_by_configuration_is_equal() {
     let report = report(&world, &guest("turbopuffer").unwrap(), &[]).await;
     assert_eq!(counts(&report), [2, 0, 0, 0], "{report}");
 }
+
+/// The view has no history, and each of its timestamps needs several slices.
+#[tokio::test(flavor = "multi_thread")]
+async fn it_ends_when_the_view_changes_faster_than_it_is_read() {
+    let options = materialize_sim::Options {
+        stock: true,
+        tick: Duration::from_millis(50),
+        ..Default::default()
+    };
+    let world = World::simulated(options).await.unwrap();
+    let control = world.control().unwrap();
+    control.set_max_result_size(Some(32 << 10));
+    let create = "CREATE TABLE t (k int NOT NULL, v text)";
+    let fill = "INSERT INTO t SELECT g, repeat('x', 2000) FROM generate_series(1, 40) g";
+    world.sql(&[create, fill]).await.unwrap();
+    let table = Table {
+        name: "t".into(),
+        columns: vec!["k".into(), "v".into()],
+    };
+    let mut host = world.host(&table).unwrap();
+    world.committed(0, &mut host).await.unwrap();
+    host.kill_9().unwrap();
+
+    let slices = || {
+        control
+            .statements()
+            .iter()
+            .filter(|sql| sql.contains("crc32"))
+            .count()
+    };
+    // Each slice that is read causes a change of every row.
+    let traffic = async {
+        let mut seen = slices();
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if slices() > seen {
+                seen = slices();
+                let update = format!("UPDATE t SET v = '{seen:02000}'");
+                world.sql(&[&update]).await.unwrap();
+            }
+        }
+    };
+    let component = guest("turbopuffer").unwrap();
+    tokio::select! {
+        right = report(&world, &component, &[]) => assert_eq!(counts(&right), [40, 0, 0, 0]),
+        () = traffic => {}
+    }
+}
