@@ -59,9 +59,14 @@ fn start_with(format: LogFormat, recent: Option<RecentLog>) {
     };
     // Spans are for traces. In lines, they would only repeat what is there.
     let lines = lines.with_filter(filter_fn(|about| about.is_event()));
+    let filters_by_span = filter.to_string().contains('[');
     let registry = tracing_subscriber::registry().with(filter);
     let registry = registry.with(lines).with(recent);
-    registry.with(traces::layer()).init();
+    let traces = traces::layer();
+    // The registry would also record spans that nothing reads, which slows every commit.
+    let needs_spans = traces.is_some() || filters_by_span;
+    let events_only = (!needs_spans).then(|| filter_fn(|about| !about.is_span()));
+    registry.with(traces).with(events_only).init();
 }
 
 /// Makes the `RUST_LOG` targets `mz_wasm_sink` and `mz_sink_plugin` cover the crates behind them.
