@@ -141,11 +141,8 @@ async fn a_plan_shows_that_another_component_switches_the_form_of_values() {
     fs::copy(released, old.join("sinks/acme/s0.wasm")).unwrap();
     for (live, from, form) in [(&old, &new, "typed"), (&new, &old, "text")] {
         let ended = run(&[&"plan", &"--config-dir", live, &"--from", from], folder).await;
-        ended.assert(
-            0,
-            &[&format!(
-                "values become {form}: the sink stops until `resnapshot`"
-            )],
-        );
+        let output = ended.assert_clean();
+        let expected = format!("values become {form}: the sink stops until `resnapshot`");
+        assert!(output.contains(&expected), "{output}");
     }
 }
