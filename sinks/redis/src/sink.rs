@@ -13,8 +13,7 @@ use crate::layout::{self, Format, Layout, TOO_LARGE};
 use crate::settings::{ExistingKeys, RowFormat, Settings};
 use crate::sweep::{WrittenKeys, any_key, sweep};
 
-/// Small enough for a chunk to stay in the CPU's cache.
-const PULL_BYTES: u32 = 128 << 10;
+const PULL_BYTES: u32 = 1 << 20;
 
 /// The Redis sink.
 pub struct RedisSink<H> {
