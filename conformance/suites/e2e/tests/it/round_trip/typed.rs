@@ -162,7 +162,7 @@ async fn redis_has_typed_values_under_text_keys() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn a_key_with_array_bounds_is_repaired_or_reported() {
-    const ROW: &str = "t:[0%3A1]={7,8}";
+    const ROW: &str = "t:[0:1]={7,8}";
     let redis = e2e::simulated(Redis::start()).await.unwrap();
     let (control, node) = (redis.world.control().unwrap(), &redis.nodes[0]);
     let columns =
@@ -190,7 +190,7 @@ async fn a_key_with_array_bounds_is_repaired_or_reported() {
     expect(repair, 0, "1 row was rewritten").await;
     assert_eq!(node.cli(&["GET", ROW]).await.unwrap(), stored);
 
-    node.cli(&["SET", "t:[0%3A0]={9}", r#"{"k":[9],"v":1}"#])
+    node.cli(&["SET", "t:[0:0]={9}", r#"{"k":[9],"v":1}"#])
         .await
         .unwrap();
     expect(repair, 1, "still differs from its view; use `resnapshot`").await;
