@@ -189,7 +189,7 @@ impl Values {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn get(&self, row: usize) -> Value<'_> {
         match self {
             Self::Booleans(v) => Value::Boolean(v[row] != 0),
@@ -232,7 +232,7 @@ impl ColumnData {
     ///
     /// # Panics
     /// When `row` is out of range.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, row: usize) -> Value<'_> {
         if self.is_null(row) {
             Value::Null

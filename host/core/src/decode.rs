@@ -273,8 +273,12 @@ impl Decoder {
                 some => some,
             };
             match value {
-                Some(value) => text::push(&mut data.values, &column.ty, value)
-                    .ok_or_else(|| bad(&column.name, &type_name(&column.ty)))?,
+                Some(value) => {
+                    // `ok_or_else` is not inlined here, which costs a call for each value.
+                    if text::push(&mut data.values, &column.ty, value).is_none() {
+                        return Err(bad(&column.name, &type_name(&column.ty)));
+                    }
+                }
                 None => data.values.push_null(),
             }
             data.mark(at, value.is_none());

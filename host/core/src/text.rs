@@ -7,7 +7,7 @@ const EACH_BYTE: u64 = u64::MAX / 0xff;
 
 /// Appends the value that `text` stands for; `None` when it is not of type `ty`.
 /// Nothing is appended then.
-#[inline]
+#[inline(always)]
 pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
     // For the most common types, a call would cost as much as the work.
     match (values, ty) {
@@ -21,7 +21,7 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
 }
 
 /// Reads overlapping words. The standard library checks a short value byte by byte.
-#[inline]
+#[inline(always)]
 fn is_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk().filter(|_| text.len() < 64) else {
         return text.is_ascii();
@@ -84,7 +84,7 @@ pub(crate) fn parse_unsigned(text: &[u8]) -> Option<u64> {
 }
 
 /// See [`parse_unsigned`].
-#[inline]
+#[inline(always)]
 pub(crate) fn parse_signed(text: &[u8]) -> Option<i64> {
     parse_digits(text).map_or_else(|| parse_checked(text), |number| number.try_into().ok())
 }
@@ -95,7 +95,7 @@ fn parse_checked<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
 }
 
 /// Reads overlapping words, because a loop over a varying number of digits is mispredicted.
-#[inline]
+#[inline(always)]
 fn parse_digits(text: &[u8]) -> Option<u64> {
     const E8: u64 = 100_000_000;
     let word = |at: usize| Some(u64::from_le_bytes(*text.get(at..)?.first_chunk()?));
@@ -119,7 +119,7 @@ fn parse_digits(text: &[u8]) -> Option<u64> {
 }
 
 /// Converts the first 1 to 8 bytes of a little-endian word in one register.
-#[inline]
+#[inline(always)]
 fn parse_word(word: u64, len: usize) -> Option<u64> {
     let digits = (word ^ (EACH_BYTE * u64::from(b'0'))) << (8 * (8 - len));
     if (digits | digits.wrapping_add(EACH_BYTE * 0x76)) & (EACH_BYTE * 0x80) != 0 {
