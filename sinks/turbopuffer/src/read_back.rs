@@ -36,8 +36,10 @@ const EXACT: u64 = 1 << 53;
 
 type Document = Map<String, Value>;
 
-/// Documents, and the cursor of the next page.
-type Documents = (Vec<Document>, Option<Value>);
+type Row<'a> = BTreeMap<&'a str, Cell>;
+
+/// The rows of documents, and the cursor of the next page.
+type Documents<'a> = (Vec<Row<'a>>, Option<Value>);
 
 #[derive(Deserialize)]
 struct Found {
@@ -75,7 +77,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
             .map(serde_json::from_slice)
             .transpose()
             .map_err(invalid_cursor)?;
-        let (documents, next) = if self.is_routed(namespace)? {
+        let (mut rows, next) = if self.is_routed(namespace)? {
             self.documents_of_tenants(table, namespace, after, limit)?
         } else {
             match self.documents(table, namespace, after, limit)? {
@@ -83,7 +85,6 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 None => return Err(missing(self, view, namespace)),
             }
         };
-        let mut rows: Vec<_> = documents.into_iter().map(|d| row(table, d)).collect();
         if let Some(first) = rows.first_mut().filter(|_| table.has_typed_values) {
             first.insert("mz:normalize", Cell::Value(normalizations(table)));
         }
@@ -100,13 +101,13 @@ fn invalid_cursor(_: serde_json::Error) -> Error {
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// The cursor is the last tenant, with its last id unless it has no more documents.
-    fn documents_of_tenants(
+    fn documents_of_tenants<'a>(
         &self,
-        table: &Table,
+        table: &'a Table,
         incarnation: &str,
         after: Option<Value>,
         limit: usize,
-    ) -> Result<Documents, Error> {
+    ) -> Result<Documents<'a>, Error> {
         let cursor = after
             .map(serde_json::from_value)
             .transpose()
@@ -124,6 +125,15 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 self.confirm_active(incarnation)?;
                 return Err(tenants::deleted(&namespace));
             };
+            if found.iter().any(|row| is_misplaced(table, row, tenant))
+                && self.registry().template_of(incarnation)?.as_ref()
+                    == Some(&self.config.namespace)
+            {
+                let message = format!(
+                    "the namespace `{namespace}` has a document of another tenant; run `mz-wasm-sink resnapshot`"
+                );
+                return Err(Error::permanent("misplaced-document", message));
+            }
             documents.extend(found);
             if documents.len() >= limit {
                 return Ok((documents, Some(json!([tenant, next]))));
@@ -140,13 +150,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 
     /// The live documents after an id; `None` if the namespace does not exist.
-    fn documents(
+    fn documents<'a>(
         &self,
-        table: &Table,
+        table: &'a Table,
         namespace: &str,
         after: Option<Value>,
         limit: usize,
-    ) -> Result<Option<Documents>, Error> {
+    ) -> Result<Option<Documents<'a>>, Error> {
         let mut filters = vec![json!(["deleted", "Eq", false])];
         filters.extend(after.iter().map(|id| json!(["id", "Gt", id])));
         let verified = || table.attributes.iter().filter(|a| a.is_verified);
@@ -193,7 +203,24 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         };
         let last = found.rows.last().and_then(|document| document.get("id"));
         let next = last.filter(|_| found.rows.len() >= limit).cloned();
-        Ok(Some((found.rows, next)))
+        let rows = found.rows.into_iter().map(|it| row(table, it));
+        Ok(Some((rows.collect(), next)))
+    }
+}
+
+/// Whether the row belongs to a tenant with another digest. The host cannot tell, because it sees no namespaces.
+fn is_misplaced(table: &Table, row: &Row<'_>, digest: &str) -> bool {
+    let differs = |value: &str| template::tenant(value) != digest;
+    match table
+        .tenant_column
+        .and_then(|column| row.get(table.columns[column].as_str()))
+    {
+        // Only a write knows whether the column is a padded `char(n)`.
+        Some(Cell::Value(Value::String(text))) => {
+            differs(text) && differs(text.trim_end_matches(' '))
+        }
+        Some(Cell::Value(Value::Number(number))) => differs(&number.to_string()),
+        _ => false,
     }
 }
 
@@ -208,7 +235,7 @@ fn normalizations(table: &Table) -> Value {
     table.attributes.iter().filter_map(of_column).collect()
 }
 
-fn row(table: &Table, mut document: Document) -> BTreeMap<&str, Cell> {
+fn row(table: &Table, mut document: Document) -> Row<'_> {
     let mut row = BTreeMap::new();
     if let IdRule::Uint { column } | IdRule::NonNegative { column } | IdRule::Uuid { column } =
         table.id

@@ -343,6 +343,27 @@ fn a_deleted_namespace_is_an_error_until_the_next_snapshot() {
 }
 
 #[test]
+fn a_document_in_the_namespace_of_another_tenant_is_an_error() {
+    let world = world();
+    world.write(load(&["a 1 x", "b 2 y"])).unwrap();
+    let (from, to) = (namespace(&world, "a"), namespace(&world, "b"));
+    let moved = world.documents(&from);
+    world.call(
+        "POST",
+        &format!("/v2/namespaces/{to}"),
+        &json!({ "upsert_rows": moved }),
+    );
+    world.call(
+        "POST",
+        &format!("/v2/namespaces/{from}"),
+        &json!({ "deletes": [moved[0]["id"]] }),
+    );
+    assert_stops(read_back(&world, 10), "misplaced-document", &to);
+    world.write(load(&["a 1 x", "b 2 y"])).unwrap();
+    assert_eq!(read_back(&world, 10).unwrap().len(), 2);
+}
+
+#[test]
 fn maintenance_deletes_the_expired_tombstones_of_every_tenant() {
     let mut world = world();
     world.settings["tombstone_grace"] = json!("1h");
