@@ -47,7 +47,7 @@ pub struct Arguments {
     #[command(flatten)]
     connection: Connection,
     /// Columns that identify a row, separated by commas. Shows the new row or the delete for each
-    /// key, instead of added and removed rows.
+    /// key, instead of added and removed rows. Only --resumable detects every duplicated key.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     key: Vec<String>,
     /// Like --key, for one column whose name may contain commas. Can be repeated.
@@ -151,6 +151,12 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let (of, columns) = live::resolve(&mut source, &arguments.of[0], &cluster)
         .await
         .map_err(failure)?;
+    // Scripts keep their released output.
+    if !arguments.key().is_empty() && io::IsTerminal::is_terminal(&io::stderr()) {
+        tracing::warn!(
+            "a duplicated key can appear as an update or a delete; add --resumable to detect it"
+        );
+    }
     let live = Live::new(LiveConfig {
         of,
         columns,
