@@ -17,7 +17,7 @@ export default class Events implements Sink<Config> {
       version: '0.1.0',
       guarantee: 'at-least-once',
       envelope: 'upsert',
-      config: { type: 'object', properties: { url: { type: 'string' } }, required: ['url'], 'mz:typed-values': true },
+      config: { type: 'object', properties: { url: { type: 'string' } }, required: ['url'] },
     };
   }
 

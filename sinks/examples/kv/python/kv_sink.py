@@ -21,7 +21,6 @@ class KvSink:
             "properties": {"url": {"type": "string"}, "store": {"type": "string"}},
             "required": ["url", "store"],
             "additionalProperties": False,
-            "mz:typed-values": True,
         }
         return Description("kv", "0.1.0", "convergent", "upsert", netted=True, config=config)
 

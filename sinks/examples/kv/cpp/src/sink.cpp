@@ -42,7 +42,7 @@ static mz_result patch(std::string_view body) {
 }
 
 mz_description sink_describe() {
-  const char *schema = R"({"type": "object", "mz:typed-values": true, "additionalProperties": false,
+  const char *schema = R"({"type": "object", "additionalProperties": false,
     "properties": {"url": {"type": "string"}, "store": {"type": "string"}},
     "required": ["url", "store"]})";
   return {"kv", "0.1.0", MZ_CONVERGENT, MZ_UPSERT, true, schema};

@@ -18,7 +18,7 @@ export default class KvSink {
       guarantee: 'convergent',
       envelope: 'upsert',
       netted: true,
-      config: { type: 'object', properties, required, additionalProperties: false, 'mz:typed-values': true },
+      config: { type: 'object', properties, required, additionalProperties: false },
     };
   }
 

@@ -23,7 +23,7 @@ export default class KvSink implements Sink<Config> {
       guarantee: 'convergent',
       envelope: 'upsert',
       netted: true,
-      config: { type: 'object', properties, required, additionalProperties: false, 'mz:typed-values': true },
+      config: { type: 'object', properties, required, additionalProperties: false },
     };
   }
 

@@ -22,7 +22,7 @@ export fn sink_describe() mz.mz_description {
         .envelope = mz.MZ_UPSERT,
         .netted = true,
         .config_schema =
-        \\{"type": "object", "mz:typed-values": true, "additionalProperties": false, "required": ["url", "store"],
+        \\{"type": "object", "additionalProperties": false, "required": ["url", "store"],
         \\ "properties": {"url": {"type": "string"}, "store": {"type": "string"}}}
         ,
     };
