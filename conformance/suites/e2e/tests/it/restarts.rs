@@ -260,7 +260,16 @@ async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
         let caught = u64::from_str_radix(caught.unwrap().trim(), 16).unwrap();
         caught & (1 << (Signal::SIGTERM as u64 - 1)) != 0
     };
-    while !listens() {
+    // Before its first log line, it could still stop cleanly. Some kernels hide what it waits for.
+    let (wchan, started) = (
+        format!("/proc/{}/wchan", run.id()),
+        std::time::Instant::now(),
+    );
+    let is_blocked = || {
+        std::fs::read_to_string(&wchan).is_ok_and(|it| it.contains("pipe_write"))
+            || started.elapsed() > Duration::from_secs(10)
+    };
+    while !listens() || !is_blocked() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let id = Pid::from_raw(run.id().try_into().unwrap());
