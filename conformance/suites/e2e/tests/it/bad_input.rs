@@ -57,7 +57,8 @@ async fn a_file_that_is_no_sink_is_told_from_one() {
 async fn a_component_that_is_too_large_or_needs_wasi_0_3_is_told_by_inspect_and_run() {
     let folder = folder().unwrap();
     let file = |name: &str| folder.path().join(name);
-    let mut large = std::fs::read(component().unwrap()).unwrap();
+    // It has little code, so it compiles quickly.
+    let mut large = include_bytes!("../../../../fixtures/compat/v0.1/kv-c.wasm").to_vec();
     // A custom section, which the program ignores: its kind, its length (LEB128), its name, and
     // zeros.
     const LENGTH: usize = 60_000_000;

@@ -346,7 +346,9 @@ async fn a_tenant_runs_a_built_in_sink_that_commands_find_by_name() {
         "turbopuffer",
         "outside the tenant's folder, so it overrides nothing",
     );
-    shell.write("live/serve.toml", "");
+    for file in ["live/serve.toml", "etc/serve.toml"] {
+        shell.write(file, &crate::serve::shared_cache("turbopuffer"));
+    }
     for folder in ["live/tenants", "live/sinks"] {
         fs::create_dir(shell.directory.path().join(folder)).unwrap();
     }

@@ -47,7 +47,8 @@ fn shows_no_secret(output: &str) {
 #[tokio::test]
 #[ignore = "needs docker-registry"]
 async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_none() {
-    let kv = Kv::start("kv-rust").await.unwrap();
+    // A small component, because it is compiled twice without the shared cache.
+    let kv = Kv::start("kv-c").await.unwrap();
     let table = kv
         .world
         .table(&[("k", "int"), ("v", "text")])

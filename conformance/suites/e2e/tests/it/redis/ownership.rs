@@ -213,7 +213,11 @@ async fn serve_does_not_bring_back_a_retired_sink() {
          source = {{ object = 'materialize.public.{0}', key = 'k' }}\nsink.views.{0}.key = 'user:{{k}}'",
         table.name
     );
-    for (name, text) in [("tenants/acme.toml", tenant), ("sinks/acme/s.toml", sink)] {
+    for (name, text) in [
+        ("serve.toml", crate::serve::shared_cache("redis")),
+        ("tenants/acme.toml", tenant),
+        ("sinks/acme/s.toml", sink),
+    ] {
         let path = world.file("directory").join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();

@@ -23,6 +23,12 @@ async fn says(host: &mut Host, text: &str) {
     }
 }
 
+/// The line of `serve.toml` that keeps `serve` and `plan` from compiling this component again.
+pub(crate) fn shared_cache(component: &str) -> String {
+    let cache = e2e::cache(&e2e::guest(component).unwrap()).unwrap();
+    format!("cache_dir = {}\n", serde_json::json!(cache))
+}
+
 /// Waits until the process has read all earlier changes to the directory, by adding an invalid file.
 pub(crate) async fn reloaded(directory: &Directory, host: &mut Host) {
     directory.write("sinks/other/marker.toml", "=").unwrap();

@@ -130,6 +130,9 @@ async fn a_plan_shows_that_another_component_switches_the_form_of_values() {
         e2e::edited(&config, "key = [", "typed_values = true, key = ["),
     )
     .unwrap();
+    directory
+        .write("serve.toml", &shared_cache("kv-rust"))
+        .unwrap();
     let new = directory.path("");
     let folder = new.parent().unwrap();
     let old = folder.join("old");
