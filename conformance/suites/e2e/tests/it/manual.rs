@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use e2e::{Host, PATIENCE, World};
@@ -105,7 +106,7 @@ fn subcommands(help: &str) -> Vec<&str> {
 }
 
 /// The help of every command, by its full name.
-fn help_texts() -> BTreeMap<String, String> {
+static HELP_TEXTS: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
     let mut texts = BTreeMap::new();
     let mut pending = vec![PROGRAM.to_owned()];
     while let Some(command) = pending.pop() {
@@ -119,7 +120,7 @@ fn help_texts() -> BTreeMap<String, String> {
         texts.insert(command, lines.join("\n"));
     }
     texts
-}
+});
 
 #[test]
 fn reference_of_settings_is_current() {
@@ -132,7 +133,7 @@ fn reference_of_settings_is_current() {
 
 #[test]
 fn reference_of_commands_is_current() {
-    let sections: Vec<_> = help_texts()
+    let sections: Vec<_> = HELP_TEXTS
         .iter()
         .map(|(command, help)| format!("## {command}\n\n```text\n{help}\n```"))
         .collect();
@@ -340,7 +341,7 @@ fn has_flag(help: &str, flag: &str) -> bool {
 
 #[test]
 fn command_lines_name_real_subcommands_and_flags() {
-    let texts = help_texts();
+    let texts = &*HELP_TEXTS;
     for path in pages() {
         let page = read(&path);
         let text = prose(&page);

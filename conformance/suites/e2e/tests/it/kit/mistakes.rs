@@ -1,5 +1,7 @@
 //! `conformance/fixtures/guests/broken` has one mistake at a time. Each must be found, and be named.
 
+use serde_json::Value;
+
 use super::{EVENTS, KV, Kit, says};
 
 /// Each mistake, and the line of the contract that it breaks.
@@ -124,14 +126,20 @@ async fn rules(kit: &Kit, only: &[&str]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_mistake_has_one_name_whatever_shows_it() {
+async fn a_mistake_has_one_name_and_a_small_repeatable_finding() {
     let faults = [
         "changes/crash-before",
         "changes/lost",
         "changes/unavailable",
     ];
-    let found = rules(&kit("checkpoint-first"), &faults).await;
+    let broken = kit("checkpoint-first");
+    let findings = broken
+        .findings(&faults.map(|id| ["--only", id]).concat())
+        .await;
+    let found: Vec<_> = findings.iter().map(|finding| &finding["rule"]).collect();
     assert_eq!(found, ["checkpoint-last"; 3]);
+    let is_crash = |finding: &&Value| finding["id"].as_str().unwrap().starts_with(faults[0]);
+    is_small_and_repeatable(&broken, findings.iter().find(is_crash).unwrap()).await;
     // The sink may refuse some of these rows, and not all.
     let found = rules(&kit("never-opens"), &["null-key", "all-types"]).await;
     assert_eq!(found, ["accepts"; 2]);
@@ -203,12 +211,7 @@ async fn the_same_sink_without_a_mistake_is_right() {
     assert!(findings.is_empty(), "{findings:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the test components"]
-async fn a_finding_is_small_and_can_be_repeated() {
-    let kit = kit("checkpoint-first");
-    let findings = kit.findings(&["--only", "changes/crash-before"]).await;
-    let finding = &findings[0];
+async fn is_small_and_repeatable(kit: &Kit, finding: &Value) {
     let scenario = finding["scenario"].as_str().unwrap();
     let changes = scenario
         .lines()

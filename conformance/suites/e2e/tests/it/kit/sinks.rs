@@ -61,9 +61,10 @@ async fn the_sinks_in_rust_are_right() {
     }
     is_right("turbopuffer", TURBOPUFFER, &SOME).await;
     is_right("turbopuffer", TURBOPUFFER, &SCHEMA).await;
-    is_right("kv-rust", KV, &SCHEMA).await;
     // This sink replaces rows in place, so an interrupted snapshot must be repeated.
-    is_right("kv-rust", KV, &["--only", "schema-change/crash-before"]).await;
+    // The kit also plays a scenario without its selected fault.
+    let only = ["--only", "schema-change/crash-before", "--only", "view-set"];
+    is_right("kv-rust", KV, &only).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

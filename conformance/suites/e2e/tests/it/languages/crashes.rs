@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use e2e::{Kv, PATIENCE, Random, Traffic, change};
+use e2e::{Host, Kv, PATIENCE, Random, Table, Traffic, change};
 use kv_sim::{Fault, FaultRule};
 
 use super::in_each_language;
@@ -18,8 +18,7 @@ const REQUESTS: u64 = 12;
 
 in_each_language!(
     killed_between_any_two_requests_the_next_worker_goes_on,
-    of_two_workers_the_older_is_fenced,
-    a_request_that_fails_is_made_again,
+    a_worker_retries_failed_requests_until_a_newer_one_fences_it,
     a_row_that_is_too_large_is_refused_and_the_rest_is_there,
 );
 
@@ -94,13 +93,14 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
     }
 }
 
-async fn of_two_workers_the_older_is_fenced(component: &str) {
+async fn a_worker_retries_failed_requests_until_a_newer_one_fences_it(component: &str) {
     let kv = Kv::start(component).await.unwrap();
     let table = kv.world.table(&COLUMNS).await.unwrap();
-    let insert = |k: u32| format!("INSERT INTO {} VALUES ({k}, 'v')", table.name);
+    // Negative keys, because the retries use the others.
+    let insert = |k: u32| format!("INSERT INTO {} VALUES (-{k}, 'v')", table.name);
     kv.world.sql(&[&insert(1)]).await.unwrap();
     let mut older = kv.host(&table).unwrap();
-    kv.caught_up(&table, &mut older).await.unwrap();
+    retries_failed_requests(&kv, &table, &mut older).await;
     let mut newer = kv.host(&table).unwrap();
     kv.world.sql(&[&insert(2)]).await.unwrap();
     let ended = older.end(PATIENCE).await.unwrap();
@@ -110,11 +110,8 @@ async fn of_two_workers_the_older_is_fenced(component: &str) {
     kv.caught_up(&table, &mut newer).await.unwrap();
 }
 
-async fn a_request_that_fails_is_made_again(component: &str) {
-    let kv = Kv::start(component).await.unwrap();
-    let table = kv.world.table(&COLUMNS).await.unwrap();
-    let mut host = kv.host(&table).unwrap();
-    let epoch = kv.caught_up(&table, &mut host).await.unwrap().epoch;
+async fn retries_failed_requests(kv: &Kv, table: &Table, host: &mut Host) {
+    let epoch = kv.caught_up(table, host).await.unwrap().epoch;
     let status = |code| Fault::Status {
         code,
         retry_after_s: None,
@@ -130,8 +127,8 @@ async fn a_request_that_fails_is_made_again(component: &str) {
             let insert = format!("INSERT INTO {t} VALUES ({k}, 'a'), (1{k}{skip}, 'b')");
             let delete = format!("DELETE FROM {t} WHERE k = {k}");
             kv.world.sql(&[&delete, &insert]).await.unwrap();
-            kv.faulted(before, &mut host).await.unwrap();
-            let stored = kv.caught_up(&table, &mut host).await.unwrap();
+            kv.faulted(before, host).await.unwrap();
+            let stored = kv.caught_up(table, host).await.unwrap();
             assert_eq!(stored.epoch, epoch);
         }
     }
