@@ -144,9 +144,9 @@ async fn a_row_that_is_too_large_is_refused_and_the_rest_is_there(component: &st
     kv.caught_up(&table, &mut host).await.unwrap();
     let large = "x".repeat(600_000);
     let update = format!("UPDATE {t} SET v = '{large}' WHERE k = 1");
-    // Together, these rows are too large for one request.
-    let rows = (3..30).map(|k| format!("({k}, '{}')", &large[..200_000]));
-    let short = (30..900).map(|k| format!("({k}, 'c')"));
+    // Together, these rows exceed the 4 MiB that the store accepts in one request.
+    let rows = (3..25).map(|k| format!("({k}, '{}')", &large[..200_000]));
+    let short = (25..900).map(|k| format!("({k}, 'c')"));
     let rows: Vec<_> = rows.chain(short).collect();
     let insert = format!("INSERT INTO {t} VALUES {}", rows.join(", "));
     kv.world.sql(&[&update, &insert]).await.unwrap();

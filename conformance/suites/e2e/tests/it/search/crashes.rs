@@ -139,7 +139,8 @@ async fn crashes_at_random_moments_with_opensearch() {
     let search = Search::start().await.unwrap();
     let table = search.world.table(&COLUMNS).await.unwrap();
     // A real server needs half a second for a new index.
-    kill_at_random(&search, &table, 3000).await;
+    let is_real = std::env::var_os("OPENSEARCH_URL").is_some();
+    kill_at_random(&search, &table, if is_real { 3000 } else { 700 }).await;
 }
 
 /// Kills workers after at most so many milliseconds, while the table changes.
