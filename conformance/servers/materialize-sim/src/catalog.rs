@@ -7,8 +7,8 @@ use crate::object::{DEFAULT_RETENTION_MS, Kind};
 use crate::timestamp::date;
 use crate::world::{World, oid_of};
 
+/// One relation per line.
 const SCHEMA: &str = "
-ATTACH ':memory:' AS mz_catalog; ATTACH ':memory:' AS mz_internal;
 CREATE TABLE mz_catalog.mz_databases (id TEXT(25,-1), oid INT(26,-1), name TEXT(25,-1), owner_id TEXT(25,-1));
 CREATE TABLE mz_catalog.mz_schemas (id TEXT(25,-1), oid INT(26,-1), database_id TEXT(25,-1), name TEXT(25,-1), owner_id TEXT(25,-1));
 CREATE TABLE mz_catalog.mz_clusters (id TEXT(25,-1), name TEXT(25,-1), owner_id TEXT(25,-1), managed INT(16,-1), size TEXT(25,-1));
@@ -39,10 +39,38 @@ fn position_id(position: usize) -> String {
     format!("u{}", position + 1)
 }
 
-/// Fills all relations.
-pub(crate) fn catalog(connection: &Connection, world: &World) -> rusqlite::Result<()> {
-    connection.execute_batch(SCHEMA)?;
+/// The relations that `sql` mentions, and those that their definitions mention, with these definitions.
+fn mentioned(sql: &str) -> Vec<(&'static str, &'static str)> {
+    let mut sql = sql.to_ascii_lowercase();
+    let mut relations = Vec::new();
+    // A view follows the tables that it reads.
+    for definition in SCHEMA.lines().rev() {
+        if let Some(qualified) = definition.split(' ').nth(2)
+            && let Some((_, name)) = qualified.split_once('.')
+            && sql.contains(name)
+        {
+            sql.push_str(definition);
+            relations.push((qualified, definition));
+        }
+    }
+    relations
+}
+
+/// Creates and fills the relations that `sql` may read. All of them would cost more than most queries.
+pub(crate) fn catalog(connection: &Connection, world: &World, sql: &str) -> rusqlite::Result<()> {
+    let relations = mentioned(sql);
+    if relations.is_empty() {
+        return Ok(());
+    }
+    connection
+        .execute_batch("ATTACH ':memory:' AS mz_catalog; ATTACH ':memory:' AS mz_internal")?;
+    for (_, definition) in &relations {
+        connection.execute_batch(definition)?;
+    }
     let insert = |table: &str, values: &[&dyn ToSql]| {
+        if !relations.iter().any(|(name, _)| *name == table) {
+            return Ok(0);
+        }
         let marks = vec!["?"; values.len()].join(", ");
         connection.execute(&format!("INSERT INTO {table} VALUES ({marks})"), values)
     };

@@ -55,8 +55,8 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
     let connection = Connection::open_in_memory().map_err(translate)?;
     functions(&connection, view).map_err(translate)?;
     record_function(&connection, inputs).map_err(translate)?;
-    catalog(&connection, view.world).map_err(translate)?;
-    if view.is_stale {
+    catalog(&connection, view.world, sql).map_err(translate)?;
+    if view.is_stale && sql.contains("mz_object_fully_qualified_names") {
         let objects = view.world.inner().objects.clone();
         for new in objects
             .iter()
