@@ -1,6 +1,6 @@
 //! The certificate authorities that are trusted.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rustls::crypto::ring;
@@ -17,7 +17,7 @@ pub struct Roots(Arc<Shared>);
 struct Shared {
     read: Box<dyn Fn() -> RootCertStore + Send + Sync>,
     fresh: Duration,
-    state: Mutex<State>,
+    state: OnceLock<Mutex<State>>,
 }
 
 struct State {
@@ -37,7 +37,7 @@ impl Default for Roots {
     fn default() -> Self {
         /// Reading them takes longer than everything else about a client, and there may be many.
         static SYSTEM: LazyLock<Roots> = LazyLock::new(|| {
-            Roots::new(FRESH, || {
+            Roots::lazy(FRESH, || {
                 let mut roots = RootCertStore::empty();
                 // One that cannot be read is skipped: then fewer servers are trusted.
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -51,18 +51,28 @@ impl Default for Roots {
 impl Roots {
     /// Those that `read` gives, which is called again after this time. It may block.
     pub fn new(fresh: Duration, read: impl Fn() -> RootCertStore + Send + Sync + 'static) -> Self {
+        let roots = Self::lazy(fresh, read);
+        drop(roots.state());
+        roots
+    }
+
+    /// Defers the first read until they are used. Many sinks and commands never use TLS.
+    fn lazy(fresh: Duration, read: impl Fn() -> RootCertStore + Send + Sync + 'static) -> Self {
         Self(Arc::new(Shared {
-            state: Mutex::new(State {
-                roots: Arc::new(read()),
-                read: Instant::now(),
-            }),
+            state: OnceLock::new(),
             read: Box::new(read),
             fresh,
         }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = self.0.state.get_or_init(|| {
+            Mutex::new(State {
+                roots: Arc::new((self.0.read)()),
+                read: Instant::now(),
+            })
+        });
+        state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Those of now. It is another `Arc` only if they have changed.

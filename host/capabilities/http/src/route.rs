@@ -66,12 +66,19 @@ struct Way {
 impl Route {
     pub(super) fn new(server: Server, options: &HttpOptions, egress: &Egress) -> Self {
         let applies = |proxy: &EgressProxy| matches!(&server.origin, Origin::Tuple(_, host, _) if proxy.applies_to(host));
+        let proxy = egress.proxy.clone().filter(applies);
+        let is_plain = matches!(&server.origin, Origin::Tuple(scheme, ..) if scheme == "http");
+        let roots = if is_plain && proxy.is_none() {
+            Roots::new(Duration::MAX, RootCertStore::empty)
+        } else {
+            options.roots.clone()
+        };
         Self {
-            proxy: egress.proxy.clone().filter(applies),
+            proxy,
             tls: egress.tls.get(&server.origin),
             server,
             resolver: options.resolver.clone(),
-            roots: options.roots.clone(),
+            roots,
             way: Mutex::default(),
         }
     }
