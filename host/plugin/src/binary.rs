@@ -5,8 +5,6 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
-
 use crate::error::LoadError;
 use crate::structure::{self, ComponentLimits, Refusal, Structure};
 use crate::text::clean;
@@ -131,5 +129,7 @@ impl Binary {
 
 /// `sha256:` and the SHA-256 of some bytes in hex.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
+    // Every start hashes megabytes, and without SHA instructions ring is faster than sha2.
+    let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
+    format!("sha256:{}", hex::encode(hash))
 }
