@@ -1,4 +1,4 @@
-//! Runs the scenarios in `conformance/suites/e2e/tests/stock`, against a real Materialize if one is named.
+//! Runs the scenarios in `conformance/suites/e2e/tests/it/stock`, against a real Materialize if one is named.
 
 use anyhow::Result;
 
@@ -11,8 +11,9 @@ pub fn test() -> Result<Option<&'static str>> {
         "test",
         "--workspace",
         "--test",
-        "stock",
+        "end_to_end",
         "--",
+        "stock::",
         "--include-ignored",
     ])?;
     let mut components = vec!["postgres".to_owned()];

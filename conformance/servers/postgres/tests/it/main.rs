@@ -5,4 +5,5 @@
 mod cluster;
 mod disk;
 mod pgbouncer;
+mod proxy;
 mod tls;

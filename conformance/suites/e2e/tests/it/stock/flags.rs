@@ -1,9 +1,9 @@
 //! Preview features: RETAIN HISTORY, REFRESH EVERY and ADD COLUMN.
 
-use crate::scenario::{
+use super::scenario::{
     QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
 };
-use crate::values::{stalls_until_resnapshot, waits_for_the_view};
+use super::values::{stalls_until_resnapshot, waits_for_the_view};
 
 const FLAGS: &[&str] = &[
     "enable_logical_compaction_window",

@@ -1,7 +1,7 @@
 //! Schemas and name resolution.
 
-use crate::relay::Outage;
-use crate::scenario::{QUICK, ROWS, Scenario, TABLE, outlast_retention, stop};
+use super::relay::Outage;
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, outlast_retention, stop};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]

@@ -1,6 +1,6 @@
 //! Leap seconds, session defaults, and views that compute errors.
 
-use crate::scenario::{QUICK, Scenario, exits, logged};
+use super::scenario::{QUICK, Scenario, exits, logged};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]

@@ -1,7 +1,7 @@
 //! Running without RETAIN HISTORY.
 
-use crate::relay::{Outage, Relay};
-use crate::scenario::{
+use super::relay::{Outage, Relay};
+use super::scenario::{
     QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
 };
 

@@ -1,6 +1,6 @@
 //! Plain views of constants, which the server reads at the maximum timestamp.
 
-use crate::scenario::{QUICK, ROWS, Scenario};
+use super::scenario::{QUICK, ROWS, Scenario};
 
 const CREATE: &str = "CREATE VIEW $a.k (id, v) AS VALUES (1, 'a'), (2, 'b')";
 const VIEW: &str = "source.object = '$a.k'\nsource.key = ['id']";

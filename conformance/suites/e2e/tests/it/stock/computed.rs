@@ -2,8 +2,8 @@
 
 use e2e::Host;
 
-use crate::relay::Outage;
-use crate::scenario::{QUICK, ROWS, Scenario, exits, logged, outlast_retention, stop, until};
+use super::relay::Outage;
+use super::scenario::{QUICK, ROWS, Scenario, exits, logged, outlast_retention, stop, until};
 
 const FOLLOW: &str = "source.on_schema_change = 'follow'";
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use e2e::{Directory, Kv, PATIENCE, Table, World, edited, guest};
 use materialize_sim::{Control, Failure, Logins};
 
-use crate::scenario::{
+use super::scenario::{
     QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, spawn, stock, until,
 };
 
@@ -250,5 +250,5 @@ async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
 async fn a_sink_waits_for_a_view_whose_error_has_its_own_sqlstate() {
     let (s, control) = Scenario::simulated().await;
     control.set_specific_sqlstates(true);
-    crate::values::waits_for_the_view(&s, "").await;
+    super::values::waits_for_the_view(&s, "").await;
 }

@@ -1,7 +1,7 @@
 //! Proved, unproved and duplicated keys.
 
-use crate::relay::Outage;
-use crate::scenario::{QUICK, ROWS, Scenario, TABLE, exits, stop};
+use super::relay::Outage;
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, exits, stop};
 
 const WATCH: &str = "source.key_check = 'watch'";
 const ADD_TWIN: &str = "INSERT INTO $a.t VALUES (1, 'twin')";

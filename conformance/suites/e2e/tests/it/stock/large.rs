@@ -3,8 +3,8 @@
 use e2e::Host;
 use materialize_sim::{BenchOptions, Control};
 
-use crate::relay::Outage;
-use crate::scenario::{
+use super::relay::Outage;
+use super::scenario::{
     QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
 };
 

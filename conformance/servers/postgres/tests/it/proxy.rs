@@ -1,7 +1,5 @@
 //! Cuts connections between tokio-postgres and a real server.
 
-#![allow(clippy::unwrap_used, reason = "only tests use it")]
-
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use materialize_sim::Failure;
 
-use crate::scenario::{QUICK, Scenario, TABLE, logged, stop};
+use super::scenario::{QUICK, Scenario, TABLE, logged, stop};
 
 const BUDGET: &str = "materialize.memory_budget = '1MiB'";
 const COUNT: &str = "(SELECT count(*) FROM r)";

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_postgres::Client;
 
-use crate::relay::Relay;
+use super::relay::Relay;
 
 /// The table that every scenario starts with, and its rows.
 pub const TABLE: &str = "source.object = '$a.t'\nsource.key = ['id']";
