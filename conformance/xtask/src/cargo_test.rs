@@ -130,7 +130,8 @@ pub fn remaining(share: &Share) -> Result<()> {
             others.push(program);
         }
     }
-    doctests.args(["--doc", "--"]);
+    // Only the names of doctests contain this. `--doc` would run rustdoc on crates without any, too.
+    doctests.args(["--", "(line "]);
     for package in &covered {
         // The name of a doctest begins with its file.
         doctests

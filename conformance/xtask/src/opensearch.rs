@@ -112,6 +112,14 @@ fn run_tests(url: Option<&str>) -> Result<()> {
     ];
     others.extend(["official_clients::", "search::operate", "search::readers"]);
     others.push("with_opensearch");
+    for emulator_only in [
+        "readers::the_program_of_the_readme",
+        "readers::a_wrong_password_and",
+        "readers::failed_items_cost",
+        "readers::elasticsearch_gets",
+    ] {
+        others.extend(["--skip", emulator_only]);
+    }
     for selected in [of_sink, &others] {
         let mut command = process::cargo(&["test", "--workspace"])?;
         command.args(selected).envs(url.map(|url| (URL, url)));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use crate::{Host, Kv, Table};
+use crate::{Host, Kv, Table, programs};
 
 /// The tenants.
 const TENANTS: [&str; 2] = ["acme", "other"];
@@ -25,7 +25,10 @@ impl Directory {
     /// When a server cannot be started, or a file cannot be written.
     pub async fn new(sinks: usize) -> anyhow::Result<Self> {
         let kv = Kv::start("kv-rust").await?;
-        Self::with(kv, sinks, TENANTS.len() * sinks).await
+        let directory = Self::with(kv, sinks, TENANTS.len() * sinks).await?;
+        let cache = directory.path("state/components");
+        programs::seed_cache(&cache, directory.kv.component())?;
+        Ok(directory)
     }
 
     /// The same with given servers and component. The sinks share so many tables.

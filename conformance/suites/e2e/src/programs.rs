@@ -1,11 +1,13 @@
 //! Finds the program and the components under test.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
 use mz_sink_builtins::Builtin;
+use sha2::{Digest, Sha256};
 
 /// The folder `target/<profile>` of this build. It has the programs, and its subfolder `deps` has
 /// the tests.
@@ -86,14 +88,33 @@ fn unpacked(builtin: &Builtin) -> anyhow::Result<PathBuf> {
 /// # Errors
 /// When it cannot be compiled.
 pub fn cache(component: &Path) -> anyhow::Result<PathBuf> {
-    static FILLED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    static FILLED: Mutex<BTreeMap<PathBuf, Arc<Mutex<bool>>>> = Mutex::new(BTreeMap::new());
     let folder = user_cache()?.join("mz-wasm-sink/components");
-    let mut filled = FILLED.lock().unwrap_or_else(PoisonError::into_inner);
-    if !filled.contains(component) {
+    let entry = {
+        let mut all = FILLED.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(all.entry(component.to_owned()).or_default())
+    };
+    let mut is_filled = entry.lock().unwrap_or_else(PoisonError::into_inner);
+    if !*is_filled {
         fill(&folder, component).context("cannot fill the cache of components")?;
-        filled.insert(component.to_owned());
+        *is_filled = true;
     }
     Ok(folder)
+}
+
+/// Copies the compiled component from the shared cache into a private one.
+pub(crate) fn seed_cache(private: &Path, component: &Path) -> anyhow::Result<()> {
+    let digest = hex::encode(Sha256::digest(std::fs::read(component)?));
+    let mut builder = std::fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(private)?;
+    for entry in cache(component)?.read_dir()? {
+        let entry = entry?;
+        let copy = private.join(entry.file_name());
+        if entry.file_name().to_string_lossy().starts_with(&digest) {
+            std::fs::copy(entry.path(), copy)?;
+        }
+    }
+    Ok(())
 }
 
 fn fill(cache: &Path, component: &Path) -> anyhow::Result<()> {

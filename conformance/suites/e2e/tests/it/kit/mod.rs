@@ -14,8 +14,8 @@ use std::time::Duration;
 use e2e::{Ended, Host, guest};
 use serde_json::Value;
 
-/// The longest test of one sink.
-const LIMIT: Duration = Duration::from_secs(300);
+/// Only detects a hang. One run of the kit can need 100 s of CPU time, and the machine may be busy.
+const LIMIT: Duration = Duration::from_secs(1200);
 
 /// The configuration of a sink for the key-value store.
 const KV: &str = r#"sink_id = "kit"

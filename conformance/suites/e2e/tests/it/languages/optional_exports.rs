@@ -8,7 +8,7 @@ use e2e::{Ended, Host, Kv, PATIENCE, edited};
 use serde_json::json;
 
 /// More than one page of `verify`.
-const ROWS: usize = 2500;
+const ROWS: usize = 5100;
 
 async fn command(kv: &Kv, config: &str, name: &str, flags: &[&str]) -> Ended {
     let file = kv.world.config_file(config).unwrap();
