@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::{CatalogError, Object, Reconciled};
-use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::evolution::{Annotations, Component, SchemaPolicy};
+use crate::checkpoint::{Checkpoint, Component, ViewIdentity};
+use crate::evolution::SchemaPolicy;
 use crate::session::SessionConfig;
 use crate::steer::{Operator, SteerError};
 use crate::typed::{ValueForm, add_element_types};
@@ -123,7 +123,7 @@ pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), C
     if policy.settings.component.is_none() {
         policy.set_value_form(ValueForm::of(stored));
     }
-    let annotations = Annotations::of(stored);
+    let annotations = stored.annotations();
     let is_written = |view: &&ViewIdentity| stored.frontier.is_some() && !view.needs_snapshot;
     let checked = stored.views.iter().filter(is_written).map(|view| {
         annotations.check_component(&policy.settings)?;
@@ -140,7 +140,7 @@ pub fn admit_snapshots(requested: &Checkpoint, policy: &SchemaPolicy) -> Result<
     if requested.frontier.is_none() || requested.views.iter().all(|view| view.needs_snapshot) {
         return Ok(());
     }
-    let checked = Annotations::of(requested).check_component(&policy.settings);
+    let checked = requested.annotations().check_component(&policy.settings);
     checked.map_err(SteerError::NeedsAllViews)
 }
 
@@ -160,8 +160,8 @@ pub fn accept_rename(
 ) -> Result<Checkpoint, SteerError> {
     let mut next = stored.clone();
     let name = policy.settings.component.as_ref().map(|it| it.name.clone());
-    Annotations::update(&mut next, |it| it.renamed_to = name);
-    Annotations::of(&next).check_component(&policy.settings)?;
+    next.annotate(|it| it.renamed_to = name);
+    next.annotations().check_component(&policy.settings)?;
     Ok(reclaim(next, operator))
 }
 
@@ -176,7 +176,7 @@ pub fn hold(stored: Checkpoint, command: u64, attempt: u32) -> Checkpoint {
     let nonce = Checkpoint::nonce_of_command(true, command, attempt);
     Checkpoint {
         epoch: stored.epoch + 1,
-        nonce: Annotations::of(&stored).append_to(nonce),
+        nonce: stored.annotations().append_to(nonce),
         ..stored
     }
 }

@@ -8,8 +8,9 @@
 //! The server collects a whole SUBSCRIBE result before it sends the first row. Small reads have
 //! their own pool, so that a reconnect never waits for a large snapshot.
 
+use crate::ordinals::BUCKETS;
 use crate::session::SessionConfig;
-use crate::slice::{BUCKETS, MAX_SLICES, Size};
+use crate::slice::{MAX_SLICES, Size};
 use crate::types::Guarantee;
 
 /// `environmentd` grew by 1,365 MiB for a result of 684 MiB (v26.39).

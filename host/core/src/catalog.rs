@@ -1,5 +1,6 @@
 //! What the catalog says about the object, and whether it is still the one in the checkpoint.
 
+mod details;
 mod element_types;
 mod error;
 mod fitness;
@@ -17,16 +18,15 @@ use std::time::Duration;
 
 pub use error::CatalogError;
 pub use identity::{Change, IdentityPolicy, Reconciled, check_identity};
-pub(crate) use inputs::{is_computed, is_query};
-pub use look_up::{BatchLookUp, LookUp, LookUpResult};
+pub use look_up::{BatchLookUp, LookUp};
 pub use name::{ObjectName, split_name};
 #[doc(hidden)]
 pub use name::{ObjectRef, is_allowed};
-pub use resolved::{Refresh, ResolvedObject};
+pub use resolved::{LookUpResult, Refresh, ResolvedObject};
 
-use crate::checkpoint::ViewIdentity;
 use crate::statements::identifier;
 use crate::types::{CLOSED, Column, ColumnType, Envelope, Frontier, Timestamp, View};
+use crate::view_identity::ViewIdentity;
 
 /// The rows that a catalog query gave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

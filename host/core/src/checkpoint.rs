@@ -5,12 +5,21 @@
 //! Canonical JSON (RFC 8785), so that equal checkpoints are equal texts. All formats are pinned by
 //! `conformance/fixtures/vectors/checkpoint.json`.
 
+pub(crate) mod annotations;
+mod component;
+pub(crate) mod settings;
+
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 
+pub use crate::view_identity::ViewIdentity;
+pub(crate) use annotations::Annotations;
+pub(crate) use component::Component;
+
 use crate::catalog::CatalogError;
-use crate::evolution::Annotations;
-use crate::types::{Envelope, Frontier};
+use crate::owner::Owner;
+use crate::typed::ValueForm;
+use crate::types::Frontier;
 
 /// The newest format that this version reads. It writes each checkpoint in the oldest format that can
 /// hold it, so that an older version can go on from most of them. Format 2 added
@@ -54,29 +63,6 @@ pub struct Checkpoint {
     pub component: String,
     /// What was subscribed.
     pub views: Vec<ViewIdentity>,
-}
-
-/// What was subscribed, precisely enough to notice that it is no longer the same.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ViewIdentity {
-    /// The view's name in the configuration.
-    pub name: String,
-    /// The object's full name.
-    pub object: String,
-    /// Its catalog id, such as `u7`. A replacement changes it.
-    pub id: String,
-    /// Its storage shard; the same shard means the same history.
-    pub shard: Option<String>,
-    /// How changes are asked for.
-    pub envelope: Envelope,
-    /// Key columns, in order.
-    pub key: Vec<String>,
-    /// Column names and SQL types, in order.
-    pub columns: Vec<(String, String)>,
-    /// Somebody has asked to replace the rows in the target by those of a new snapshot.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub needs_snapshot: bool,
 }
 
 /// Serializes with sorted keys, which makes these types RFC 8785 JSON. A general canonicalizer would
@@ -198,13 +184,30 @@ impl Checkpoint {
         Some(view.shard.unwrap_or(view.id))
     }
 
+    /// [`Self::parse`] has refused annotations that do not parse.
+    pub(crate) fn annotations(&self) -> Annotations {
+        Annotations::parse(&self.nonce).unwrap_or_default()
+    }
+
+    pub(crate) fn annotations_in(text: &str) -> Annotations {
+        serde_json::from_str(text)
+            .map_or_else(|_| Annotations::default(), |it: Self| it.annotations())
+    }
+
+    pub(crate) fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
+        let mut annotations = self.annotations();
+        change(&mut annotations);
+        let nonce = self.nonce.split(' ').next().unwrap_or_default();
+        self.nonce = annotations.append_to(nonce.to_owned());
+    }
+
     /// Refuses another environment than the recorded one. Older releases record none. Internal.
     ///
     /// # Errors
     /// Returns an error if both are known and differ.
     #[doc(hidden)]
     pub fn check_environment(&self, now: Option<&str>) -> Result<(), CatalogError> {
-        match (Annotations::of(self).environment, now) {
+        match (self.annotations().environment, now) {
             (Some(then), Some(now)) if then != now => Err(CatalogError::OtherEnvironment {
                 then: then
                     .chars()
@@ -220,7 +223,7 @@ impl Checkpoint {
     /// Records the environment, unless another one is recorded and `replaces` is false. Internal.
     #[doc(hidden)]
     pub fn record_environment(&mut self, now: &str, replaces: bool) {
-        Annotations::update(self, |annotations| {
+        self.annotate(|annotations| {
             if replaces || annotations.environment.is_none() {
                 annotations.environment = Some(now.into());
             }
@@ -279,6 +282,27 @@ impl Checkpoint {
     }
 }
 
+#[doc(hidden)]
+impl Owner {
+    /// The owner that a stored checkpoint names. Releases without owners drop it.
+    pub fn of(checkpoint: &str) -> Option<Self> {
+        Checkpoint::annotations_in(checkpoint).owner
+    }
+
+    /// Records this owner in a checkpoint.
+    pub fn annotate(self, checkpoint: &mut Checkpoint) {
+        checkpoint.annotate(|it| it.owner = Some(self));
+    }
+}
+
+#[doc(hidden)]
+impl ValueForm {
+    /// The form that a checkpoint records.
+    pub fn of(checkpoint: &Checkpoint) -> Self {
+        Self::resolve(Some(checkpoint.annotations().has_typed_values()), true)
+    }
+}
+
 mod frontier_text {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
@@ -304,6 +328,7 @@ mod frontier_text {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::types::Envelope;
     use proptest::prelude::*;
 
     fn any_checkpoint() -> impl Strategy<Value = Checkpoint> {

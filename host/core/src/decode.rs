@@ -5,7 +5,7 @@
 //! all others: an object may have a column `mz_timestamp`, too.
 
 use crate::chunk::Chunk;
-use crate::slice::{BUCKET_COLUMN, BucketOrdinals};
+use crate::ordinals::{BUCKET_COLUMN, BucketOrdinals};
 use crate::text::{self, parse_signed, parse_unsigned};
 use crate::types::{CLOSED, ColumnType, Envelope, Op, Timestamp, View};
 

@@ -4,23 +4,19 @@
 //! view has none, until its snapshot commits. A crash or a rollback before that is judged against the
 //! same state again.
 
-mod annotations;
-mod component;
-mod settings;
 #[cfg(test)]
 mod tests;
 
 use serde::Deserialize;
 
-pub(crate) use annotations::Annotations;
-pub(crate) use component::Component;
-pub use settings::{StoredSettings, address};
+pub use crate::checkpoint::settings::{StoredSettings, address};
 
-use crate::catalog::{CatalogError, Change, Object, Reconciled, is_query};
+use crate::catalog::{CatalogError, Change, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::session::SessionConfig;
-use crate::typed::{self, ValueForm, is_same_type};
+use crate::typed::{KEYWORD, SETTING, ValueForm, is_same_type, lacks_element_types};
 use crate::types::{Guarantee, View};
+use crate::view_identity::is_query;
 
 /// What to do when another object takes a view's name, or its columns change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -80,7 +76,7 @@ impl SchemaPolicy {
     pub fn set_value_form(&mut self, form: ValueForm) {
         self.value_form = form;
         if form.is_typed() {
-            self.settings.bind_flag(typed::SETTING);
+            self.settings.bind_flag(SETTING);
         }
     }
 
@@ -88,6 +84,34 @@ impl SchemaPolicy {
     #[doc(hidden)]
     pub fn value_form(&self) -> ValueForm {
         self.value_form
+    }
+
+    /// Names the columns that stay text although the operator may expect otherwise. Internal.
+    #[doc(hidden)]
+    pub fn text_form_warning(&self, object: &Object) -> Option<String> {
+        let remedy = match self.value_form {
+            ValueForm::Text | ValueForm::Typed => return None,
+            ValueForm::TextByDefault => format!(
+                "for JSON arrays and objects, RFC 3339 and base64, set {SETTING} = true or pass \
+                 --typed-values (an existing sink then needs `resnapshot`); set it to false to keep text"
+            ),
+            ValueForm::Unsupported => {
+                format!("{SETTING} has no effect until the component declares {KEYWORD}")
+            }
+        };
+        let affected = object.columns.iter().filter(|(column, sql)| {
+            let kind = if sql.ends_with("[]") { "array" } else { sql };
+            // Ordinary dates look the same in both forms.
+            let is_same = kind == "date" || self.native_types.iter().any(|it| it == kind);
+            lacks_element_types(sql) || (!is_same && column.ty.value_type().differs_from_text())
+        });
+        let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the sink gets {} in Materialize's text form; {remedy}",
+                names.join(", ")
+            )
+        })
     }
 
     /// Whether the operator wants changes to be followed.
@@ -139,7 +163,7 @@ impl SchemaPolicy {
                 changes: vec![Change::Added],
             });
         };
-        let annotations = Annotations::of(stored);
+        let annotations = stored.annotations();
         if !then.needs_snapshot && stored.frontier.is_some() {
             annotations.check_component(&self.settings)?;
         }

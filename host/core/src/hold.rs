@@ -12,7 +12,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::catalog::Object;
 use crate::types::{Frontier, Timestamp};
 
 #[cfg(test)]
@@ -31,15 +30,6 @@ pub struct HoldTarget {
     pub shard: String,
     /// Database, schema and name.
     pub full_name: [String; 3],
-}
-
-impl From<&Object> for HoldTarget {
-    fn from(object: &Object) -> Self {
-        Self {
-            shard: object.shard.clone().unwrap_or_default(),
-            full_name: object.full_name.clone(),
-        }
-    }
 }
 
 /// An open read transaction.

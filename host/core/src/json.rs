@@ -11,9 +11,10 @@ use mz_sink_text::{write_base64, write_iso_date, write_iso_timestamp};
 use serde_json::value::RawValue;
 
 use crate::chunk::{Chunk, Value};
+use crate::pairing::columns::{BEFORE, extended};
 use crate::typed::{Type, unquote};
 use crate::types::{ColumnType, Op, View};
-use crate::{keys, pairing, text};
+use crate::{keys, text};
 
 /// The largest integer that every JSON reader keeps exact: 2^53.
 const EXACT: u64 = 1 << 53;
@@ -64,14 +65,14 @@ impl RowWriter {
         }
     }
 
-    /// The same for the [extended](pairing::extended) form of `view`.
+    /// The same for the [extended] form of `view`.
     pub fn paired(view: &View, is_typed: bool) -> Self {
-        let mut writer = Self::new(&pairing::extended(view), is_typed);
+        let mut writer = Self::new(&extended(view), is_typed);
         let own = &writer.converted[..view.columns.len()];
         writer.before = own
             .iter()
             .any(Option::is_some)
-            .then_some(own.len() + pairing::BEFORE);
+            .then_some(own.len() + BEFORE);
         writer
     }
 
@@ -164,7 +165,7 @@ impl RowWriter {
     fn write_before(&self, row: &str, out: &mut Vec<u8>) -> Option<()> {
         let mut rest = row.as_bytes();
         let columns = self.names.iter().zip(&self.converted);
-        for (name, ty) in columns.take(self.before? - pairing::BEFORE) {
+        for (name, ty) in columns.take(self.before? - BEFORE) {
             let (separator, member) = rest.split_first()?;
             let value = member.strip_prefix(name.as_slice())?;
             let mut values = serde_json::Deserializer::from_slice(value).into_iter::<&RawValue>();

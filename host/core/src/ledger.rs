@@ -25,29 +25,28 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
+pub(crate) use buckets::bucket_count;
 pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
-pub(crate) use buckets::{bucket_count, hashed_columns};
 pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{Layout, RowCodec};
 
+use crate::checkpoint::Checkpoint;
+pub use crate::checkpoint::annotations::Gap;
 use crate::duplicates::DuplicateKeys;
-use crate::evolution::Annotations;
 pub use crate::planted::{LedgerBug, has_ledger_bug};
-use crate::types::{Frontier, Timestamp};
+use crate::types::Timestamp;
 
 /// The ledger tag in a checkpoint text.
 pub fn tag(checkpoint: &str) -> Option<String> {
-    Annotations::of_text(checkpoint).ledger
+    Checkpoint::annotations_in(checkpoint).ledger
 }
 
 /// Makes every ledger invalid for a checkpoint.
-pub fn remove_tag(checkpoint: &mut crate::checkpoint::Checkpoint) {
-    Annotations::update(checkpoint, |it| it.ledger = None);
+pub fn remove_tag(checkpoint: &mut Checkpoint) {
+    checkpoint.annotate(|it| it.ledger = None);
 }
 
 /// What the driver does with the ledger during one write.
@@ -146,26 +145,9 @@ impl GapCause {
     }
 }
 
-/// An interval whose individual changes the sink did not get.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Gap {
-    /// The committed frontier before it.
-    pub lower: Frontier,
-    /// The committed frontier after it.
-    pub upper: Frontier,
-    /// A [`GapCause::name`].
-    pub cause: String,
-    /// Whether a resync closed it, and not a snapshot.
-    pub resync: bool,
-    /// The rows that were written to close it.
-    pub rows: u64,
-}
-
 impl Gap {
     /// The last gap that a checkpoint records.
-    pub fn last(checkpoint: &crate::checkpoint::Checkpoint) -> Option<Self> {
-        Annotations::of(checkpoint).gap
+    pub fn last(checkpoint: &Checkpoint) -> Option<Self> {
+        checkpoint.annotations().gap
     }
 }

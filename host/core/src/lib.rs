@@ -6,6 +6,9 @@
 //!   catalog, statements ─> session <─────┘ what came of the write: checkpoint, retry, classify
 //! ```
 //!
+//! Modules build on each other in this order: types and identities, statements, the catalog, the
+//! checkpoint and decoding, the ledger, the session.
+//!
 //! Everything that decides what is released, committed, retried, resumed or refused lives
 //! here. This crate must not contain I/O, async, a clock, randomness or logging: time and
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
@@ -35,6 +38,7 @@ pub mod keys;
 pub mod ledger;
 pub mod live;
 pub mod netting;
+mod ordinals;
 #[doc(hidden)]
 pub mod owner;
 #[doc(hidden)]
@@ -57,5 +61,6 @@ pub mod text;
 pub mod typed;
 pub mod types;
 pub mod verify;
+mod view_identity;
 
 pub use compat::{fair, health};

@@ -11,7 +11,7 @@
 //! A batch has whole timestamps, so pairing needs no state, and a repeated change is paired as it was
 //! the first time. Rows keep their order, and an update has the place and the ordinal of its addition.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,20 +21,14 @@ use crate::chunk::{Chunk, ColumnData, Value, Values};
 use crate::json;
 use crate::netting::write_ordered;
 use crate::release::Segment;
-use crate::types::{Column, ColumnType, Op, View};
+use crate::types::{Op, View};
+use columns::COLUMNS;
 
+pub(crate) mod columns;
 #[cfg(test)]
 mod tests;
 
-/// The columns that follow those of the view: name, type, and whether they are nullable.
-const COLUMNS: [(&str, ColumnType, bool); 3] = [
-    ("mz_kind", ColumnType::Text, false),
-    ("mz_before", ColumnType::Json, true),
-    ("mz_changed", ColumnType::Json, true),
-];
-
-/// The position of `mz_before` in [`COLUMNS`].
-pub(crate) const BEFORE: usize = 1;
+pub use columns::{extended, is_update, reserved_column};
 
 /// The memory of an entry in the index of keys, with its share of the spare capacity.
 const ENTRY_BYTES: usize = 96;
@@ -43,41 +37,6 @@ const ENTRY_BYTES: usize = 96;
 const UNPAIRED: usize = usize::MAX;
 /// The link of a retraction that has become part of an update.
 const ABSORBED: usize = usize::MAX - 1;
-
-/// The view as a sink sees it.
-pub fn extended(view: &View) -> View {
-    let mut view = view.clone();
-    let added = COLUMNS.map(|(name, ty, nullable)| Column {
-        name: name.into(),
-        ty,
-        nullable,
-    });
-    view.columns.extend(added);
-    view
-}
-
-/// The first column whose name [`extended`] needs for itself.
-pub fn reserved_column(view: &View) -> Option<&str> {
-    let mut names = view.columns.iter().map(|column| column.name.as_str());
-    names.find(|name| COLUMNS.iter().any(|(reserved, ..)| reserved == name))
-}
-
-/// Whether the values of a dead letter are those of an update.
-pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
-    let (kind, ..) = &COLUMNS[0];
-    values.get(*kind).and_then(Option::as_deref) == Some("update")
-}
-
-/// Removes the columns that [`extended`] has added, and returns whether there were any.
-pub(crate) fn strip(columns: &mut Vec<Column>) -> bool {
-    let own = columns.len().saturating_sub(COLUMNS.len());
-    let names = columns[own..].iter().map(|column| column.name.as_str());
-    let is_extended = names.eq(COLUMNS.map(|(name, ..)| name));
-    if is_extended {
-        columns.truncate(own);
-    }
-    is_extended
-}
 
 /// Extends the rows of a snapshot.
 pub fn of_snapshot(chunk: &Chunk) -> Chunk {

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use crate::chunk::Chunk;
 use crate::decode::{Decoded, Decoder, Fields};
+use crate::ordinals::BucketOrdinals;
 use crate::planted::{self, Planted};
-use crate::slice::BucketOrdinals;
 use crate::types::{CLOSED, Frontier, Timestamp};
 
 mod error;

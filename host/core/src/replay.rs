@@ -18,7 +18,6 @@ use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::chunk::Chunk;
 use crate::dead_letter::{Entry, KEY_VIOLATION};
 use crate::decode::{DecodeError, Decoded, Decoder, Fields};
-use crate::evolution::Annotations;
 use crate::keys;
 use crate::netting;
 use crate::release::{StreamError, resume_as_of};
@@ -27,6 +26,7 @@ use crate::verify::PageError;
 use crate::verify::typed::normal_key;
 
 mod counted;
+mod event_form;
 #[doc(hidden)]
 pub mod events;
 mod kept;
@@ -194,7 +194,8 @@ impl Writes {
         };
         let text = |holds: bool, attempt: u32| {
             let next = Checkpoint {
-                nonce: Annotations::of(found)
+                nonce: found
+                    .annotations()
                     .append_to(Checkpoint::nonce_of_command(holds, command, attempt)),
                 ..claimed.clone()
             };
@@ -214,7 +215,7 @@ impl Writes {
     /// [`Self::next`] for these rows. It records those that must not be written twice. Internal.
     #[doc(hidden)]
     pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
-        let mut annotations = Annotations::of(&self.claimed);
+        let mut annotations = self.claimed.annotations();
         for (view, range) in replayed.iter().filter_map(|it| it.unrepeatable.clone()) {
             let known = annotations.replayed.entry(view).or_insert(range);
             *known = (known.0.min(range.0), known.1.max(range.1));
@@ -230,7 +231,7 @@ impl Writes {
     #[doc(hidden)]
     pub fn held(&self, write: usize) -> Result<String, ReplayError> {
         let mut held = self.claimed.clone();
-        held.nonce = Annotations::of(&held).append_to(Checkpoint::nonce_of_command(
+        held.nonce = held.annotations().append_to(Checkpoint::nonce_of_command(
             true,
             self.command,
             u32::try_from(write).unwrap_or(u32::MAX).saturating_add(4),

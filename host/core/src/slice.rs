@@ -9,6 +9,7 @@ pub mod ranges;
 use crate::catalog::{CatalogError, Object, Table};
 use crate::classify::is_bound_on_constant;
 use crate::decode::Fields;
+use crate::ordinals::BUCKETS;
 use crate::release::Start;
 use crate::server_error::ServerError;
 use crate::session::SessionConfig;
@@ -19,12 +20,6 @@ use ranges::{RangeColumn, Ranges};
 
 /// A slice this narrow that is still too large consists of one row or key.
 pub(crate) const MAX_SLICES: u32 = 1 << 20;
-
-/// The narrowest slices of an event sink. Rows are numbered within them, see [`BucketOrdinals`].
-pub(crate) const BUCKETS: u32 = 1 << 12;
-
-/// The extra column in which the server reports a row's bucket.
-pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
 
 /// The rows whose hash is `index` modulo `modulus`, a power of two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,8 +90,9 @@ impl Relation {
         let range = self.ranges.as_ref().zip(slice.range);
         let range = range.map(|(ranges, at)| ranges.predicate(at));
         let predicates = self.filter.iter().cloned().chain(range).collect();
+        let hash = (slice.index, slice.modulus);
         statements::subscribe_live(&LiveSubscribe {
-            of: statements::slice(&self.sql, &self.hashed, slice, self.has_buckets, predicates),
+            of: statements::slice(&self.sql, &self.hashed, hash, self.has_buckets, predicates),
             key: &self.key,
             with_snapshot: start.is_snapshot(),
             as_of: start.as_of(),
@@ -133,31 +129,6 @@ impl Relation {
             ..slice
         };
         (parts > 1).then(|| (0..parts).map(part).collect())
-    }
-}
-
-/// Numbers the rows of a sliced timestamp for an event sink.
-///
-/// A bucket lies within one slice of any slicing, and the server always sends its rows in the same
-/// order. So an ordinal made of the bucket and the position in it does not depend on the slicing.
-#[derive(Debug, Default)]
-pub(crate) struct BucketOrdinals(Vec<u32>);
-
-impl BucketOrdinals {
-    /// Above the ordinals of any unsliced timestamp, so that one key never names two changes.
-    pub(crate) const FIRST: u32 = 1 << 30;
-
-    /// Returns `None` if there is no such bucket, or it is full.
-    pub(crate) fn next(&mut self, bucket: u64) -> Option<u32> {
-        if self.0.is_empty() {
-            self.0.extend(Self::FIRST..Self::FIRST + BUCKETS);
-        }
-        let next = self.0.get_mut(usize::try_from(bucket).ok()?)?;
-        Some(std::mem::replace(next, next.checked_add(BUCKETS)?))
-    }
-
-    pub(crate) fn reset(&mut self) {
-        self.0.clear();
     }
 }
 

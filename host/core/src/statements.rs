@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use crate::catalog::is_computed;
 use crate::hold::HoldTarget;
-use crate::ledger::{BucketSums, Selection, hashed_columns};
+use crate::ordinals::{BUCKET_COLUMN, BUCKETS};
 use crate::release::Start;
 use crate::server_error::ServerError;
-use crate::slice::{BUCKET_COLUMN, BUCKETS, Slice};
 use crate::types::{Envelope, Frontier, Timestamp, View};
+use crate::view_identity::is_computed;
 
 /// The name of the one cursor of a session.
 const CURSOR: &str = "mz_wasm_sink";
@@ -108,7 +107,7 @@ fn record(columns: &[String]) -> String {
 pub(crate) fn slice(
     relation: &str,
     hashed: &[String],
-    Slice { index, modulus, .. }: Slice,
+    (index, modulus): (u32, u32),
     with_bucket: bool,
     mut predicates: Vec<String>,
 ) -> String {
@@ -130,37 +129,36 @@ pub(crate) fn slice(
 }
 
 fn bucket(view: &View, buckets: usize) -> String {
-    let key = hashed_columns(view)
+    let key = view
+        .hashed_columns()
         .into_iter()
         .filter(|(_, is_key)| *is_key);
     let key: Vec<_> = key.map(|(column, _)| column.name.clone()).collect();
     format!("(seahash({}) % {buckets})::int", record(&key))
 }
 
-/// Asks for the server's counterpart of `sums` (recording `bucket_digests`).
+/// Asks for the count and the sum of digests of each bucket (recording `bucket_digests`).
 pub(crate) fn bucket_sums(
     relation: &str,
     view: &View,
-    sums: &BucketSums,
+    salt: &str,
+    buckets: usize,
     as_of: Timestamp,
 ) -> String {
-    let columns = hashed_columns(view).into_iter();
+    let columns = view.hashed_columns().into_iter();
     let columns: Vec<_> = columns.map(|(column, _)| column.name.clone()).collect();
     format!(
         "SELECT {}, count(*), sum(seahash({} || {})) FROM {relation} GROUP BY 1 AS OF {as_of}",
-        bucket(view, sums.buckets.len()),
-        literal(&sums.salt),
+        bucket(view, buckets),
+        literal(salt),
         record(&columns),
     )
 }
 
-/// The predicate for the selected buckets. `IN` with a subquery would be a join, which holds the
+/// The predicate for the buckets in `bitmap`. `IN` with a subquery would be a join, which holds the
 /// whole view in the cluster's memory.
-pub(crate) fn in_buckets(view: &View, selection: &Selection) -> String {
-    let (bitmap, bucket) = (
-        hex::encode(&selection.bitmap),
-        bucket(view, selection.buckets()),
-    );
+pub(crate) fn in_buckets(view: &View, bitmap: &[u8]) -> String {
+    let (bitmap, bucket) = (hex::encode(bitmap), bucket(view, bitmap.len() * 8));
     format!("get_bit('\\x{bitmap}'::bytea, {bucket}) = 1")
 }
 

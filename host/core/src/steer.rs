@@ -3,7 +3,6 @@
 
 use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
-use crate::evolution::Annotations;
 use crate::types::{Envelope, Frontier};
 
 /// Why a checkpoint cannot be written. Contains no values.
@@ -74,11 +73,9 @@ pub struct Operator {
 impl Operator {
     pub(crate) fn sign(self, checkpoint: Checkpoint) -> Checkpoint {
         Checkpoint {
-            nonce: Annotations::of(&checkpoint).append_to(Checkpoint::nonce_of_command(
-                false,
-                self.command,
-                1,
-            )),
+            nonce: checkpoint
+                .annotations()
+                .append_to(Checkpoint::nonce_of_command(false, self.command, 1)),
             ..checkpoint
         }
     }
@@ -122,7 +119,7 @@ pub fn accept_changes(
     views: &[String],
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
-    let mut annotations = Annotations::of(found);
+    let mut annotations = found.annotations();
     let mut next = Checkpoint {
         views: Vec::new(),
         ..found.clone()
@@ -205,9 +202,9 @@ pub fn import(
     }
     // The ledger describes the target as the stored checkpoint left it, and a resync that has begun
     // there must still be completed.
-    let mut annotations = Annotations::of(&given);
+    let mut annotations = given.annotations();
     annotations.ledger = None;
-    let of_target = stored.map(Annotations::of_text).unwrap_or_default();
+    let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
     // The target's rows keep their form, unless a snapshot has yet to give them the recorded one.
     let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
     if found.is_some_and(|found| found.views.iter().all(|view| !view.needs_snapshot)) {

@@ -14,9 +14,6 @@ pub use encode::map_elements;
 pub(crate) use encode::{to_text, unquote};
 pub use mz_sink_text::{Type, catalog_name};
 
-use crate::catalog::Object;
-use crate::checkpoint::Checkpoint;
-use crate::evolution::{Annotations, SchemaPolicy};
 use crate::types::{Column, ColumnType};
 
 /// The setting that turns typed values on. Checkpoints record the form under this name.
@@ -51,44 +48,9 @@ impl ValueForm {
         }
     }
 
-    /// The form that a checkpoint records.
-    pub fn of(checkpoint: &Checkpoint) -> Self {
-        Self::resolve(Some(Annotations::of(checkpoint).has_typed_values()), true)
-    }
-
     /// Whether values are converted.
     pub fn is_typed(self) -> bool {
         self == Self::Typed
-    }
-}
-
-impl SchemaPolicy {
-    /// Names the columns that stay text although the operator may expect otherwise. Internal.
-    #[doc(hidden)]
-    pub fn text_form_warning(&self, object: &Object) -> Option<String> {
-        let remedy = match self.value_form {
-            ValueForm::Text | ValueForm::Typed => return None,
-            ValueForm::TextByDefault => format!(
-                "for JSON arrays and objects, RFC 3339 and base64, set {SETTING} = true or pass \
-                 --typed-values (an existing sink then needs `resnapshot`); set it to false to keep text"
-            ),
-            ValueForm::Unsupported => {
-                format!("{SETTING} has no effect until the component declares {KEYWORD}")
-            }
-        };
-        let affected = object.columns.iter().filter(|(column, sql)| {
-            let kind = if sql.ends_with("[]") { "array" } else { sql };
-            // Ordinary dates look the same in both forms.
-            let is_same = kind == "date" || self.native_types.iter().any(|it| it == kind);
-            lacks_element_types(sql) || (!is_same && column.ty.value_type().differs_from_text())
-        });
-        let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "the sink gets {} in Materialize's text form; {remedy}",
-                names.join(", ")
-            )
-        })
     }
 }
 

@@ -103,6 +103,14 @@ impl View {
             .map(|at| self.columns[*at].name.clone())
             .collect()
     }
+
+    /// The columns in the order of a ledger's layout, each with whether it decides the bucket.
+    pub(crate) fn hashed_columns(&self) -> Vec<(&Column, bool)> {
+        let is_key = |at| self.key.is_empty() || self.key.contains(&at);
+        let mut columns: Vec<_> = self.columns.iter().zip((0..).map(is_key)).collect();
+        columns.sort_by_key(|(column, _)| &column.name);
+        columns
+    }
 }
 
 /// How changes are expressed.

@@ -23,7 +23,8 @@ use std::collections::{HashMap, HashSet};
 
 #[doc(hidden)]
 pub use expiry::Expiry;
-pub use form::{Form, PageError, Row, count};
+pub use form::{Form, Row, count};
+pub use page::PageError;
 #[doc(hidden)]
 pub use rejections::Rejections;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{is_computed, is_query};
 use crate::server_error::ServerError;
+use crate::view_identity::{is_computed, is_query};
 
 /// Why an object cannot be subscribed to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{CatalogError, Frontiers, Object};
-use crate::checkpoint::ViewIdentity;
 use crate::types::{CLOSED, Frontier};
+use crate::view_identity::ViewIdentity;
 
 /// A checkpoint may be this much ahead of what the catalog says of an object, in milliseconds:
 /// the catalog lags by a second or two.

@@ -1,10 +1,10 @@
 //! Whether an object is still the one that the target's contents came from.
 
 use super::{CatalogError, Object};
-use crate::checkpoint::ViewIdentity;
 use crate::planted::{self, Planted};
 use crate::typed::are_same_columns;
 use crate::types::{Envelope, View};
+use crate::view_identity::ViewIdentity;
 
 /// What an operator allows to change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,26 +10,7 @@ use super::{CatalogError, Frontiers, LookUpResult, Object, Refresh, ResolvedObje
 use crate::hold::HoldTarget;
 use crate::statements::literals;
 use crate::types::CLOSED;
-
-/// In the place of a shard, a view has its catalog id: it cannot be altered, and refers to its inputs
-/// by id, so no swap changes it.
-const VIEW: &str = "view:";
-
-/// A query has a digest of its text and of the name and history of each input.
-const QUERY: &str = "query:";
-
-/// Whether `shard` stands for a plain view or a query.
-pub(crate) fn is_computed(shard: &str) -> bool {
-    shard.starts_with(VIEW) || is_query(shard)
-}
-
-pub(crate) fn is_query(shard: &str) -> bool {
-    shard.starts_with(QUERY)
-}
-
-pub(super) fn view_shard(id: &str) -> String {
-    format!("{VIEW}{id}")
-}
+use crate::view_identity::{is_computed, query_shard};
 
 /// The objects that the views and queries of a lookup read, down to the stored ones.
 #[derive(Clone, Debug, Default)]
@@ -139,7 +120,7 @@ impl Inputs {
             let inputs = found.named_inputs.iter();
             let inputs: BTreeSet<_> = inputs.map(|it| (&it.full_name, &it.shard)).collect();
             let digest = Sha256::digest(json!([sql, inputs]).to_string());
-            found.object.shard = Some(format!("{QUERY}{}", hex::encode(&digest[..16])));
+            found.object.shard = Some(query_shard(&digest[..16]));
         }
         Ok(())
     }
@@ -170,6 +151,15 @@ impl Object {
     pub(crate) fn short_id(&self) -> &str {
         let digest = self.shard.as_deref().filter(|_| self.is_query());
         digest.unwrap_or(&self.id)
+    }
+}
+
+impl From<&Object> for HoldTarget {
+    fn from(object: &Object) -> Self {
+        Self {
+            shard: object.shard.clone().unwrap_or_default(),
+            full_name: object.full_name.clone(),
+        }
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::inputs::view_shard;
 use super::{CatalogError, LookUpResult, ResolvedObject, Table};
 use crate::statements::literals;
+use crate::view_identity::view_shard;
 
 /// A catalog item that a name may refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]

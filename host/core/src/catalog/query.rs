@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use super::look_up::{Detail, column};
+use super::details::{Detail, column};
 use super::name::Candidate;
 use super::{CatalogError, Table};
 use crate::classify::{self, ErrorClass, Phase, classify};

@@ -9,6 +9,9 @@ use crate::types::{Envelope, Frontier, View};
 /// index on any input can shorten theirs at any time.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
 
+/// The outcome of a lookup for one name.
+pub type LookUpResult = Result<ResolvedObject, CatalogError>;
+
 /// When an object's contents change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::admission::{Lookup, admit};
 use crate::catalog::column_type;
+use crate::checkpoint::Annotations;
 use crate::session::SessionError;
 use crate::steer::{self, Operator};
 use crate::types::{Column, Envelope};

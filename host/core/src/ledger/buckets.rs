@@ -20,7 +20,7 @@ use super::rows::Layout;
 use crate::decode::Fields;
 use crate::duplicates::DuplicateKeys;
 use crate::text::parse_unsigned;
-use crate::types::{Column, ColumnType, Frontier, View};
+use crate::types::{ColumnType, Frontier, View};
 
 /// A sum takes about 50 bytes on the wire, so all of them cost about 1% of the view.
 const BUCKET_BYTES: u64 = 8 << 10;
@@ -181,14 +181,6 @@ impl Selection {
     }
 }
 
-/// The columns in the order of a [`Layout`], each with whether it decides the bucket.
-pub(crate) fn hashed_columns(view: &View) -> Vec<(&Column, bool)> {
-    let is_key = |at| view.key.is_empty() || view.key.contains(&at);
-    let mut columns: Vec<_> = view.columns.iter().zip((0..).map(is_key)).collect();
-    columns.sort_by_key(|(column, _)| &column.name);
-    columns
-}
-
 /// Derives buckets and sums from the entries of one table.
 #[derive(Debug)]
 pub struct BucketCodec {
@@ -203,7 +195,7 @@ pub struct BucketCodec {
 impl BucketCodec {
     /// `layout` is the view's own, `seed` is that of the manifest, and `buckets` is a power of two.
     pub fn new(view: &View, layout: &Layout, seed: u64, buckets: usize) -> Self {
-        let (mut columns, has_whole_rows) = (hashed_columns(view), layout.has_whole_rows());
+        let (mut columns, has_whole_rows) = (view.hashed_columns(), layout.has_whole_rows());
         columns.retain(|(_, is_key)| *is_key || has_whole_rows);
         Self {
             fields: columns

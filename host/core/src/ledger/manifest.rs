@@ -135,3 +135,44 @@ impl Manifest {
         gaps.filter(|gap| !gap.is_empty()).collect()
     }
 }
+
+impl Stamp {
+    /// Whether this sink, whose checkpoint has `tag`, may continue or replace a ledger.
+    pub fn may_use(&self, ledger: &Manifest, tag: Option<&str>) -> bool {
+        ledger.stamp.as_ref().is_none_or(|other| {
+            let is_replaceable = other.owner == self.owner || ledger.tables.is_empty();
+            self.is_same_sink(other) && (is_replaceable || ledger.belongs_to(tag))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::owner::{Hex, Owner};
+
+    #[test]
+    fn a_ledger_is_replaced_only_by_its_sink_at_its_address() {
+        let stamp = |sink_id: &str, identity, address| Stamp {
+            sink_id: sink_id.into(),
+            owner: Owner {
+                identity: Hex([identity; 16]),
+                address: Hex([address; 8]),
+            },
+            target: Hex([0; 8]),
+        };
+        let mut ledger = Manifest::new(0);
+        ledger.tags.push("current".into());
+        ledger.tables.insert("view".into(), Default::default());
+        ledger.stamp = Some(stamp("s", 1, 1));
+        for (case, sink, tag, expected) in [
+            ("flushed", stamp("s", 1, 1), None, true),
+            ("moved", stamp("s", 1, 2), Some("current"), true),
+            ("cloned", stamp("s", 1, 2), Some("older"), false),
+            ("copied", stamp("s", 2, 2), None, false),
+            ("forged", stamp("other", 1, 1), Some("current"), false),
+        ] {
+            assert_eq!(sink.may_use(&ledger, tag), expected, "{case}");
+        }
+    }
+}

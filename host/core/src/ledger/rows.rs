@@ -10,10 +10,10 @@ use super::entry::{State, Version};
 use super::page::{Corrupt, append};
 use super::record::RecordHasher;
 use crate::catalog::column_type;
-use crate::checkpoint::ViewIdentity;
 use crate::chunk::{Chunk, Value};
 use crate::text;
 use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
+use crate::view_identity::ViewIdentity;
 
 /// The columns from which a table's keys and digests were derived, each with its text form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::decode::Decoder;
-use crate::types::Envelope;
+use crate::types::{Column, ColumnType, Envelope};
 
 /// Time, diff, key and value.
 type Change<'a> = (u64, i64, Option<&'a str>, Option<&'a str>);

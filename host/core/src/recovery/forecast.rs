@@ -4,7 +4,6 @@ use super::decision::{Cause, History, LedgerState, Recovery, Situation, Timing, 
 use super::spec::{Keyword, SinkSpec};
 use crate::catalog::{CatalogError, Change, Reconciled, ResolvedObject};
 use crate::checkpoint::Checkpoint;
-use crate::evolution::Annotations;
 use crate::ledger::Layout;
 use crate::release::resume_as_of;
 use crate::session::config::SessionConfig;
@@ -88,7 +87,7 @@ impl<'a> Forecast<'a> {
 
     /// Says what has happened to an admitted view, and chooses how a change is followed.
     pub(crate) fn classify(&self, stored: &Checkpoint, now: &mut Reconciled) -> Cause {
-        let (schema, annotations) = (&self.spec.settings.schema, Annotations::of(stored));
+        let (schema, annotations) = (&self.spec.settings.schema, stored.annotations());
         let then = stored.views.iter().find(|then| then.name == now.view.name);
         let mut cause = Cause::Nothing;
         if let (Some(then), Some(change)) = (then, now.changes.last_mut())

@@ -15,7 +15,6 @@ use crate::checkpoint::Checkpoint;
 use crate::chunk::Chunk;
 use crate::dead_letter::Entry;
 use crate::decode::{Decoded, Decoder, Fields};
-use crate::evolution::Annotations;
 use crate::keys;
 use crate::release::{StreamError, resume_as_of};
 use crate::typed::ValueForm;
@@ -93,8 +92,8 @@ impl CountedReplay {
             .filter(|form| form.left_out().is_empty());
         let reads_target = of_target.is_some();
         let form = of_target.map_or_else(|| Form::new(view, Envelope::Diff, "[]"), Ok)?;
-        let snapshot_at = Annotations::of(found).snapshots.remove(&view.name);
-        let replayed = Annotations::of(found).replayed.remove(&view.name);
+        let snapshot_at = found.annotations().snapshots.remove(&view.name);
+        let replayed = found.annotations().replayed.remove(&view.name);
         let mut scratch = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
         let (mut counts, mut stays) = (HashMap::<_, Counts>::new(), BTreeMap::new());
         for (position, entry) in entries.iter().enumerate() {

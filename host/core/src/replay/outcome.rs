@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Stays;
-use super::events::EventForm;
+use super::event_form::EventForm;
 use crate::chunk::{Chunk, Value};
 use crate::dead_letter::Entry;
 use crate::keys;

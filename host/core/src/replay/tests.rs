@@ -361,7 +361,7 @@ fn counting(view: &View) -> Checkpoint {
         component: "c".into(),
         views: Vec::new(),
     };
-    Annotations::update(&mut found, |it| {
+    found.annotate(|it| {
         it.snapshots.insert(view.name.clone(), 20);
     });
     found
@@ -445,6 +445,6 @@ fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
         let replay = CountedReplay::new(&found, 0, &view, None, entries).unwrap();
         assert_eq!(replay.history_from(), history_from);
     }
-    Annotations::update(&mut found, |it| it.snapshots.clear());
+    found.annotate(|it| it.snapshots.clear());
     assert_eq!(replay(&found, &[(30, 1)], 30, &[(30, 1)]), None);
 }

@@ -355,10 +355,7 @@ pub enum Notice {
     },
     /// The predicates for a large view were chosen. Internal.
     #[doc(hidden)]
-    ReadPlanned {
-        object: String,
-        plan: super::ReadPlan,
-    },
+    ReadPlanned { object: String, plan: ReadPlan },
     /// A gap was closed. Internal.
     #[doc(hidden)]
     GapClosed(Gap),
@@ -476,4 +473,18 @@ pub enum Notice {
         /// The epoch of that worker.
         epoch: u64,
     },
+}
+
+/// How a large view is read. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadPlan {
+    /// Only the buckets that differ from the ledger, which have this many rows.
+    Buckets { differing: usize, rows: u64 },
+    /// All rows although it is a resync, for this reason.
+    Whole(String),
+    /// In this many slices by range.
+    Ranges(u64),
+    /// In slices by hash although the key allows ranges, for this reason.
+    Hash(String),
 }

@@ -4,7 +4,6 @@
 use super::command::Outcome;
 use super::{Session, SessionError};
 use crate::checkpoint::Checkpoint;
-use crate::evolution::Annotations;
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, Recovery};
 
@@ -54,7 +53,7 @@ impl Session {
             self.writer.keep_identity(index, then);
             if resyncs {
                 self.reader.expired.add_gap(index, GapCause::Swap);
-                Annotations::update(found, |it| {
+                found.annotate(|it| {
                     it.resync.insert(name);
                 });
             } else if !sends_events || !self.reader.expired.contains(index) {

@@ -8,7 +8,6 @@ use super::{Session, SessionError};
 use crate::admission::{Lookup, admit};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::evolution::Annotations;
 use crate::ledger::GapCause;
 use crate::types::Frontier;
 
@@ -93,7 +92,7 @@ impl Session {
             self.report(view, Change::Removed);
         }
         self.apply(&stored.views, &now);
-        let pending = Annotations::of(stored).resync;
+        let pending = stored.annotations().resync;
         for (index, now) in now.iter().enumerate() {
             if pending.contains(&now.view.name) {
                 self.reader.expired.add_gap(index, GapCause::Interrupted);

@@ -45,18 +45,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use command::WatchedNames;
 pub use command::{
     CatalogRequest, CatalogResponse, Command, DeadLetter, Event, Notice, Outcome, SourceCommand,
     SourceEvent, StreamedRows, Write,
 };
+#[doc(hidden)]
+pub use command::{ReadPlan, WatchedNames};
 pub use config::{
     KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
 };
 pub use error::{FailedCall, SessionError};
-#[doc(hidden)]
-pub use load::ReadPlan;
 pub use policy::SourcePolicy;
 
 use crate::batch::SinkError;

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
-use super::page::{self, PageRow};
+use super::page::{self, PageError, PageRow};
 use super::typed;
 use crate::chunk::{Chunk, ColumnData, Value};
 use crate::text;
@@ -27,18 +27,6 @@ pub struct Row {
     pub key: Vec<u8>,
     /// The others.
     pub rest: Vec<u8>,
-}
-
-/// Why a page of the target cannot be compared. Contains no values.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum PageError {
-    /// It is not a JSON array of objects.
-    #[error("it is not a JSON array of rows")]
-    NoRows,
-    /// Rows cannot be told apart.
-    #[error("its rows lack the key column {0:?}")]
-    NoKey(String),
 }
 
 /// The columns of a view that are compared.

@@ -8,11 +8,22 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::PageError;
 use super::expiry::EXPIRY;
 
 /// serde_json is faster for longer strings.
 const SHORT_STRING: usize = 64;
+
+/// Why a page of the target cannot be compared. Contains no values.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PageError {
+    /// It is not a JSON array of objects.
+    #[error("it is not a JSON array of rows")]
+    NoRows,
+    /// Rows cannot be told apart.
+    #[error("its rows lack the key column {0:?}")]
+    NoKey(String),
+}
 
 /// The members of a JSON object, in their order.
 #[derive(Clone, Default)]

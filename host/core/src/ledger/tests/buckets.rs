@@ -70,13 +70,13 @@ fn buckets_and_statements_are_those_of_the_recording_bucket_digests() {
     // The ids 1 and 2 are in the buckets 2 and 13.
     let bucket = r#"(seahash(ROW("id")::text) % 16)::int"#;
     assert_eq!(
-        statements::in_buckets(&view, &ledger.compare(&server).unwrap()),
+        statements::in_buckets(&view, &ledger.compare(&server).unwrap().bitmap),
         format!(r"get_bit('\x0420'::bytea, {bucket}) = 1")
     );
     // Stored digests depend on the salt.
     let digest = r#"seahash('57d5ac00c4197607189c051448af1a642518ea7f2f790ad3d6d693b1f25299ee' || ROW("id", "v")::text)"#;
     assert_eq!(
-        statements::bucket_sums("t", &view, &ledger, 5),
+        statements::bucket_sums("t", &view, &ledger.salt, ledger.buckets.len(), 5),
         format!("SELECT {bucket}, count(*), sum({digest}) FROM t GROUP BY 1 AS OF 5")
     );
     assert_eq!(

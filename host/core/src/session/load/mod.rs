@@ -25,15 +25,14 @@ use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, Phase, classify, is_dropped_id, is_permanent, view_error};
 use crate::duplicates::DuplicateKeys;
 use crate::ledger::Selection;
+use crate::ordinals::BucketOrdinals;
 use crate::release::{STREAMED, Segment, SegmentId, Start};
 use crate::retry::Retries;
 use crate::server_error::ServerError;
-use crate::slice::{BucketOrdinals, Relation, Size, Slice, ranges};
+use crate::slice::{Relation, Size, Slice, ranges};
 use crate::types::{Frontier, Timestamp, View};
 use cache::Cache;
 use planning::Planning;
-#[doc(hidden)]
-pub use planning::ReadPlan;
 
 /// How often an optional query is repeated after a transient error, which it may have caused.
 const PLANNING_RETRIES: u32 = 2;

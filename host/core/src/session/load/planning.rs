@@ -16,24 +16,10 @@ use crate::catalog::CatalogError;
 use crate::decode::Fields;
 use crate::ledger::{BucketSums, SumRequest, bucket_count};
 use crate::session::connection::SourceError;
-use crate::session::{Command, Notice, SessionConfig};
+use crate::session::{Command, Notice, ReadPlan, SessionConfig};
 use crate::slice::ranges::RangePlanner;
 use crate::slice::{Size, Slice, scale};
 use crate::statements;
-
-/// How a large view is read. Internal.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReadPlan {
-    /// Only the buckets that differ from the ledger, which have this many rows.
-    Buckets { differing: usize, rows: u64 },
-    /// All rows although it is a resync, for this reason.
-    Whole(String),
-    /// In this many slices by range.
-    Ranges(u64),
-    /// In slices by hash although the key allows ranges, for this reason.
-    Hash(String),
-}
 
 /// What the plan of a view waits for.
 #[derive(Debug)]
@@ -110,7 +96,8 @@ impl Load {
                 // The batch has a row for each of these keys, whatever is read.
                 ledger.doubt(view, omitted);
                 server.buckets.fill_with(Default::default);
-                statements::bucket_sums(&relation.sql, view, ledger, plan.read_at)
+                let (salt, buckets) = (&ledger.salt, ledger.buckets.len());
+                statements::bucket_sums(&relation.sql, view, salt, buckets, plan.read_at)
             }
             Planning::Size(_) => statements::size(&relation.sql, Some(plan.read_at)),
             Planning::Ranges(planner) => planner.statement(),
@@ -210,7 +197,8 @@ impl Load {
         let plan = if let Some(selection) = ledger.compare(server) {
             let differing = selection.selected();
             rows -= selection.unread_rows();
-            relation.filter = Some(statements::in_buckets(&self.plan.views[view], &selection));
+            let filter = statements::in_buckets(&self.plan.views[view], &selection.bitmap);
+            relation.filter = Some(filter);
             self.selections.insert(view as u32, selection);
             ReadPlan::Buckets { differing, rows }
         } else {

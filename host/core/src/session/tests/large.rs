@@ -1,7 +1,7 @@
 //! Results above the server's limit.
 
 use super::*;
-use crate::slice::{BUCKETS, BucketOrdinals};
+use crate::ordinals::{BUCKETS, BucketOrdinals};
 
 fn too_large() -> Event {
     fetched(Err(server_error(

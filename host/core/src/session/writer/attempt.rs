@@ -6,7 +6,6 @@ use super::{InFlight, Outcome, Purpose, Reload, State, Writer};
 use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, FORMAT, ViewIdentity};
 use crate::cut::Taken;
-use crate::evolution::Annotations;
 use crate::ledger::Mode;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
@@ -54,7 +53,10 @@ impl Writer {
     ) -> Result<(), SessionError> {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
         self.generation = found.as_ref().map_or(0, |found| found.generation);
-        self.annotations = found.as_ref().map(Annotations::of).unwrap_or_default();
+        self.annotations = found
+            .as_ref()
+            .map(Checkpoint::annotations)
+            .unwrap_or_default();
         self.annotations.owner = self.owner.or(self.annotations.owner);
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {

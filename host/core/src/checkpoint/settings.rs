@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use super::component::Component;
-use crate::checkpoint::ViewIdentity;
+use crate::view_identity::ViewIdentity;
 
 /// Paths come from an untrusted component, and are evaluated for every commit.
 const MAX_PATHS: usize = 64;
@@ -39,7 +39,7 @@ impl std::fmt::Debug for StoredSettings {
 }
 
 impl StoredSettings {
-    pub(super) fn new(schema: &Value, settings: &Value) -> Self {
+    pub(crate) fn new(schema: &Value, settings: &Value) -> Self {
         let paths = schema["mz:stored-settings"]
             .as_array()
             .into_iter()

@@ -12,11 +12,10 @@ use serde_json::json;
 use super::component::Component;
 use super::settings::{Digests, FULL_NAME, StoredSettings, changed, digest};
 use crate::catalog::CatalogError;
-use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::ledger::Gap;
 use crate::owner::Owner;
 use crate::typed;
-use crate::types::Timestamp;
+use crate::types::{Frontier, Timestamp};
+use crate::view_identity::ViewIdentity;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -59,6 +58,24 @@ pub(crate) struct Annotations {
     pub(crate) gap: Option<Gap>,
 }
 
+/// An interval whose individual changes the sink did not get.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The committed frontier before it.
+    pub lower: Frontier,
+    /// The committed frontier after it.
+    pub upper: Frontier,
+    /// A [`GapCause::name`](crate::ledger::GapCause::name).
+    pub cause: String,
+    /// Whether a resync closed it, and not a snapshot.
+    pub resync: bool,
+    /// The rows that were written to close it.
+    pub rows: u64,
+}
+
 fn fingerprint(view: &ViewIdentity) -> String {
     digest(&json!([
         view.object,
@@ -74,23 +91,6 @@ impl Annotations {
         nonce
             .split_once(' ')
             .map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
-    }
-
-    /// [`Checkpoint::parse`] has refused annotations that do not parse.
-    pub(crate) fn of(checkpoint: &Checkpoint) -> Self {
-        Self::parse(&checkpoint.nonce).unwrap_or_default()
-    }
-
-    /// Changes the annotations of a checkpoint.
-    pub(crate) fn update(checkpoint: &mut Checkpoint, change: impl FnOnce(&mut Self)) {
-        let mut annotations = Self::of(checkpoint);
-        change(&mut annotations);
-        let nonce = checkpoint.nonce.split(' ').next().unwrap_or_default();
-        checkpoint.nonce = annotations.append_to(nonce.to_owned());
-    }
-
-    pub(crate) fn of_text(checkpoint: &str) -> Self {
-        serde_json::from_str(checkpoint).map_or_else(|_| Self::default(), |found| Self::of(&found))
     }
 
     pub(crate) fn append_to(&self, nonce: String) -> String {
