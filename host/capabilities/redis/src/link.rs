@@ -9,6 +9,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::bindings::wire::RedisError;
 use crate::config::Endpoint;
+use crate::node::Replies;
 use crate::reply;
 use crate::request::{Request, argument};
 use crate::session::Session;
@@ -16,8 +17,6 @@ use crate::session::Session;
 /// A connection's buffers never shrink, and are not charged between calls. So it is closed after a
 /// request or reply of more bytes.
 const MAX_RETAINED: usize = 8 << 20;
-
-pub(crate) type Replies = Result<Held<Vec<Value>>, RedisError>;
 
 /// One connection of one instance.
 pub(crate) struct Link<'a> {

@@ -21,9 +21,10 @@ use tokio_rustls::client::TlsStream;
 
 use crate::bindings::wire::RedisError;
 use crate::config::{Address, Login};
-use crate::link::Replies;
 use crate::meter::{Meter, Metered};
 use crate::request::Request;
+
+pub(crate) type Replies = Result<Held<Vec<Value>>, RedisError>;
 
 /// Short enough to try the next sentinel or cluster node during a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

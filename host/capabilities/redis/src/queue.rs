@@ -7,7 +7,8 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 
 use crate::bindings::wire::RedisError;
-use crate::link::{Link, Replies};
+use crate::link::Link;
+use crate::node::Replies;
 use crate::request::{COPIES, Request};
 use crate::session::Session;
 

@@ -9,7 +9,7 @@ use aws_sigv4::sign::v4::SigningParams;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use url::Position;
 
-use super::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::config_error::MIN_SECRET;
 
 static HEADER: HeaderName = AUTHORIZATION;

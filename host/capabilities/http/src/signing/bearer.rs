@@ -2,7 +2,7 @@
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
-use super::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::config_error::MIN_SECRET;
 
 static HEADER: HeaderName = AUTHORIZATION;

@@ -6,7 +6,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use url::Position;
 
 use super::key::Key;
-use super::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::headers;
 use crate::template::Template;
 

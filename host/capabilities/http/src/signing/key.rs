@@ -3,7 +3,7 @@
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-use super::SettingError;
+use super::scheme::SettingError;
 
 /// A key, ready to sign.
 #[derive(Clone)]

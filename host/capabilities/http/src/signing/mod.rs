@@ -8,6 +8,7 @@ mod aws;
 mod bearer;
 mod custom;
 mod key;
+mod scheme;
 #[cfg(test)]
 mod tests;
 mod webhook;
@@ -15,7 +16,7 @@ mod webhook;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{HeaderMap, HeaderName};
 use reqwest::Method;
 use url::Url;
 
@@ -28,6 +29,8 @@ use super::url_prefix::UrlPrefixes;
 pub(crate) use aws::AwsV4;
 pub(crate) use bearer::Bearer;
 use custom::HmacSha256;
+use scheme::Message;
+pub(crate) use scheme::{Scheme, SettingError, shared};
 use webhook::Webhook;
 
 pub use aws::AwsSettings;
@@ -64,52 +67,6 @@ impl std::fmt::Debug for SigningRule {
         f.debug_struct("SigningRule")
             .field("name", &self.name)
             .finish_non_exhaustive()
-    }
-}
-
-/// What is wrong with one setting of a rule: its name, and the reason.
-pub(crate) type SettingError = (&'static str, String);
-
-/// The headers of a signature.
-pub(crate) type Signed = Vec<(HeaderName, HeaderValue)>;
-
-/// A way to sign.
-pub(crate) trait Scheme: Send + Sync {
-    /// The header that has the signature.
-    fn header(&self) -> &HeaderName;
-
-    /// The other headers that it sets. A guest may not.
-    fn sets(&self) -> &[HeaderName];
-
-    /// Checks what the guest has to give for it.
-    ///
-    /// # Errors
-    /// What is missing.
-    fn check(&self, headers: &HeaderMap) -> Result<(), String>;
-
-    /// All headers that it sets, or what prevents it.
-    fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
-
-    /// A secret that is in one of these headers as it is.
-    fn sent_secret(&self) -> Option<&str> {
-        None
-    }
-}
-
-/// A request to sign.
-pub(crate) struct Message<'a> {
-    method: &'a Method,
-    url: &'a Url,
-    headers: &'a HeaderMap,
-    body: &'a [u8],
-    now: SystemTime,
-}
-
-impl Message<'_> {
-    /// Seconds since the Unix epoch.
-    fn timestamp(&self) -> String {
-        let since = self.now.duration_since(SystemTime::UNIX_EPOCH);
-        since.unwrap_or_default().as_secs().to_string()
     }
 }
 
@@ -249,10 +206,6 @@ impl SigningRule {
         let secret = self.scheme.sent_secret()?;
         Some((placeholder::of(Kind::Signature, &self.name), secret))
     }
-}
-
-pub(crate) fn shared(scheme: impl Scheme + 'static) -> Arc<dyn Scheme> {
-    Arc::new(scheme)
 }
 
 /// The signing rules of a sink.

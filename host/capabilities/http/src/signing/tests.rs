@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use http::HeaderValue;
+
 use super::*;
 
 const HOST: &str = "https://api.example";

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
 use super::key::Key;
-use super::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Message, Scheme, SettingError, Signed};
 
 /// What a key begins with, if it is written as the specification wants it.
 const PREFIX: &str = "whsec_";

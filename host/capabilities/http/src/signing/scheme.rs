@@ -1,0 +1,58 @@
+//! The interface that every signature scheme implements.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::Method;
+use url::Url;
+
+/// What is wrong with one setting of a rule: its name, and the reason.
+pub(crate) type SettingError = (&'static str, String);
+
+/// The headers of a signature.
+pub(crate) type Signed = Vec<(HeaderName, HeaderValue)>;
+
+/// A way to sign.
+pub(crate) trait Scheme: Send + Sync {
+    /// The header that has the signature.
+    fn header(&self) -> &HeaderName;
+
+    /// The other headers that it sets. A guest may not.
+    fn sets(&self) -> &[HeaderName];
+
+    /// Checks what the guest has to give for it.
+    ///
+    /// # Errors
+    /// What is missing.
+    fn check(&self, headers: &HeaderMap) -> Result<(), String>;
+
+    /// All headers that it sets, or what prevents it.
+    fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
+
+    /// A secret that is in one of these headers as it is.
+    fn sent_secret(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// A request to sign.
+pub(crate) struct Message<'a> {
+    pub(super) method: &'a Method,
+    pub(super) url: &'a Url,
+    pub(super) headers: &'a HeaderMap,
+    pub(super) body: &'a [u8],
+    pub(super) now: SystemTime,
+}
+
+impl Message<'_> {
+    /// Seconds since the Unix epoch.
+    pub(super) fn timestamp(&self) -> String {
+        let since = self.now.duration_since(SystemTime::UNIX_EPOCH);
+        since.unwrap_or_default().as_secs().to_string()
+    }
+}
+
+pub(crate) fn shared(scheme: impl Scheme + 'static) -> Arc<dyn Scheme> {
+    Arc::new(scheme)
+}
