@@ -5,10 +5,8 @@
 
 use mz_sink_core::ledger::{Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
 use mz_sink_core::owner::Stamp;
-use mz_sink_core::types::Frontier;
 
 use super::Error;
-use super::scan::Scan;
 use super::store::{LedgerStore, StoreError, StoredManifest, Update};
 
 /// Staged pages are sent once there are this many.
@@ -151,7 +149,11 @@ impl Log {
     }
 
     /// Appends the sealed pages to a run, which must be the last one that was staged.
-    async fn append(&mut self, run: &mut Run, pages: &mut PageWriter) -> Result<(), Error> {
+    pub(super) async fn append(
+        &mut self,
+        run: &mut Run,
+        pages: &mut PageWriter,
+    ) -> Result<(), Error> {
         for page in pages.take() {
             let id = self.manifest.next_page;
             self.manifest.next_page += 1;
@@ -187,56 +189,13 @@ impl Log {
         listed + self.staged_bytes + bytes <= self.max_bytes
     }
 
+    pub(super) fn exempt_from_quota(&mut self, staged: &Run) {
+        self.staged_bytes -= staged.bytes;
+    }
+
     pub(super) async fn page(&mut self, id: u64) -> Result<PageReader, Error> {
         let page = self.store.page(id).await?.ok_or(StoreError::Corrupt)?;
         Ok(PageReader::new(page, self.manifest.seed)?)
-    }
-
-    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota.
-    pub(super) async fn merge(
-        &mut self,
-        runs: &[Run],
-        committed: Option<Frontier>,
-        mut is_wanted: impl FnMut(&[u8], &[Version]) -> Result<bool, Corrupt>,
-    ) -> Result<Run, Error> {
-        let mut scan = Scan::open(self, runs, committed).await?;
-        let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
-        while scan.advance(self).await? {
-            if is_wanted(&scan.key, &scan.versions)? {
-                pages.push(&scan.key, &scan.versions);
-            }
-            if pages.sealed() > 0 {
-                self.append(&mut merged, &mut pages).await?;
-            }
-        }
-        pages.seal();
-        self.append(&mut merged, &mut pages).await?;
-        self.staged_bytes -= merged.bytes;
-        // The scan has turned the entries of unconfirmed runs into doubts.
-        merged.confirmed = true;
-        Ok(merged)
-    }
-
-    /// Merges runs until none is due. Nothing else may be staged.
-    pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
-        loop {
-            let mut tables = self.manifest.tables.iter();
-            let due = tables.find_map(|(name, table)| {
-                let runs = table.next_merge()?;
-                Some((name.clone(), runs.len() == table.runs.len(), runs))
-            });
-            let Some((name, is_whole, runs)) = due else {
-                return Ok(());
-            };
-            let merged = self
-                .merge(&runs, is_whole.then_some(committed), |_, _| Ok(true))
-                .await?;
-            if let Some(table) = self.manifest.tables.get_mut(&name) {
-                table.runs.retain(|run| !runs.contains(run));
-                table.runs.extend((merged.entries > 0).then_some(merged));
-            }
-            self.publish_and_collect(false).await?;
-        }
     }
 }
 

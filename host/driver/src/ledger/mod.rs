@@ -13,6 +13,7 @@ mod doubt;
 mod duplicates;
 mod log;
 mod memory;
+mod options;
 mod record;
 mod rejections;
 mod scan;
@@ -23,7 +24,6 @@ mod tee;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, Failure, SinkError};
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::{
     self, Corrupt, Layout, LedgerBug, Manifest, Mode, Plan, Report, RowCodec, Status, Table,
     has_ledger_bug,
@@ -34,6 +34,7 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use tracing::Instrument as _;
 
 pub use memory::MemoryLedger;
+pub use options::{LedgerOptions, ReadDeadLetters};
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 
@@ -43,39 +44,6 @@ use log::Log;
 use record::Pending;
 use rejections::Rejections;
 use tee::Tee;
-
-/// Reads the sink's dead letters. May block.
-pub type ReadDeadLetters = Box<dyn Fn() -> Result<Vec<Entry>, String> + Send + Sync>;
-
-/// The ledger of a run.
-#[non_exhaustive]
-pub struct LedgerOptions {
-    /// Where it is kept.
-    pub store: Box<dyn LedgerStore>,
-    /// The quota. A merge needs as much again while it runs.
-    pub max_bytes: u64,
-    /// A rebuild puts these keys in doubt, and a snapshot with previous rows repeats their deletes.
-    pub dead_letters: ReadDeadLetters,
-    /// Whether another sink may be configured with the same store.
-    pub may_be_shared: bool,
-}
-
-impl LedgerOptions {
-    /// A ledger without a quota, for a sink that keeps no dead letters.
-    pub fn new(store: impl LedgerStore) -> Self {
-        Self::boxed(Box::new(store))
-    }
-
-    /// The same for a store that is chosen at run time.
-    pub fn boxed(store: Box<dyn LedgerStore>) -> Self {
-        Self {
-            store,
-            max_bytes: u64::MAX,
-            dead_letters: Box::new(|| Ok(Vec::new())),
-            may_be_shared: false,
-        }
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 enum Error {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use mz_sink_core::ledger::{PageReader, Run, Version, reduce};
+use mz_sink_core::ledger::{Corrupt, PageReader, PageWriter, Run, Version, reduce};
 use mz_sink_core::types::Frontier;
 
 use super::Error;
@@ -83,5 +83,54 @@ impl Scan {
         let has_key = !self.versions.is_empty();
         reduce(&mut self.versions, self.committed);
         Ok(has_key)
+    }
+}
+
+impl Log {
+    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota.
+    pub(super) async fn merge(
+        &mut self,
+        runs: &[Run],
+        committed: Option<Frontier>,
+        mut is_wanted: impl FnMut(&[u8], &[Version]) -> Result<bool, Corrupt>,
+    ) -> Result<Run, Error> {
+        let mut scan = Scan::open(self, runs, committed).await?;
+        let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
+        while scan.advance(self).await? {
+            if is_wanted(&scan.key, &scan.versions)? {
+                pages.push(&scan.key, &scan.versions);
+            }
+            if pages.sealed() > 0 {
+                self.append(&mut merged, &mut pages).await?;
+            }
+        }
+        pages.seal();
+        self.append(&mut merged, &mut pages).await?;
+        self.exempt_from_quota(&merged);
+        // The scan has turned the entries of unconfirmed runs into doubts.
+        merged.confirmed = true;
+        Ok(merged)
+    }
+
+    /// Merges runs until none is due. Nothing else may be staged.
+    pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
+        loop {
+            let mut tables = self.manifest.tables.iter();
+            let due = tables.find_map(|(name, table)| {
+                let runs = table.next_merge()?;
+                Some((name.clone(), runs.len() == table.runs.len(), runs))
+            });
+            let Some((name, is_whole, runs)) = due else {
+                return Ok(());
+            };
+            let merged = self
+                .merge(&runs, is_whole.then_some(committed), |_, _| Ok(true))
+                .await?;
+            if let Some(table) = self.manifest.tables.get_mut(&name) {
+                table.runs.retain(|run| !runs.contains(run));
+                table.runs.extend((merged.entries > 0).then_some(merged));
+            }
+            self.publish_and_collect(false).await?;
+        }
     }
 }
