@@ -3,10 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use mz_sink_sandbox::interpose::Call;
-
-use crate::responses::{self, ItemError};
-
 /// Something that goes wrong at one call of the sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -91,24 +87,6 @@ impl Fault {
             Self::BadGateway => "bad-gateway",
             Self::Unauthorized => "unauthorized",
             Self::ItemError => "item-error",
-        }
-    }
-
-    /// Whether it can happen to a call.
-    pub(crate) fn is_possible(self, call: Call<'_>, item_errors: &[ItemError]) -> bool {
-        if !Self::ALL.contains(&self) {
-            return responses::body(self, call, item_errors).is_some();
-        }
-        let Call::Postgres { step, .. } = call else {
-            return true;
-        };
-        match self {
-            // Statements do not come twice or late: the connection has an order.
-            Self::Twice | Self::Late => false,
-            // A worker that stands still in a COPY keeps its locks until the server ends its connection,
-            // which no sink can change.
-            Self::Stale => !["copied rows", "end of copy"].contains(&step),
-            _ => true,
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 use crate::described::described;
 use crate::fault::{Fault, Point};
 use crate::record::{Delivery, Log, Record, Strike};
-use crate::responses::{self, Body};
+use crate::responses::{self, Body, ItemError};
 
 /// How long a slow answer takes.
 const SLOW: Duration = Duration::from_millis(20);
@@ -204,7 +204,7 @@ impl Interposer for Tap {
         let number = log.calls;
         let item_errors = &self.record.item_errors;
         let impossible = Fault::every()
-            .filter(|it| !it.is_possible(call, item_errors) || self.record.exempt.contains(it));
+            .filter(|it| !is_possible(*it, call, item_errors) || self.record.exempt.contains(it));
         let impossible = impossible.map(|fault| Point {
             call: number,
             fault,
@@ -333,5 +333,23 @@ impl Interposer for Tap {
 
     fn traceback(&self, lines: Vec<String>) {
         self.record.log().traceback = lines;
+    }
+}
+
+/// Whether a fault can happen to a call.
+fn is_possible(fault: Fault, call: Call<'_>, item_errors: &[ItemError]) -> bool {
+    if !Fault::ALL.contains(&fault) {
+        return responses::body(fault, call, item_errors).is_some();
+    }
+    let Call::Postgres { step, .. } = call else {
+        return true;
+    };
+    match fault {
+        // Statements do not come twice or late: the connection has an order.
+        Fault::Twice | Fault::Late => false,
+        // A worker that stands still in a COPY keeps its locks until the server ends its connection,
+        // which no sink can change.
+        Fault::Stale => !["copied rows", "end of copy"].contains(&step),
+        _ => true,
     }
 }
