@@ -4,13 +4,13 @@ mod account;
 mod handles;
 mod reporter;
 mod requests;
+mod wasi_table;
 
 use wasmtime::component::ResourceTable;
 
 use crate::budget::{Budget, Held, Permit};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits};
-use crate::wasi::{self, Weigher};
 
 pub(crate) use account::Account;
 pub use account::Counts;
@@ -19,6 +19,9 @@ pub(crate) use reporter::Report;
 pub use reporter::Reporter;
 #[doc(hidden)]
 pub use requests::{Hazard, OpenRequest, RequestId, ResponseHead};
+pub(crate) use wasi_table::SMALL_GROWTH;
+use wasi_table::WasiTable;
+pub use wasi_table::Weigher;
 
 /// The memory budget, handles and log of an instance.
 ///
@@ -27,7 +30,7 @@ pub struct HostState {
     pub(crate) account: Account,
     pub(crate) handles: Handles,
     pub(crate) reporter: Reporter,
-    pub(crate) wasi: wasi::Table,
+    pub(crate) wasi: WasiTable,
     /// Covers the last host call's result, which is copied to the guest after that call returns.
     pub(crate) result_permit: Permit,
 }
@@ -37,7 +40,7 @@ impl HostState {
         Self {
             handles: Handles::new(account.budget.nothing()),
             reporter: Reporter::new(account.clone()),
-            wasi: wasi::Table::new(&account),
+            wasi: WasiTable::new(&account),
             result_permit: account.budget.nothing(),
             account,
         }

@@ -47,7 +47,7 @@ pub use compile::{Compiler, CompilerProcess, compile_for_parent};
 pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
-pub use host::{Counts, HostState, Reporter};
+pub use host::{Counts, HostState, Reporter, Weigher};
 #[doc(hidden)]
 pub use host::{Hazard, OpenRequest, RequestId, ResponseHead};
 pub use limits::{Exceeded, Limit, Limits, Usage};
@@ -55,4 +55,4 @@ pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};
 pub use structure::ComponentLimits;
 pub use traffic::{RequestOutcome, Traffic};
-pub use wasi::{Weigher, describe_wasi};
+pub use wasi::describe_wasi;

@@ -12,9 +12,11 @@
 mod growth;
 mod refused;
 mod rows;
+mod stdio;
 mod system;
 #[cfg(test)]
 mod tests;
+mod wasi_context;
 
 use std::sync::Arc;
 
@@ -25,10 +27,10 @@ use crate::bindings::materialize::sink::types;
 use crate::budget::Permit;
 use crate::call::Clocks;
 use crate::capability::{Capabilities, Capability, CapabilityStates, StoreData};
-use crate::host::{Account, HostState, Report};
+use crate::host::{Account, HostState, Report, SMALL_GROWTH};
 use crate::json_size;
 use crate::limits::{Exceeded, Limits};
-use crate::wasi;
+use wasi_context::WasiContext;
 
 use growth::Growth;
 use rows::Lent;
@@ -46,7 +48,7 @@ pub(crate) enum Stop {
 /// The host's side of one instance.
 pub(crate) struct State {
     pub(crate) host: HostState,
-    wasi: Option<Box<wasi::Context>>,
+    wasi: Option<Box<WasiContext>>,
     clocks: Arc<Clocks>,
     capabilities: CapabilityStates,
     views: Vec<RowWriter>,
@@ -181,10 +183,10 @@ impl StoreData for State {
 impl WasiView for State {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         let account = &self.host.account;
-        let new = || Box::new(wasi::Context::new(account));
+        let new = || Box::new(WasiContext::new(account));
         WasiCtxView {
             ctx: &mut self.wasi.get_or_insert_with(new).ctx,
-            table: self.host.wasi.resources(account, wasi::SMALL_GROWTH),
+            table: self.host.wasi.resources(account, SMALL_GROWTH),
         }
     }
 }

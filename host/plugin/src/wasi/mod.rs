@@ -11,53 +11,15 @@
 //! `wasi:http` belongs to the HTTP capability. An instance that calls no WASI function has no WASI state.
 
 mod imports;
-mod stdio;
-mod table;
 
 use wasmtime::component::{HasSelf, Linker};
-use wasmtime_wasi::WasiCtx;
 use wasmtime_wasi::p2::bindings::{random, sockets};
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView};
 
-use crate::bindings::materialize::sink::log::Level;
-use crate::host::Account;
 use crate::state::State;
 
 pub use imports::describe_wasi;
 pub(crate) use imports::is_wasi_0_3;
-use stdio::LogStream;
-pub use table::Weigher;
-pub(crate) use table::{SMALL_GROWTH, Table};
-
-/// The WASI state of an instance, apart from its resources.
-pub(crate) struct Context {
-    pub(crate) ctx: WasiCtx,
-    streams: [LogStream; 2],
-}
-
-impl Context {
-    pub(crate) fn new(account: &Account) -> Self {
-        let [stdout, stderr] = [Level::Info, Level::Warn].map(|l| LogStream::new(account, l));
-        // The builder inherits nothing. The sockets are spelled out, because their defaults have
-        // changed between versions.
-        let ctx = WasiCtx::builder()
-            .stdout(stdout.clone())
-            .stderr(stderr.clone())
-            .allow_tcp(false)
-            .allow_udp(false)
-            .allow_ip_name_lookup(false)
-            .build();
-        Self {
-            ctx,
-            streams: [stdout, stderr],
-        }
-    }
-
-    /// Logs unfinished lines.
-    pub(crate) fn flush(&self) {
-        self.streams.iter().for_each(LogStream::end_line);
-    }
-}
 
 /// Defines every interface that [`describe_wasi`] knows.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {

@@ -8,8 +8,8 @@ use std::any::Any;
 
 use wasmtime::component::ResourceTable;
 
+use super::Account;
 use crate::budget::Permit;
-use crate::host::Account;
 use crate::limits::{Exceeded, Limit};
 
 /// The most that one call outside of a capability adds to the table.
@@ -26,7 +26,7 @@ const ENTRY_BYTES: usize = 256;
 pub type Weigher = fn(&dyn Any) -> usize;
 
 /// The WASI resources of an instance.
-pub(crate) struct Table {
+pub(crate) struct WasiTable {
     resources: ResourceTable,
     pub(crate) weigher: Weigher,
     permit: Permit,
@@ -39,7 +39,7 @@ pub(crate) struct Table {
     exceeded: Option<Exceeded>,
 }
 
-impl Table {
+impl WasiTable {
     pub(crate) fn new(account: &Account) -> Self {
         let mut resources = ResourceTable::new();
         // The audit enforces the limit, with an error that names it.
