@@ -1,6 +1,6 @@
 //! Lists, replays and discards dead letters.
 
-mod store;
+pub(crate) mod store;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
-use mz_sink_driver::{LetterFile, LetterFileError, ReplayFailure, ReplayOptions};
+use mz_sink_driver::{LetterFile, ReplayFailure, ReplayOptions};
 
 use crate::checkpoint_ops::{self, write_failure};
 use crate::deployment::Deployment;
@@ -21,8 +21,8 @@ use crate::random_seed;
 use crate::state;
 
 pub use crate::state::keep_by_default;
-use store::table;
-pub use store::{LetterStore, lock, read};
+pub use store::{LetterStore, file_failure};
+use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
 
 /// How long a command waits for the checkpoint that says where the dead letters are.
@@ -89,20 +89,32 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
 /// # Errors
 /// Returns an error if their store cannot be read.
 pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
+    store::list(config, configured_path(config).ok().as_deref())
+}
+
+/// Reads the configured store, whoever else uses it.
+///
+/// # Errors
+/// Returns an error if there is none, or it cannot be read.
+pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
+    if let Some(table) = table(config)? {
+        return OpenTable::read(table);
+    }
+    let file = LetterFile::read(&configured_path(config)?).map_err(file_failure)?;
+    Ok(Box::new(file))
+}
+
+/// Reads the configured store, and locks out other commands until the result is dropped.
+///
+/// # Errors
+/// As [`read`], or if another command uses it. A file is also in use while its sink runs.
+pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     if let Some(mut table) = table(config)? {
-        let letters = table.read().map_err(store::table_failure)?;
-        return Ok(Some(letters.entries));
+        table.lock().map_err(table_failure)?;
+        return OpenTable::read(table);
     }
-    let Ok(path) = &configured_path(config) else {
-        return Ok(None);
-    };
-    if !path.exists() {
-        return Ok(Some(Vec::new()));
-    }
-    let file = LetterFile::read(path).map_err(file_failure)?;
-    let entries = file.letters.entries.into_iter();
-    let own = entries.filter(|entry| entry.sink_id == config.sink_id);
-    Ok(Some(own.collect()))
+    let file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
+    Ok(Box::new(file))
 }
 
 /// Returns the selected entries, or an error if an id is unknown or ambiguous.
@@ -110,11 +122,6 @@ pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<E
     let chosen = selection.of(&letters.letters().entries);
     let chosen = chosen.map_err(|e| Failure::usage("arguments", e))?;
     Ok(chosen.into_iter().cloned().collect())
-}
-
-/// Converts an error of the dead-letter file.
-pub fn file_failure(error: LetterFileError) -> Failure {
-    Failure::failed("dead-letter", error)
 }
 
 /// `1 dead letter`, `2 dead letters`.

@@ -1,13 +1,13 @@
 //! Opens the file or the table that keeps a sink's dead letters.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::{Entry, Letters};
-use mz_sink_driver::LetterFile;
+use mz_sink_driver::{LetterFile, LetterFileError};
 
-use super::{configured_path, file_failure};
 use crate::failure::Failure;
 use crate::load;
 
@@ -33,13 +33,13 @@ impl LetterStore for LetterFile {
     }
 }
 
-struct OpenTable {
+pub(super) struct OpenTable {
     table: DeadLetterTable,
     letters: Letters,
 }
 
 impl OpenTable {
-    fn read(mut table: DeadLetterTable) -> Result<Box<dyn LetterStore>, Failure> {
+    pub(super) fn read(mut table: DeadLetterTable) -> Result<Box<dyn LetterStore>, Failure> {
         let letters = table.read().map_err(table_failure)?;
         Ok(Box::new(Self { table, letters }))
     }
@@ -57,29 +57,22 @@ impl LetterStore for OpenTable {
     }
 }
 
-/// Reads the configured store, whoever else uses it.
-///
-/// # Errors
-/// Returns an error if there is none, or it cannot be read.
-pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
-    if let Some(table) = table(config)? {
-        return OpenTable::read(table);
-    }
-    let file = LetterFile::read(&configured_path(config)?).map_err(file_failure)?;
-    Ok(Box::new(file))
-}
-
-/// Reads the configured store, and locks out other commands until the result is dropped.
-///
-/// # Errors
-/// As [`read`], or if another command uses it. A file is also in use while its sink runs.
-pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
+/// The sink's dead letters in its table, or else in `file`. `None` if it has neither.
+pub(crate) fn list(config: &Config, file: Option<&Path>) -> Result<Option<Vec<Entry>>, Failure> {
     if let Some(mut table) = table(config)? {
-        table.lock().map_err(table_failure)?;
-        return OpenTable::read(table);
+        let letters = table.read().map_err(table_failure)?;
+        return Ok(Some(letters.entries));
     }
-    let file = LetterFile::lock(&configured_path(config)?).map_err(file_failure)?;
-    Ok(Box::new(file))
+    let Some(path) = file else {
+        return Ok(None);
+    };
+    if !path.exists() {
+        return Ok(Some(Vec::new()));
+    }
+    let file = LetterFile::read(path).map_err(file_failure)?;
+    let entries = file.letters.entries.into_iter();
+    let own = entries.filter(|entry| entry.sink_id == config.sink_id);
+    Ok(Some(own.collect()))
 }
 
 /// The table of `dead_letter.store`, if that is set. Does not connect.
@@ -97,5 +90,10 @@ pub(crate) fn table(config: &Config) -> Result<Option<DeadLetterTable>, Failure>
 }
 
 pub(super) fn table_failure(error: DeadLetterTableError) -> Failure {
+    Failure::failed("dead-letter", error)
+}
+
+/// Converts an error of the dead-letter file.
+pub fn file_failure(error: LetterFileError) -> Failure {
     Failure::failed("dead-letter", error)
 }

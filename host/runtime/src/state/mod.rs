@@ -24,6 +24,7 @@ use mz_sink_core::types::View;
 use mz_sink_driver::ledger::{LedgerOptions, LedgerStore};
 use mz_sink_driver::state::{FindFuture, SinkState};
 
+use crate::dead_letters::store;
 use crate::failure::Failure;
 use crate::load;
 use home::{Home, Location};
@@ -482,7 +483,8 @@ impl SinkState for State {
         options.may_be_shared = self.may_share_ledger();
         let state = self.clone();
         options.dead_letters = Box::new(move || {
-            let letters = crate::dead_letters::list(&state.config());
+            let config = state.config();
+            let letters = store::list(&config, config.dead_letter.path.as_deref());
             Ok(letters
                 .map_err(|error| error.to_string())?
                 .unwrap_or_default())
