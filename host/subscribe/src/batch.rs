@@ -10,7 +10,7 @@ use mz_sink_text::Type;
 use serde::Deserialize;
 
 use crate::error::{Error, Kind};
-use crate::row;
+use crate::row::Row;
 
 /// Changes at closed timestamps. A large transaction, such as a snapshot, arrives as several parts.
 ///
@@ -145,7 +145,8 @@ impl<'a> Change<'a> {
     /// `ambiguous-key` if its key has a JSON `null` where an SQL NULL is possible.
     pub fn row<T: Deserialize<'a>>(&self) -> Result<T, Error> {
         self.check_key()?;
-        T::deserialize(row::Row::new(*self)).map_err(|error| {
+        let Schema { view, types, .. } = self.schema;
+        T::deserialize(Row::new(view, types, self.chunk, self.index)).map_err(|error| {
             Error::new(
                 Kind::Row,
                 format!("cannot deserialize a row of {}: {error}", self.view()),

@@ -2,7 +2,8 @@
 
 use std::io::Cursor;
 
-use mz_sink_core::chunk::Value;
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::types::View;
 use mz_sink_text::Type;
 use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
@@ -10,17 +11,24 @@ use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::de::IoRead;
 use serde_json::{Error, Result};
 
-use crate::batch::Change;
-
 pub(crate) struct Row<'a> {
-    change: Change<'a>,
+    view: &'a View,
+    types: &'a [Type],
+    chunk: &'a Chunk,
+    index: usize,
     column: usize,
 }
 
 impl<'a> Row<'a> {
     #[inline]
-    pub(crate) fn new(change: Change<'a>) -> Self {
-        Self { change, column: 0 }
+    pub(crate) fn new(view: &'a View, types: &'a [Type], chunk: &'a Chunk, index: usize) -> Self {
+        Self {
+            view,
+            types,
+            chunk,
+            index,
+            column: 0,
+        }
     }
 }
 
@@ -67,17 +75,12 @@ impl<'de> SeqAccess<'de> for Row<'de> {
 
     #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
-        let Change {
-            schema,
-            chunk,
-            index,
-        } = self.change;
-        let Some(column) = schema.view.columns.get(self.column) else {
+        let Some(column) = self.view.columns.get(self.column) else {
             return Ok(None);
         };
         let cell = Cell {
-            value: chunk.columns[self.column].get(index),
-            ty: &schema.types[self.column],
+            value: self.chunk.columns[self.column].get(self.index),
+            ty: &self.types[self.column],
         };
         self.column += 1;
         let value = seed.deserialize(cell).map(Some);
@@ -94,7 +97,7 @@ impl<'de> MapAccess<'de> for Row<'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
-        let column = self.change.schema.view.columns.get(self.column);
+        let column = self.view.columns.get(self.column);
         column
             .map(|it| seed.deserialize(BorrowedStrDeserializer::new(&it.name)))
             .transpose()

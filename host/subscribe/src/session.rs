@@ -1,13 +1,14 @@
 //! Runs the session of a transactional sink on behalf of a consumer.
 
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use mz_sink_core::budget::MemoryBudget;
-use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::catalog::{CatalogError, ObjectRef};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
-use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionError};
+use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{HistoryHolds, LogDeadLetters, NameWatch, Options, Services, SpillFiles};
@@ -17,13 +18,21 @@ use tokio::sync::{mpsc, watch};
 use crate::error::Kind;
 use crate::sink::ChannelSink;
 use crate::token::SINK_ID;
-use crate::{Batch, Error, Subscribe};
+use crate::{Batch, Error};
 
 /// The subscriptions of a process share one budget for the server's memory.
 static BUDGET: LazyLock<BudgetShare> = LazyLock::new(BudgetShare::default);
 
+/// What a consumer subscribes to, and how.
+#[derive(Clone)]
+pub(crate) struct Request {
+    pub(crate) objects: Vec<ObjectRef>,
+    pub(crate) config: SessionConfig,
+    pub(crate) spill_dir: PathBuf,
+}
+
 pub(crate) async fn run(
-    request: Subscribe,
+    request: Request,
     source: Materialize,
     mut checkpoint: Option<String>,
     consumer: mpsc::Sender<Batch>,
@@ -61,7 +70,7 @@ pub(crate) async fn run(
     }
 }
 
-fn spec(request: &Subscribe) -> SinkSpec {
+fn spec(request: &Request) -> SinkSpec {
     let mut schema = SchemaPolicy::following();
     schema.set_value_form(ValueForm::Typed);
     let settings = Settings {
@@ -84,7 +93,7 @@ fn spec(request: &Subscribe) -> SinkSpec {
 }
 
 async fn run_session(
-    request: &Subscribe,
+    request: &Request,
     source: Materialize,
     sink: ChannelSink,
 ) -> Result<(), SessionError> {

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::batch::Batch;
 use crate::error::{Error, Kind};
-use crate::session;
+use crate::session::{self, Request};
 use crate::token::{self, SINK_ID};
 
 /// Parts that are prepared ahead of the consumer.
@@ -28,9 +28,7 @@ const QUEUED_PARTS: usize = 4;
 #[derive(Clone)]
 #[must_use]
 pub struct Subscribe {
-    pub(crate) objects: Vec<ObjectRef>,
-    pub(crate) config: SessionConfig,
-    pub(crate) spill_dir: PathBuf,
+    request: Request,
     password: Option<String>,
     token: Option<String>,
 }
@@ -71,9 +69,11 @@ impl Subscribe {
             )
         };
         Self {
-            objects,
-            config,
-            spill_dir: std::env::temp_dir(),
+            request: Request {
+                objects,
+                config,
+                spill_dir: std::env::temp_dir(),
+            },
             password: None,
             token: None,
         }
@@ -91,12 +91,12 @@ impl Subscribe {
     /// `key-violation`.
     pub fn key(mut self, columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let key: Vec<String> = columns.into_iter().map(Into::into).collect();
-        self.config.envelope = if key.is_empty() {
+        self.request.config.envelope = if key.is_empty() {
             Envelope::Diff
         } else {
             Envelope::Upsert
         };
-        for view in &mut self.config.views {
+        for view in &mut self.request.config.views {
             view.key.clone_from(&key);
         }
         self
@@ -110,28 +110,28 @@ impl Subscribe {
 
     /// Sets the cluster that runs the subscription. The default is that of the role.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
-        self.config.cluster = Some(name.into());
+        self.request.config.cluster = Some(name.into());
         self
     }
 
     /// Ends the stream at this frontier, in milliseconds since the epoch.
     pub fn up_to(mut self, frontier: u64) -> Self {
-        self.config.up_to = Some(frontier);
+        self.request.config.up_to = Some(frontier);
         self
     }
 
     /// Sets how often an empty batch reports progress while nothing changes. The default is 10 s.
     pub fn idle_interval(mut self, interval: Duration) -> Self {
-        self.config.idle_commit_interval = interval;
+        self.request.config.idle_commit_interval = interval;
         self
     }
 
     /// Sets how much is buffered for a slow consumer before reading pauses. The defaults are 32 MiB of
     /// memory, and 4 GiB in the system's temporary directory.
     pub fn buffer(mut self, memory_bytes: usize, disk_bytes: u64, dir: impl Into<PathBuf>) -> Self {
-        self.config.memory_bytes = memory_bytes;
-        self.config.spill_bytes = disk_bytes;
-        self.spill_dir = dir.into();
+        self.request.config.memory_bytes = memory_bytes;
+        self.request.config.spill_bytes = disk_bytes;
+        self.request.spill_dir = dir.into();
         self
     }
 
@@ -153,7 +153,7 @@ impl Subscribe {
     /// Starts with a source that is already configured. Internal.
     #[doc(hidden)]
     pub fn start_with(self, source: Materialize) -> Result<Subscription, Error> {
-        let names: Vec<_> = self.objects.iter().map(ObjectRef::label).collect();
+        let names: Vec<_> = self.request.objects.iter().map(ObjectRef::label).collect();
         if names.is_empty() || (1..names.len()).any(|at| names[..at].contains(&names[at])) {
             return Err(Error::new(
                 Kind::Arguments,
@@ -169,7 +169,8 @@ impl Subscribe {
         let runtime = runtime.map_err(|error| Error::new(Kind::Arguments, error))?;
         let (consumer, batches) = mpsc::channel(QUEUED_PARTS);
         let mut task = JoinSet::new();
-        task.spawn_on(session::run(self, source, checkpoint, consumer), &runtime);
+        let session = session::run(self.request, source, checkpoint, consumer);
+        task.spawn_on(session, &runtime);
         Ok(Subscription { batches, task })
     }
 }
@@ -178,7 +179,7 @@ impl Subscribe {
 impl fmt::Debug for Subscribe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscribe")
-            .field("views", &self.config.views)
+            .field("views", &self.request.config.views)
             .finish_non_exhaustive()
     }
 }
