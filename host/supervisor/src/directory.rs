@@ -8,9 +8,8 @@ use mz_sink_config::tenants::{self, Listing, Serve};
 use mz_sink_runtime::Failure;
 use tokio::sync::Notify;
 
-use crate::deploy::WritableDirectory;
 use crate::env;
-use crate::source::DesiredStateSource;
+use crate::source::{DesiredStateSource, WritableDirectory};
 use crate::watcher::DirectoryWatcher;
 
 /// Reads a configuration directory once. See [`DesiredStateSource::read`].

@@ -47,12 +47,11 @@ mod watcher;
 
 #[doc(hidden)]
 pub use admin::tokens as admin_tokens;
-pub use deploy::WritableDirectory;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 pub use shard::Shard;
 pub use single::run_single;
-pub use source::DesiredStateSource;
 #[doc(hidden)]
 pub use source::SinkCatalog;
+pub use source::{DesiredStateSource, WritableDirectory};

@@ -1,12 +1,12 @@
 //! Where the desired state comes from.
 
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use mz_sink_config::tenants::{Listing, Serve, SinkName, TenantSink};
 use mz_sink_runtime::Failure;
-
-use crate::deploy::WritableDirectory;
+use tokio::sync::Notify;
 
 /// Supplies the tenants and sinks that should run. `Display` names the source in the log.
 ///
@@ -40,6 +40,13 @@ pub trait DesiredStateSource: Display {
     fn catalog(&self) -> Option<Arc<dyn SinkCatalog>> {
         None
     }
+}
+
+/// A configuration directory that uploads can be written to.
+#[derive(Clone)]
+pub struct WritableDirectory {
+    pub(crate) path: PathBuf,
+    pub(crate) reload: Arc<Notify>,
 }
 
 /// Looks up sinks that are not in the listing, but whose state is all in shared stores. Internal.

@@ -22,7 +22,6 @@ use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
-use tokio::sync::Notify;
 
 use crate::directory::read_directory;
 use crate::env;
@@ -30,16 +29,10 @@ use crate::launcher::Launcher;
 use crate::names::{PAUSED, sink_name};
 use crate::resources::SharedResources;
 use crate::shard::Shard;
+use crate::source::WritableDirectory;
 use files::SinkFiles;
 
 const ONLY_OPERATOR: &str = ". Only the operator can change grants";
-
-/// A configuration directory that uploads can be written to.
-#[derive(Clone)]
-pub struct WritableDirectory {
-    pub(crate) path: PathBuf,
-    pub(crate) reload: Arc<Notify>,
-}
 
 /// Implements `deploy`, `rollback` and `remove` of the admin API.
 pub struct Deployer {
