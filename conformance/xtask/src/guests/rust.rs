@@ -103,6 +103,9 @@ const GUESTS: [Guest; 20] = [
 /// A module without imports that contains the vectors and the protocol core.
 const VECTORS: &str = "core-vectors";
 
+/// No sink contains these, and optimising them takes longer than all that tests do with them.
+const UNOPTIMISED: [&str; 3] = ["mz-sink-core", "core-purity", VECTORS];
+
 /// Names of the components.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     GUESTS.iter().map(|guest| guest.component)
@@ -155,6 +158,9 @@ pub fn build(toolchain: &Toolchain, packages: &[&str]) -> Result<Vec<PathBuf>> {
     for package in packages {
         let mut command = toolchain.cargo(&["rustc", "--lib", "--package", package])?;
         command.args(["--crate-type", "cdylib", "--profile", "guest"]);
+        for name in UNOPTIMISED {
+            command.arg(format!("--config=profile.guest.package.{name}.opt-level=0"));
+        }
         command
             .args(["--target", TARGET, "--target-dir"])
             .arg(&target);

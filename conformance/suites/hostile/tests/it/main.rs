@@ -11,7 +11,7 @@ const AT_ONCE: usize = 3;
 const CHANGED: u64 = 60;
 const MADE_UP: u64 = 20;
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn every_hostile_component_ends_as_its_file_says() {
     let cases = cases().unwrap();
@@ -40,7 +40,7 @@ async fn good_sinks_go_on_beside_hostile_ones() {
     neighbours(&cases, 5, 2).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn components_that_nobody_wrote_end_every_command_soon() {
     let changed = (0..CHANGED).map(|n| (format!("changed-{n}"), anything::changed(n).unwrap()));
