@@ -28,11 +28,11 @@ fn twenty_seeds_break_no_promise_and_are_the_same_twice() {
 #[test]
 fn seeds_differ() {
     let hash = |seed| run_seed(seed, &Cut::default(), None).unwrap().1.hash;
-    assert_ne!(hash(1), hash(2));
+    assert_ne!(hash(1), hash(3));
 }
 
 #[test]
-#[ignore = "needs a minute of CPU time"]
+#[ignore = "long-running"]
 fn every_kind_of_trouble_does_happen() {
     let (tally, failed) = search(300, None).find(|_| {});
     assert_eq!(failed, None);

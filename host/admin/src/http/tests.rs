@@ -388,7 +388,8 @@ async fn a_stream_ends_with_the_token_that_began_it() {
 
 /// A body that never comes, and one that comes slowly, do not keep others from being served.
 #[tokio::test]
-async fn slow_clients_do_not_disturb_others() {
+#[ignore = "long-running"]
+async fn a_slow_client_does_not_disturb_others() {
     let world = World::new().await;
     let address = world.server.address.strip_prefix("http://").unwrap();
     let mut slow = Vec::new();

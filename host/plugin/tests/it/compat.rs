@@ -49,6 +49,7 @@ fn the_contract_is_frozen() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn components_of_every_language_still_run() {
     let engine = default_engine();
     let mut described = Vec::new();

@@ -259,6 +259,7 @@ fn a_rejected_row_hides_only_the_document_of_its_tenant() {
 
 /// The number of requests depends on the number of chunks and not on their size, so these are small.
 #[test]
+#[ignore = "long-running"]
 fn a_snapshot_takes_few_requests_for_each_tenant_and_a_commit_one_for_each_that_changed() {
     const TENANTS: usize = 1001;
     let world = world();

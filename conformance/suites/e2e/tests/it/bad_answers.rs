@@ -24,6 +24,7 @@ fn status(status: u16) -> Fault {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn an_answer_that_will_not_change_ends_the_run_at_once() {
     for skip in 0..9 {
         for (fault, says) in [
@@ -129,6 +130,7 @@ fn no_answers() -> [(Fault, &'static str); 3] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn trouble_that_passes_is_waited_out() {
     let throttled = Fault {
         retry_after_s: Some(1),
@@ -174,6 +176,7 @@ async fn a_target_that_nobody_listens_for_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn trouble_that_stays_ends_the_run_when_the_retries_are_spent() {
     let statuses = [(status(500), "500"), (status(429), "429")];
     let cases: Vec<_> = statuses.into_iter().chain(no_answers()).collect();

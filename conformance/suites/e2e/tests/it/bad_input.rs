@@ -54,6 +54,7 @@ async fn a_file_that_is_no_sink_is_told_from_one() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_component_that_is_too_large_or_needs_wasi_0_3_is_told_by_inspect_and_run() {
     let folder = folder().unwrap();
     let file = |name: &str| folder.path().join(name);

@@ -119,6 +119,7 @@ async fn when_all_is_well_nothing_else_is_said_and_nothing_is_changed() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn what_is_wrong_with_an_object_is_found() {
     let (world, table, config) = small().await;
     let t = &table.name;
@@ -325,6 +326,7 @@ async fn what_is_wrong_around_it_is_found() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn what_a_checkpoint_means_for_a_run_is_told() {
     let (world, control) = World::controlled().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();

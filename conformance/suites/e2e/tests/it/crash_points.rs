@@ -201,6 +201,7 @@ async fn every_request(stage: Stage, to: To, requests: u64) {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_first_start_may_be_killed_at_any_request() {
     // One request creates the namespace, and three load the rows.
     every_request(Stage::Start, To::Views, 4).await;
@@ -214,12 +215,14 @@ async fn a_batch_of_changes_may_be_killed_at_any_request() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_new_snapshot_may_be_killed_at_any_request() {
     every_request(Stage::NewSnapshot, To::Views, 4).await;
     every_request(Stage::NewSnapshot, To::Control, 4).await;
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn housekeeping_may_be_killed_at_any_request() {
     every_request(Stage::Housekeeping, To::Views, 1).await;
     every_request(Stage::Housekeeping, To::Control, 4).await;

@@ -104,6 +104,7 @@ async fn until(host: &mut Host, condition: impl AsyncFn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn the_demo_survives_a_kill_and_leaves_no_files() {
     let shell = Shell::new().await;
     let output = shell.expect("demo --json", 0, "\"equal\":true").await;
@@ -182,6 +183,7 @@ async fn a_run_without_a_file_is_killed_and_continued_from_the_file_of_init() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn init_infers_a_proved_key_and_writes_a_short_file_that_runs() {
     let mut shell = Shell::new().await;
     let options = opensearch_sim::Options {

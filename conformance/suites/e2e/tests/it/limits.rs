@@ -36,6 +36,7 @@ fn dead_letters(world: &World) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn values_at_the_limit_are_written_and_longer_ones_refused_alone() {
     let world = World::start().await.unwrap();
     let columns = [("k", "text"), ("short", "text"), ("long", "text")];

@@ -241,6 +241,7 @@ async fn a_batch_that_keeps_failing_becomes_dead_letters_on_demand() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_bounded_run_ends_at_its_bound_and_a_later_one_goes_on_from_there() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();

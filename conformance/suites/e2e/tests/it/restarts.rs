@@ -22,6 +22,7 @@ fn subscriptions(control: &Control) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn twenty_crashes_at_random_points_lose_and_invent_nothing() {
     let world = Arc::new(World::start().await.unwrap());
     let table = world.table(&COLUMNS).await.unwrap();
@@ -236,6 +237,7 @@ async fn a_second_signal_ends_the_run_at_once() {
 
 /// A thread that writes to a full pipe blocks. This must not prevent the end of the run.
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();

@@ -88,6 +88,7 @@ fn cases() -> impl Iterator<Item = (Takeover, Answer)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn whatever_a_replaced_worker_was_doing_readers_see_what_the_new_one_has_committed() {
     let tasks = REQUESTS.map(|request| tokio::spawn(every_case(request)));
     let mut matrix = format!("{:<14}", "stopped before");

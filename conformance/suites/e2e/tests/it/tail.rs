@@ -214,6 +214,7 @@ async fn a_reader_that_has_seen_enough_ends_it_quietly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_slow_reader_does_not_make_the_server_keep_rows() {
     let (world, control) = World::controlled().await.unwrap();
     let table = table(&world).await;

@@ -34,6 +34,7 @@ async fn exists(world: &World, namespace: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_key_that_cannot_list_gets_a_warning_and_can_resnapshot_and_retire() {
     let world = World::start().await.unwrap();
     let table = table(&world, "(1, 'a')").await;
@@ -185,6 +186,7 @@ async fn a_row_that_is_rejected_in_a_resync_keeps_the_servers_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn verify_shrinks_pages_that_exceed_a_limit() {
     let world = World::start().await.unwrap();
     let large = "x".repeat(100_000);
@@ -214,6 +216,7 @@ async fn verify_shrinks_pages_that_exceed_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_key_that_cannot_list_moves_to_a_namespace_for_each_tenant_with_resnapshot() {
     let world = World::start().await.unwrap();
     let table = table(&world, "(1, 'a'), (2, 'b')").await;

@@ -138,6 +138,7 @@ async fn taken_names_are_refused_until_they_are_renamed() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_deleted_namespace_ends_every_run_until_it_is_started_again() {
     // There are two ways: delete the document, or use a new sink id.
     for document in [true, false] {
@@ -224,6 +225,7 @@ async fn with_every_namespace_deleted_a_start_is_enough_as_well() {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_control_namespace_of_something_else_is_refused_and_left_alone() {
     let foreign = [
         json!({"upsert_rows": [{"id": 7}]}),

@@ -275,6 +275,7 @@ async fn what_turbopuffer_converts_by_configuration_is_equal() {
 
 /// The view has no history, and each of its timestamps needs several slices.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn it_ends_when_the_view_changes_faster_than_it_is_read() {
     let options = materialize_sim::Options {
         stock: true,

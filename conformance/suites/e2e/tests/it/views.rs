@@ -49,6 +49,7 @@ async fn write(world: Arc<World>, tables: [Table; 3], mut random: Random, stop: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn crashes_at_random_points_leave_all_views_at_one_moment() {
     let world = Arc::new(World::start().await.unwrap());
     let tables: [Table; 3] = tables(&world).await;

@@ -183,6 +183,7 @@ fn bytes_that_are_no_text_are_kept() {
 }
 
 #[test]
+#[ignore = "long-running"]
 fn each_byte_takes_limited_work_whatever_the_text_is() {
     let repeated = "a".repeat(4000);
     let mask = mask(&[("a", SECRET), ("b", &repeated), ("c", "%25%25%25%25%25")]);

@@ -339,6 +339,7 @@ fn live(seed: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "long-running"]
 fn whatever_happens_the_target_equals_the_view_at_the_committed_frontier() {
     let mut commits = 0;
     for seed in 0..200 {

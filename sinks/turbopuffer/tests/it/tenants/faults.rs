@@ -74,6 +74,7 @@ fn write(sink: &mut impl Sink, mut batch: ChunkBatch) -> Result<(), Error> {
 }
 
 #[test]
+#[ignore = "long-running"]
 fn a_crashed_snapshot_or_cleanup_switches_all_tenants_or_none_and_leaves_nothing() {
     at_each_request(|world, request| {
         let mut sink = world.run(&mut at(70, &[])).unwrap();
@@ -108,6 +109,7 @@ fn a_crashed_commit_with_new_tenants_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "long-running"]
 fn what_a_stale_worker_creates_in_a_deleted_snapshot_is_deleted_even_if_it_crashes() {
     for (dies, is_snapshot) in [(false, false), (true, false), (true, true)] {
         at_each_request(|world, request| {

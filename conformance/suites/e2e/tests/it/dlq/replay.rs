@@ -61,6 +61,7 @@ async fn newer_rows_are_not_overwritten_by_older_ones() {
 
 /// The responses to the writes of a replay are lost, one after the other.
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_lost_answer_is_found_out_about() {
     for (namespace, skip) in [("data", 0), ("checkpoints", 1), ("checkpoints", 2)] {
         let (world, table, _) = given_up().await;

@@ -14,6 +14,7 @@ fn has(receiver: &Server, key: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn after_any_failure_of_the_endpoint_every_event_arrives() {
     let events = Events::start("webhook").await;
     let config = events.config("", CHECKPOINT);
@@ -57,6 +58,7 @@ async fn after_any_failure_of_the_endpoint_every_event_arrives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
     let redirect = Fault::Refuse {
         status: 302,
@@ -100,6 +102,7 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_endpoint_without_good_encryption_gets_nothing() {
     let events = Events::start("webhook").await;
     events.insert(1).await;

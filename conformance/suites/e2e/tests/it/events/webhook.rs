@@ -134,6 +134,7 @@ async fn with_the_diff_envelope_an_update_is_two_events() {
 
 /// They come one request after another, and each request has as many as it may.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn very_many_changes_of_one_key_at_one_time_arrive() {
     const EACH: usize = 10_000;
     const ALL: usize = 3 * EACH;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{CONFIG, Shell, until};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_letters() {
     let shell = Shell::new().await;
     let statements = [

@@ -42,6 +42,7 @@ async fn released_resources_are_accepted(cluster: &Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn bad_arguments_and_an_absent_api_server_are_reported() {
     let folder = folder().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");

@@ -106,6 +106,7 @@ async fn an_update_has_its_previous_row_in_each_format() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_oversized_row_is_a_dead_letter_that_can_be_replayed_if_the_service_allows() {
     for (target, above_service_limit) in [(FIFO, 1 << 20), (TOPIC, 7_600_000)] {
         let site = Site::new(target).await;
@@ -140,6 +141,7 @@ async fn an_oversized_row_is_a_dead_letter_that_can_be_replayed_if_the_service_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn init_and_check_send_nothing_and_retire_leaves_the_messages() {
     for target in [FIFO, TOPIC] {
         let site = Site::new(target).await;

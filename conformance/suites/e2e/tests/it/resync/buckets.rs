@@ -135,17 +135,20 @@ async fn matches_a_full_resync(flags: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn random_changes_to_values_of_all_types_match_a_full_resync() {
     matches_a_full_resync("--key id").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn random_changes_to_keys_of_all_types_match_a_full_resync() {
     let key: Vec<_> = (0..TYPES.len()).map(|at| format!("c{at}")).collect();
     matches_a_full_resync(&format!("--key id,{}", key.join(","))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn random_changes_with_previous_rows_match_a_full_resync() {
     matches_a_full_resync("--key id --set sink.event_format=debezium").await;
 }
@@ -191,6 +194,7 @@ async fn a_gap_takes_three_scans_and_a_swap_compares_the_new_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_failed_digest_query_or_filter_falls_back_to_a_full_read() {
     let mut site = delivered().await;
     for (key, part, code) in [

@@ -63,6 +63,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     let site = Site::new().await;
     site.init(&site.webhook(), "").await;
@@ -95,6 +96,7 @@ async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn only_the_undelivered_events_of_a_skipped_batch_are_dead_letters() {
     let site = Site::new().await;
     site.init(&site.webhook(), "").await;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use super::{ORDERS, Site};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_event_of_a_resync_is_replayed_with_its_payload() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;

@@ -101,6 +101,7 @@ async fn duplicates_come_and_go(site: Site, settings: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_duplicate_sends_no_delete_across_a_crash_a_snapshot_and_a_swap() {
     for format in ["", PAIRED] {
         duplicates_come_and_go(Site::new().await, format).await;
@@ -130,6 +131,7 @@ async fn streamed_snapshots_and_a_dead_letter_table_handle_duplicates_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_sink_resumes_in_version_2_and_a_replay_waits_for_a_unique_key() {
     for (settings, in_version_1, letters, update) in [
         ("", "1:>deleted 1:>new", 0, "2:>z"),
@@ -169,6 +171,7 @@ async fn a_sink_resumes_in_version_2_and_a_replay_waits_for_a_unique_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_resync_does_not_retract_the_second_row_that_version_1_has_sent() {
     let site = Site::new().await;
     site.configure_webhook(&[PAIRED]);

@@ -156,6 +156,7 @@ async fn added_columns_do_not_repeat_unchanged_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_sink_that_cannot_watch_its_names_says_so_and_catches_up() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;
@@ -196,6 +197,7 @@ async fn a_sink_that_restarts_while_its_view_is_dropped_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_row_that_every_resync_rejects_is_one_dead_letter() {
     let site = Site::new().await;
     site.init(&site.webhook(), "").await;

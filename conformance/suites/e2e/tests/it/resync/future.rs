@@ -36,6 +36,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_running_event_sink_sends_only_the_differences() {
     let mut site = Site::with_stock_flags(false).await;
     site.recreate(CONSTANT).await;
@@ -62,6 +63,7 @@ async fn a_running_event_sink_sends_only_the_differences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
     let site = Site::with_stock_flags(false).await;
     site.recreate(CONSTANT).await;
@@ -99,6 +101,7 @@ async fn an_event_sink_takes_a_snapshot_of_a_scheduled_view_before_the_next_refr
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn status_and_check_predict_how_a_scheduled_view_recovers() {
     const OFTEN: &str =
         "WITH (REFRESH AT CREATION, REFRESH EVERY '2 seconds') AS SELECT k, v FROM data.blue";

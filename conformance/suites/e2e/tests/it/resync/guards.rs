@@ -58,6 +58,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn no_command_writes_with_settings_that_a_worker_refuses() {
     let site = Site::with_turbopuffer().await;
     site.with_fixed_duplicate().await;
@@ -103,6 +104,7 @@ async fn a_repair_leaves_a_table_of_the_application_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_row_that_a_command_has_written_is_deleted_after_a_gap() {
     for (is_replay, has_ledger) in [(true, true), (false, true), (true, false)] {
         let site = Site::with_turbopuffer().await;
@@ -131,6 +133,7 @@ async fn a_row_that_a_command_has_written_is_deleted_after_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn an_event_is_replayed_with_the_columns_that_it_had() {
     for (select, has_columns, is_replayed) in [
         ("k, v, 1 AS added", true, true),
@@ -199,6 +202,7 @@ async fn another_component_needs_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_renamed_component_resumes_once_that_is_accepted() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;

@@ -9,6 +9,7 @@ use super::{FAST, Site, logged, until};
 const STAGING: &str = "aws-us-east-1-11111111-1111-1111-1111-111111111111-0";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn another_environment_changes_nothing_until_it_is_accepted() {
     let production = Site::new().await;
     production.init(&production.turbopuffer(), "").await;

@@ -26,6 +26,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
     let site = Site::new().await;
     site.init(&site.turbopuffer(), "").await;

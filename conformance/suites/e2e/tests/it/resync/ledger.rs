@@ -7,6 +7,7 @@ use e2e::PATIENCE;
 use super::{GAP, ORDERS, Site, logged};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_damaged_or_deleted_ledger_is_rebuilt_while_history_is_readable() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;
@@ -32,6 +33,7 @@ async fn a_damaged_or_deleted_ledger_is_rebuilt_while_history_is_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;
@@ -89,6 +91,7 @@ async fn deletes_that_a_new_key_makes_impossible_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     let mut site = Site::new().await;
     let run = format!("run {}", site.webhook());

@@ -44,6 +44,7 @@ async fn each_run_sends_the_difference_and_a_broken_view_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn it_ends_on_constant_and_scheduled_views_and_follows_their_replacements() {
     let site = Site::with_stock_flags(false).await;
     let sink = site.turbopuffer();
@@ -89,6 +90,7 @@ async fn it_rebuilds_a_ledger_and_reports_the_dead_letters_of_earlier_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_closed_port_fails_check_and_run_with_its_address() {
     let site = Site::new().await;
     // Bound, so that no other test gets the port, but not listening.

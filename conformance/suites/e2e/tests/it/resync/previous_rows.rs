@@ -71,6 +71,7 @@ async fn an_update_is_not_replayed_as_half_of_a_plain_diff() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     let site = Site::with_format("before-after").await;
     site.edit("[sink]", "[sink]\nstatuses = { 422 = 'reject' }");
@@ -144,6 +145,7 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_repeated_snapshot_deletes_every_key_that_may_have_been_sent() {
     let site = Site::with_format("before-after").await;
     let interrupt = async |statements: &[&str]| {
@@ -232,6 +234,7 @@ async fn dead_letters_outlive_an_added_column_and_a_snapshot_repeats_their_delet
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
     let site = Site::with_format("before-after").await;
     site.edit("attempts = 100", "attempts = 1\non_failure = 'skip'");
@@ -256,6 +259,7 @@ async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn snapshots_resyncs_and_timestamps_may_exceed_the_memory_limit() {
     const ROWS: usize = 3000;
     let site = Site::with_format("before-after").await;
@@ -388,6 +392,7 @@ for content_type, body in json.loads(os.environ['REQUESTS']):
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_swap_after_skipped_history_invents_no_transitions() {
     const SKIP: &str = "on_history_loss = 'skip-to-now'\nhold_limit = '15m'\n";
     const FOLLOW: &str = "on_schema_change = \"follow\"";

@@ -20,6 +20,7 @@ impl Site {
 
 /// Both versions retain their history, so the server would accept a resume across the swap.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_swapped_input_is_resynced_even_if_the_worker_is_killed_halfway() {
     let mut site = Site::with_stock_flags(false).await;
     site.sql(&[

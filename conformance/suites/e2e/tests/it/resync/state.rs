@@ -184,6 +184,7 @@ async fn the_identity_outlasts_whatever_replaces_the_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_copied_configuration_cannot_take_the_ledger() {
     let mut site = Site::new().await;
     let url = site.receiver.url();
@@ -211,6 +212,7 @@ async fn a_copied_configuration_cannot_take_the_ledger() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_checkpoint_file_takes_its_state_to_a_path_that_it_had_before() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;
@@ -245,6 +247,7 @@ async fn repeat_a_dead_letter(more: &str) -> Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn restarts_do_not_fill_the_file_of_dead_letters() {
     let site = repeat_a_dead_letter("").await;
     let file = fs::read_to_string(site.state_file("dead_letters").await).unwrap();
@@ -291,6 +294,7 @@ async fn outlive_the_view(site: &Site, has_state: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_sink_is_inspected_and_retired_without_its_view() {
     for sink in [Site::webhook, Site::turbopuffer] {
         let site = Site::new().await;

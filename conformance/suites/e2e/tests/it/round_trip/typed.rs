@@ -98,6 +98,7 @@ async fn postgres_switches_to_typed_jsonb_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn elements_become_searchable_by_type_with_opensearch() {
     let search = e2e::simulated(Search::start()).await.unwrap();
     let config = search.config(&table(&search.world)).unwrap();

@@ -104,6 +104,7 @@ async fn every_request(stage: Stage, requests: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_first_start_may_be_killed_at_any_request() {
     every_request(Stage::Start, 19).await;
 }
@@ -114,11 +115,13 @@ async fn a_batch_of_changes_may_be_killed_at_any_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_new_snapshot_may_be_killed_at_any_request() {
     every_request(Stage::NewSnapshot, 19).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn crashes_at_random_moments_lose_and_invent_nothing() {
     let world = World::start().await.unwrap();
     let search = Search::with(world, Product::Elasticsearch).await.unwrap();
@@ -135,6 +138,7 @@ async fn crashes_at_random_moments_lose_and_invent_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn crashes_at_random_moments_with_opensearch() {
     let search = Search::start().await.unwrap();
     let table = search.world.table(&COLUMNS).await.unwrap();

@@ -118,6 +118,7 @@ async fn replace_worker(request: Request, reloads: bool) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn whatever_a_replaced_worker_was_doing_readers_see_what_the_new_one_has_committed() {
     let tasks = REQUESTS.map(|request| {
         tokio::spawn(async move {

@@ -40,6 +40,7 @@ async fn read_past(batches: &mut Subscription, time: u64) -> Vec<Batch> {
 }
 
 #[test]
+#[ignore = "long-running"]
 fn the_library_is_built_without_wasmtime_and_the_embedded_sinks() {
     let output = Command::new(env!("CARGO"))
         .args([

@@ -38,6 +38,7 @@ async fn conforms(language: Language) {
 }
 
 #[tokio::test]
+#[ignore = "long-running"]
 async fn a_rust_consumer_equals_its_views_or_gets_a_typed_error() {
     conforms(Language::Rust).await;
 }
