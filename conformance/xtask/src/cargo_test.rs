@@ -214,6 +214,10 @@ fn report(runs: &[Run]) -> Result<()> {
         runs.iter().all(|run| run.failures.is_empty()),
         "not all tests passed"
     );
+    ensure!(
+        sum(|it| it.passed) > 0,
+        "no test ran; check the filter, or select the test's own step with --only (see --list)"
+    );
     Ok(())
 }
 

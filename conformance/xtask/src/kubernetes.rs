@@ -35,7 +35,7 @@ pub fn test(share: &Share) -> Result<Option<&'static str>> {
     cargo_test::build()?;
     let mut tests = process::cargo(&["test", "--workspace", "--test", "end_to_end", "--"])?;
     tests
-        .args(["--ignored", "kubernetes::"])
+        .args(["--ignored", "kubernetes::the_chart"])
         .env(VARIABLE, &programs);
     let mut soak = Command::new(process::target()?.join("debug/soak"));
     soak.arg("kubernetes").env(VARIABLE, &programs);

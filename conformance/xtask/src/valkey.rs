@@ -22,5 +22,6 @@ pub fn test() -> Result<Option<&'static str>> {
         "--skip",
         "languages::",
     ])?;
+    command.env("E2E_FULL", "1");
     process::run(command.env("REDIS_SERVER", installed.join("bin/valkey-server"))).map(|()| None)
 }

@@ -122,7 +122,7 @@ async fn the_sinks_for_events_are_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the test components"]
+#[ignore = "needs PostgreSQL"]
 async fn the_sink_for_postgresql_is_right() {
     let database = postgres_server::database().await.unwrap();
     let config = format!(
