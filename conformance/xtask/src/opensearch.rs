@@ -113,7 +113,6 @@ fn run_tests(url: Option<&str>) -> Result<()> {
     others.extend(["official_clients::", "search::operate", "search::readers"]);
     others.push("with_opensearch");
     for emulator_only in [
-        "advice_works_with_opensearch",
         "readers::the_program_of_the_readme",
         "readers::a_wrong_password_and",
         "readers::failed_items_cost",
