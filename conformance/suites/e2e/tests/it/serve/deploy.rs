@@ -5,7 +5,7 @@ use std::fs;
 
 use e2e::{Directory, Ended, Host, PATIENCE};
 
-use super::{says, shared_cache};
+use super::says;
 
 pub(super) const DEPLOY: &str = "acme-deploys-0123456789";
 pub(super) const STATUS: &str = "acme-looks-0123456789";
@@ -35,11 +35,6 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) async fn start() -> Self {
-        Self::with_settings(&shared_cache("kv-rust")).await
-    }
-
-    /// `settings` are added to `serve.toml`.
-    async fn with_settings(settings: &str) -> Self {
         let directory = Directory::new(1).await.unwrap();
         // Like that of `openssl req -x509`, the certificate is its own authority.
         let mut certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -58,7 +53,7 @@ impl Fixture {
             ("deploy", DEPLOY),
             ("status", STATUS),
             ("recovery", RECOVERY),
-            ("serve.toml", &format!("{settings}{serve}")),
+            ("serve.toml", serve),
             ("tenants/acme.toml", &tenant),
         ] {
             directory.write(file, text).unwrap();
@@ -381,8 +376,7 @@ async fn a_sink_that_fails_to_start_is_rolled_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_crash_during_an_update_leaves_one_whole_version() {
-    // Without the shared cache, the update takes long enough to be interrupted.
-    let mut fixture = Fixture::with_settings("").await;
+    let mut fixture = Fixture::start().await;
     fixture.deploy().await;
     fixture.second_component();
     let mut client = fixture.spawn(DEPLOY, "deploy v2.wasm -c s0.toml");
