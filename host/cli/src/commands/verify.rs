@@ -104,7 +104,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         // The target can have rows that no write replaces, for example without a key.
         let (views, _) = verifier.verify(arguments).await?;
         if is_right(&views) {
-            return output::print("the target now matches\n");
+            return output::print(if views.iter().any(|view| view.rejected > 0) {
+                "the target now matches except for dead letters\n"
+            } else {
+                "the target now matches\n"
+            });
         }
         print(&views, arguments)?;
         Err(Failure::failed(

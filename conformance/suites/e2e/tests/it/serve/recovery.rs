@@ -12,7 +12,7 @@ async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
     fixture.deploy().await;
     fixture.delivers(1).await;
     dead_letters(&mut fixture).await;
-    verify(&fixture).await;
+    verify(&fixture, "matches").await;
 
     let requested = fixture.run(RECOVERY, "resnapshot acme.s0 --yes").await;
     requested.prints("acme/s0: a new snapshot");
@@ -126,6 +126,7 @@ async fn dead_letters(fixture: &mut Fixture) {
     ] {
         fixture.run(token, words).await.assert(code, &[says]);
     }
+    verify(fixture, "matches except for dead letters").await;
     let rehearsed = fixture.run(RECOVERY, "dlq replay s0 --all --dry-run").await;
     rehearsed.prints("2 dead letters would be replayed");
     commit(fixture, "DELETE FROM TABLE WHERE k > 70").await;
@@ -153,7 +154,7 @@ async fn dead_letters(fixture: &mut Fixture) {
     status.prints(r#""dead_letters":0,"#);
 }
 
-async fn verify(fixture: &Fixture) {
+async fn verify(fixture: &Fixture, outcome: &str) {
     fixture.run(RECOVERY, "verify s0").await.prints("matches");
     let (_, table, store) = &fixture.directory.sinks[0];
     let stored = store.stored().unwrap().unwrap();
@@ -179,5 +180,5 @@ async fn verify(fixture: &Fixture) {
     let rehearsed = fixture.run(RECOVERY, "verify s0 --dry-run --json").await;
     rehearsed.assert(1, &[r#""missing":1"#, "1 row would be rewritten"]);
     let repaired = fixture.run(RECOVERY, "verify s0 --repair --yes").await;
-    repaired.prints("1 row was rewritten\nthe target now matches");
+    repaired.prints(&format!("1 row was rewritten\nthe target now {outcome}\n"));
 }
