@@ -198,11 +198,20 @@ impl Config {
         path: &Path,
         env: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let (mut file, notes): (file::File, _) = parse::read_trusted(text, path, &env)?;
+        Self::parse_dyn(text, path, &env)
+    }
+
+    /// Not generic, so that calling crates do not each compile the deserializer.
+    fn parse_dyn(
+        text: &str,
+        path: &Path,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let (mut file, notes): (file::File, _) = parse::read_trusted(text, path, env)?;
         let url_from_environment = file.materialize.url.is_empty();
-        complete(&mut file, path, &env);
+        complete(&mut file, path, env);
         let deprecations = deprecated::upgrade(&mut file);
-        let config = Self::new(file, path, url_from_environment, &env)
+        let config = Self::new(file, path, url_from_environment, env)
             .map_err(|error| notes.explain(error, text))?;
         Ok(Self {
             deprecations,

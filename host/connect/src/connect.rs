@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -119,17 +120,22 @@ pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError>
     Err(failure.unwrap_or_else(|| error::connection("the URL has no host".into())))
 }
 
-async fn negotiate(options: &ConnectOptions) -> Result<Connected, ServerError> {
-    let result = attempt(options).await;
-    // As in libpq: a server can offer TLS and still admit this client only by a `hostnossl` rule.
-    if result
-        .as_ref()
-        .is_err_and(|error| error.message.contains("pg_hba.conf"))
-        && let Some(plain) = options.without_tls()
-    {
-        return attempt(&plain).await.or(result);
-    }
-    result
+/// Boxed, because an `async fn` is compiled again in each crate that awaits it.
+fn negotiate(
+    options: &ConnectOptions,
+) -> Pin<Box<dyn Future<Output = Result<Connected, ServerError>> + Send + '_>> {
+    Box::pin(async move {
+        let result = attempt(options).await;
+        // As in libpq: a server can offer TLS and still admit this client only by a `hostnossl` rule.
+        if result
+            .as_ref()
+            .is_err_and(|error| error.message.contains("pg_hba.conf"))
+            && let Some(plain) = options.without_tls()
+        {
+            return attempt(&plain).await.or(result);
+        }
+        result
+    })
 }
 
 async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {

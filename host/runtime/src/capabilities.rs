@@ -8,11 +8,14 @@ use crate::failure::Failure;
 use crate::traces;
 
 /// Every capability that a component may import.
-pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&[
+pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&REGISTRATIONS);
+
+// As a constant, it would make each crate that uses it compile all bindings again.
+static REGISTRATIONS: [Registration; 3] = [
     Registration::of::<HttpClient>(),
     Registration::of::<mz_sink_postgres::PostgresClient>(),
     Registration::of::<mz_sink_redis::RedisClient>(),
-]);
+];
 
 /// Builds the capabilities of one sink. Reads the secrets.
 ///

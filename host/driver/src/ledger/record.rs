@@ -1,6 +1,7 @@
 //! The two steps around a write: record the batch before its effects, and confirm it after its commit.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 
 use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::ledger::{
@@ -99,7 +100,19 @@ fn rows_of(write: &Write) -> Write {
 
 impl Ledger {
     /// Durably puts the keys of a batch in doubt. `committed` is the tag of the stored checkpoint.
-    pub(super) async fn record(
+    ///
+    /// Boxed, because an `async fn` is compiled again in each crate that awaits it.
+    pub(super) fn record<'a>(
+        &'a mut self,
+        prepare: &'a Prepare,
+        write: &'a Write,
+        plan: &'a Plan,
+        committed: Option<String>,
+    ) -> Pin<Box<dyn Future<Output = Result<Pending, Error>> + Send + 'a>> {
+        Box::pin(self.record_batch(prepare, write, plan, committed))
+    }
+
+    async fn record_batch(
         &mut self,
         prepare: &Prepare,
         write: &Write,
