@@ -69,7 +69,7 @@ pub fn run() -> Result<()> {
     check_purity()
 }
 
-/// Checks that `cargo test --workspace` can reuse everything that `cargo test` has compiled.
+/// Checks that `cargo test`, `cargo test --workspace` and `cargo build --workspace` share their builds.
 fn check_default_features() -> Result<()> {
     let crates = |selection: &[&str]| -> Result<BTreeSet<String>> {
         let mut tree =
@@ -80,13 +80,20 @@ fn check_default_features() -> Result<()> {
             .map(|line| line.trim_end_matches(" (*)").into())
             .collect())
     };
-    let different = &crates(&[])? - &crates(&["--workspace"])?;
+    let all = crates(&["--workspace"])?;
+    let different = &crates(&[])? - &all;
     if !different.is_empty() {
         bail!(
             "these crates have more features with `--workspace`; enable them in a default member: {different:#?}"
         );
     }
-    println!("features: the same with and without --workspace");
+    let different = &crates(&["--workspace", "--edges=no-dev"])? - &all;
+    if !different.is_empty() {
+        bail!(
+            "these crates have more features in tests; enable them in the [dependencies] of conformance/suites/e2e: {different:#?}"
+        );
+    }
+    println!("features: the same with and without --workspace and tests");
     Ok(())
 }
 
