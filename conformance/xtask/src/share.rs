@@ -51,6 +51,7 @@ const COMPILING: [&[&str]; 3] = [
     &[
         "languages::first_sink::the_readme_of_a_new_project",
         "languages::python::a_component_built_with_the_defaults",
+        "::zig::",
         "postgres_failures::a_sink_in_typescript",
         "kit::mistakes::one_mistake_is_not_told_under_other_names",
     ],
@@ -67,8 +68,13 @@ const COMPILING: [&[&str]; 3] = [
 /// Large components that only the same group of [`COMPILING`] needs.
 const COMPONENTS: [&[&str]; 3] = [
     &[],
-    &["plain-python", "postgres-typescript", "events-typescript"],
-    &["kv-typescript", "minimal-python"],
+    &[
+        "plain-python",
+        "postgres-typescript",
+        "events-typescript",
+        "kv-zig",
+    ],
+    &["kv-typescript", "minimal-python", "matrix"],
 ];
 
 impl Share {

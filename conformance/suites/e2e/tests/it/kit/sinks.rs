@@ -50,6 +50,9 @@ async fn is_right(component: &str, config: &str, arguments: &[&str]) {
 /// For sinks that follow schema changes.
 const SCHEMA: [&str; 4] = ["--only", "schema-change", "--only", "view-set"];
 
+/// For event sinks whose target is a mock receiver.
+const RECEIVER: [&str; 6] = ["--target", "receiver", "--calls", "4", "--random", "5"];
+
 /// Enough for each call of one batch.
 const SOME: [&str; 4] = ["--calls", "11", "--random", "20"];
 
@@ -99,6 +102,8 @@ async fn the_sinks_in_other_languages_are_right() {
     for component in e2e::share(["kv-javascript", "kv-python", "kv-typescript"]) {
         is_right(component, KV, &["--calls", "6", "--random", "5"]).await;
     }
+    let room = format!("{EVENTS}server = \"https://example.com\"\nroom = \"!a:example.com\"\n");
+    is_right("matrix", &room, &RECEIVER).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,15 +114,11 @@ async fn the_sinks_for_events_are_right() {
     is_right("webhook", &url, &["--calls", "4", "--random", "5"]).await;
     let paired = format!("{url}event_format = 'debezium'\n");
     is_right("webhook", &paired, &["--calls", "2", "--only", "changes"]).await;
-    let room = format!("{EVENTS}server = \"https://example.com\"\nroom = \"!a:example.com\"\n");
-    let queue = |service: Service| {
+    for (sink, service) in [("sqs", Service::Sqs), ("pubsub", Service::PubSub)] {
         let settings = service.config("https://example.com", "kit.fifo", "NOT_SET");
-        format!("sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\n{settings}")
-    };
-    let (sqs, pubsub) = (queue(Service::Sqs), queue(Service::PubSub));
-    for (sink, config) in e2e::share([("matrix", room), ("sqs", sqs), ("pubsub", pubsub)]) {
-        let arguments = ["--target", "receiver", "--calls", "4", "--random", "5"];
-        is_right(sink, &config, &arguments).await;
+        let config =
+            format!("sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\n{settings}");
+        is_right(sink, &config, &RECEIVER).await;
     }
 }
 
