@@ -36,14 +36,8 @@ impl std::fmt::Debug for Roots {
 impl Default for Roots {
     fn default() -> Self {
         /// Reading them takes longer than everything else about a client, and there may be many.
-        static SYSTEM: LazyLock<Roots> = LazyLock::new(|| {
-            Roots::lazy(FRESH, || {
-                let mut roots = RootCertStore::empty();
-                // One that cannot be read is skipped: then fewer servers are trusted.
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                roots
-            })
-        });
+        static SYSTEM: LazyLock<Roots> =
+            LazyLock::new(|| Roots::lazy(FRESH, mz_sink_connect::tls::system_roots));
         SYSTEM.clone()
     }
 }

@@ -10,7 +10,7 @@ use mz_sink_config::{Config, ConfigError, deserialize_duration, deserialize_size
 use mz_sink_connect::tls::{CaFile, ClientCertificate};
 use percent_encoding::percent_decode_str;
 use redis::RedisConnectionInfo;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use url::Url;
@@ -267,9 +267,7 @@ impl Endpoint {
                 .dangerous()
                 .with_custom_certificate_verifier(file.into_verifier())
         } else {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            builder.with_root_certificates(roots)
+            builder.with_root_certificates(mz_sink_connect::tls::system_roots())
         };
         Ok(Arc::new(
             match (&settings.client_cert_file, &settings.client_key_file) {

@@ -122,12 +122,7 @@ fn versions(parameters: &Parameters) -> Result<Vec<&'static SupportedProtocolVer
 }
 
 fn system_roots() -> Result<RootCertStore, Problem> {
-    let found = rustls_native_certs::load_native_certs();
-    for error in &found.errors {
-        tracing::warn!(%error, "a system certificate could not be read");
-    }
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(found.certs);
+    let store = super::system::system_roots();
     if store.is_empty() {
         return Err(Problem::NoSystemRoots);
     }

@@ -7,8 +7,11 @@
 mod files;
 mod libpq;
 mod private_pki;
+mod system;
 mod verifier;
 
 pub use crate::refusal::FileError;
 pub use files::{CaFile, ClientCertificate};
 pub(crate) use libpq::configure;
+#[doc(hidden)]
+pub use system::system_roots;

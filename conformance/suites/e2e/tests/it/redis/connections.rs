@@ -272,3 +272,17 @@ async fn both_sinks_run_from_flags_alone() {
             .unwrap_or_else(|error| panic!("{error}\n{}", host.output()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_missing_trust_store_is_reported() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let config = edited(&redis.config(&[&table]), "redis://", "rediss://");
+    let file = redis.world.config_file(&config).unwrap();
+    let arguments = ["run".as_ref(), "--config".as_ref(), file.as_os_str()];
+    let variables = [("SSL_CERT_FILE", "mistyped.pem")];
+    let mut host = Host::start_in(&arguments, &redis.world.file(""), &variables).unwrap();
+    super::logged(&mut host, "mistyped.pem").await;
+    contains(&host.output(), "check SSL_CERT_FILE");
+}
