@@ -8,6 +8,20 @@ use crate::status::Status;
 /// Errors are worded for `run`, which exits. This advice is wrong for a sink that restarts by itself.
 const MANUAL_RESTARTS: [&str; 2] = ["fix the cause, and restart", "start the sink again"];
 
+/// The commands that advice mentions, and that take the name of a supervised sink.
+const SINK_COMMANDS: [&str; 10] = [
+    "check",
+    "checkpoint accept-component",
+    "checkpoint export",
+    "checkpoint import",
+    "checkpoint reset",
+    "dlq discard",
+    "dlq list",
+    "pause",
+    "resnapshot",
+    "retire",
+];
+
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
 
 impl Status {
@@ -50,8 +64,7 @@ impl Status {
 
     /// Adapts an error's advice to a supervised sink that is stuck for `reason`.
     fn adapt(&self, help: &str, reason: &str) -> String {
-        let named = format!("`mz-wasm-sink resnapshot {}/{}`", self.tenant, self.sink);
-        let mut help = help.replace("`mz-wasm-sink resnapshot`", &named);
+        let mut help = with_sink_name(help, &format!("{}/{}", self.tenant, self.sink));
         if reason == StuckReason::Failing.code() {
             let wrong = MANUAL_RESTARTS.iter().filter_map(|it| help.find(it)).min();
             let kept = &help[..wrong.unwrap_or(help.len())];
@@ -62,5 +75,35 @@ impl Status {
             help += ". If the sink then stays failed, restart it";
         }
         help
+    }
+}
+
+fn with_sink_name(help: &str, name: &str) -> String {
+    let mut help = help.to_owned();
+    for command in SINK_COMMANDS {
+        let start = format!("`mz-wasm-sink {command}");
+        for rest in ["`", " --"] {
+            help = help.replace(&format!("{start}{rest}"), &format!("{start} {name}{rest}"));
+        }
+    }
+    help
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_sink_name;
+
+    #[test]
+    fn suggested_commands_name_the_sink_once() {
+        for (command, named) in [
+            ("checkpoint reset", "checkpoint reset acme/a"),
+            ("retire", "retire acme/a"),
+            ("resnapshot --view v", "resnapshot acme/a --view v"),
+            ("resnapshot acme/a", "resnapshot acme/a"),
+            ("sinks", "sinks"),
+        ] {
+            let help = with_sink_name(&format!("run `mz-wasm-sink {command}`"), "acme/a");
+            assert_eq!(help, format!("run `mz-wasm-sink {named}`"));
+        }
     }
 }

@@ -210,8 +210,8 @@ pub enum SessionError {
     #[doc(hidden)]
     #[error(
         "this sink has no checkpoint, but its ledger shows that it has sent events before. \
-         Starting from scratch would repeat every row and miss the deletes. Point \
-         checkpoint.store at the previous checkpoint, or run `mz-wasm-sink checkpoint reset` to \
+         Starting from scratch would repeat every row and miss the deletes. Restore the checkpoint \
+         or point checkpoint.store at it, or run `mz-wasm-sink checkpoint reset` to \
          send every row and the missed deletes, or `mz-wasm-sink retire` to decommission the sink"
     )]
     CheckpointMissing,
