@@ -85,6 +85,13 @@ impl<S, C> Checkpointed<S, C> {
             state: None,
         }
     }
+
+    /// Whether the checkpoint is in the host's store. For an optional store, this becomes false
+    /// once the sink has returned a checkpoint of its own. Internal.
+    #[doc(hidden)]
+    pub fn uses_store(&self) -> bool {
+        matches!(self.keeper, Keeper::Host(_) | Keeper::HostIfNeeded(_))
+    }
 }
 
 impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
@@ -144,7 +151,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     }
 
     fn checks_checkpoint_first(&self) -> bool {
-        matches!(self.keeper, Keeper::Host(_) | Keeper::HostIfNeeded(_))
+        self.uses_store()
     }
 
     fn state(&self) -> Option<Arc<dyn SinkState>> {

@@ -179,6 +179,10 @@ impl Worker {
             digest = %inspection.digest,
             guarantee = guarantee(inspection),
             checkpoint = %checkpoints::location(config, inspection),
+            // Only opening the sink shows whether it has a checkpoint of its own.
+            checkpoint_optional = (config.checkpoint.is_offered
+                && inspection.guarantee == Guarantee::AtLeastOnce)
+                .then_some(true),
             ledger = ledger.as_ref().map(|_| tracing::field::display(state.ledger_location())),
             "starting: {}",
             promise(inspection)

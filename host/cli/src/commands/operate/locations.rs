@@ -3,8 +3,9 @@
 use mz_sink_core::owner::Owner;
 use mz_sink_driver::Standing;
 use mz_sink_driver::state::SinkState as _;
+use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
-use mz_sink_runtime::{Deployment, Failure, checkpoints};
+use mz_sink_runtime::{Deployment, Failure};
 
 use crate::output::one_line;
 
@@ -19,7 +20,11 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    pub(super) fn of(deployment: &Deployment, standing: &Standing) -> Result<Self, Failure> {
+    pub(super) fn of(
+        deployment: &Deployment,
+        sink: &DeployedSink,
+        standing: &Standing,
+    ) -> Result<Self, Failure> {
         let (state, config) = (deployment.state()?, &deployment.config);
         let (ledger, stored) = (SinkLedger::locate(deployment)?, standing.stored.as_deref());
         // The names of default files depend on the identity, which the first claim draws.
@@ -28,10 +33,15 @@ impl Locations {
         let file = state
             .dead_letter_file()
             .filter(|it| stored.is_some() || it.exists());
+        let store = config
+            .checkpoint
+            .store
+            .as_ref()
+            .filter(|_| sink.uses_store());
         let table = config.dead_letter_store.as_ref();
         Ok(Self {
             identity: stored.and_then(Owner::of).map(|it| it.identity.to_string()),
-            checkpoint: checkpoints::location(config, &deployment.inspection),
+            checkpoint: store.map_or("in the target".into(), ToString::to_string),
             ledger: has_ledger.then(|| ledger.location()),
             dead_letters: (file.map(|it| format!("file:{}", it.display())))
                 .or(table.map(|it| format!("postgres:{}", it.connection))),

@@ -11,6 +11,7 @@ use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
+use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
@@ -76,7 +77,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 },
                 found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
             };
-            let mut status = Status::new(&deployment, &standing)?;
+            let mut status = Status::new(&deployment, &sink, &standing)?;
             status.set_worker(worker);
             let committed = status.found.as_ref().and_then(|found| found.frontier);
             if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
@@ -177,7 +178,11 @@ struct Status {
 }
 
 impl Status {
-    fn new(deployment: &Deployment, standing: &Standing) -> Result<Self, Failure> {
+    fn new(
+        deployment: &Deployment,
+        sink: &DeployedSink,
+        standing: &Standing,
+    ) -> Result<Self, Failure> {
         let sink_id = &deployment.config.sink_id;
         let found = standing.stored.as_ref();
         let found = found
@@ -211,7 +216,7 @@ impl Status {
             margin_ms: margin.filter(|_| committed != Some(CLOSED)),
             found,
             lacks_view: standing.objects.is_empty(),
-            state: Locations::of(deployment, standing)?,
+            state: Locations::of(deployment, sink, standing)?,
             lag,
             is_lag_exact: false,
             history_left_ms: None,

@@ -81,6 +81,12 @@ async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
     redis.committed(&table, &mut host).await.unwrap();
     assert_eq!(entries(&redis, "events").await[4..], first[1..]);
 
+    // `serve` offers every sink a store, which this one does not use.
+    let offered = format!("{config}\n[checkpoint]\nstore = 'file:unused'\noptional = true\n");
+    let status = redis.ends("status", &offered, 0).await.unwrap();
+    let location = status.lines().find_map(|it| it.strip_prefix("checkpoint "));
+    assert_eq!(location.map(str::trim), Some("in the target"), "{status}");
+
     // Sending the whole view again is the operator's decision.
     node.cli(&["FLUSHALL"]).await.unwrap();
     contains(
