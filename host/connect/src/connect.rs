@@ -1,19 +1,27 @@
 //! Opens a connection, and remembers why it ended.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mz_sink_core::server_error::ServerError;
 use tokio::task::JoinHandle;
-use tokio_postgres::{CancelToken, Client, Error};
+use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
+use tokio_postgres::{CancelToken, Client, Error, NoTls, SimpleQueryMessage};
 
-use crate::error;
-use crate::messages::{Connector, TooLong};
+use crate::deadline::Deadline;
+use crate::error::{self, ConnectError};
+use crate::hosts::{self, Server};
+use crate::liveness::{self, MAX_SILENCE};
+use crate::login::{self, Connection};
+use crate::messages::TooLong;
 use crate::options::ConnectOptions;
 use crate::tap::RowTap;
+use crate::tcp::Addresses;
+use crate::transport::{Peer, Stream, Transport};
 
 /// A connection that is ready.
 pub struct Connected {
@@ -30,7 +38,8 @@ pub struct Connected {
     #[doc(hidden)]
     pub tap: RowTap,
     cancel: CancelToken,
-    connector: Connector,
+    peer: Peer,
+    options: Box<ConnectOptions>,
 }
 
 impl Connected {
@@ -40,7 +49,14 @@ impl Connected {
     /// # Errors
     /// When the server cannot be reached. It then works on until it notices that nobody listens.
     pub async fn cancel(self) -> Result<(), Error> {
-        self.cancel.cancel_query(self.connector).await
+        let mut deadline = Deadline(self.options.connect_timeout());
+        let opening = Box::pin(Transport::open(self.peer, &self.options));
+        let stream: Box<dyn Stream> = match deadline.wait(opening).await {
+            Ok(transport) => transport.stream,
+            // Only the library can create its error type, so it gets a closed pipe to fail on.
+            Err(_) => Box::new(tokio::io::duplex(1).0),
+        };
+        self.cancel.cancel_query_raw(stream, NoTls).await
     }
 }
 
@@ -93,25 +109,25 @@ impl Lost {
 }
 
 /// Connects and authenticates, within the connect timeout (10 s unless the URL has another) for each
-/// host. Must be called on a tokio runtime.
+/// host, and again for each further address that accepts the connection. Must be called on a tokio runtime.
 ///
 /// # Errors
 /// What the server reported, or why it could not be reached or trusted.
 pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError> {
-    let mut hosts = VecDeque::from(options.per_host());
+    let servers = hosts::servers(options.config())
+        .map_err(|cause| ConnectError::Hosts(cause).explain(options, options.target()))?;
+    let mut queue: VecDeque<_> = (servers.into_iter().map(|it| (it, options.clone()))).collect();
     let mut failure: Option<ServerError> = None;
-    while let Some(host) = hosts.pop_front() {
-        let mut error = match negotiate(&host).await {
+    while let Some((server, options)) = queue.pop_front() {
+        let error = match connect_to(&server, &options).await {
             Ok(connected) => return Ok(connected),
             Err(error) => error,
         };
-        if let Some(any) = host
-            .for_any_server()
-            .filter(|_| error::is_wrong_kind(&error))
-        {
-            hosts.push_back(any);
+        if let (ConnectError::WrongKind(_), Some(any)) = (&error, options.for_any_server()) {
+            queue.push_back((server, any));
             continue;
         }
+        let mut error = error.explain(&options, &server.to_string());
         if let Some(earlier) = failure.filter(|earlier| earlier.message != error.message) {
             error.message = format!("{}; {}", error.message, earlier.message);
         }
@@ -121,68 +137,137 @@ pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError>
 }
 
 /// Boxed, because an `async fn` is compiled again in each crate that awaits it.
-fn negotiate(
-    options: &ConnectOptions,
-) -> Pin<Box<dyn Future<Output = Result<Connected, ServerError>> + Send + '_>> {
+fn connect_to<'a>(
+    server: &'a Server,
+    options: &'a ConnectOptions,
+) -> Pin<Box<dyn Future<Output = Result<Connected, ConnectError>> + Send + 'a>> {
     Box::pin(async move {
-        let result = attempt(options).await;
+        let result = try_addresses(server, options).await;
         // As in libpq: a server can offer TLS and still admit this client only by a `hostnossl` rule.
-        if result
-            .as_ref()
-            .is_err_and(|error| error.message.contains("pg_hba.conf"))
+        if result.as_ref().is_err_and(ConnectError::is_from_pg_hba)
             && let Some(plain) = options.without_tls()
         {
-            return attempt(&plain).await.or(result);
+            return try_addresses(server, &plain).await.or(result);
         }
         result
     })
 }
 
-async fn attempt(options: &ConnectOptions) -> Result<Connected, ServerError> {
-    let (target, names) = (options.target().to_owned(), options.names());
-    let tap = RowTap::default();
-    let connecting = options
-        .config()
-        .connect(options.connector().with_tap(tap.clone()));
-    // The timeout of the library covers the TCP handshake only.
-    let limit = options.connect_timeout();
-    let (client, mut connection) = tokio::time::timeout(limit, connecting)
-        .await
-        .map_err(|_| {
-            error::connection(format!(
-                "cannot connect to {target}: no response within {limit:?}; check {}, the network, \
-                 and that the server is up",
-                names.url
-            ))
-        })?
-        .map_err(|error| error::connecting(options, &error))?;
-    let mz_version = connection.parameter("mz_version").map(Into::into);
-    let why = Arc::new(OnceLock::new());
+/// The addresses of one name may be different servers, such as a primary and its standby.
+async fn try_addresses(
+    server: &Server,
+    options: &ConnectOptions,
+) -> Result<Connected, ConnectError> {
+    let mut deadline = Deadline(options.connect_timeout());
+    let mut addresses = match (server.address, &server.host) {
+        (Some(address), _) => Addresses::new(vec![SocketAddr::new(address, server.port)]),
+        (None, Host::Tcp(name)) => deadline.wait(Addresses::resolve(name, server.port)).await?,
+        (None, Host::Unix(folder)) => {
+            let peer = Peer::Unix(folder.join(format!(".s.PGSQL.{}", server.port)));
+            let transport = deadline.wait(Transport::open(peer, options)).await?;
+            return start_session(transport, server, options, &mut deadline).await;
+        }
+    };
+    if options.config().get_load_balance_hosts() == LoadBalanceHosts::Random {
+        addresses.shuffle();
+    }
+    let mut failure = None;
+    loop {
+        let (socket, address) = match deadline.wait(addresses.connect()).await {
+            Ok(connected) => connected,
+            // What a server has said explains more than an address that is unreachable.
+            Err(error) => return Err(failure.unwrap_or(error)),
+        };
+        let handshake = Transport::over_tcp(socket, server.host.clone(), address, options);
+        let result = match deadline.wait(handshake).await {
+            Ok(transport) => start_session(transport, server, options, &mut deadline).await,
+            Err(error) => Err(error),
+        };
+        match result {
+            Err(error) if !addresses.is_empty() => failure = Some(error),
+            result => return result,
+        }
+        deadline = Deadline(options.connect_timeout());
+    }
+}
+
+async fn start_session(
+    transport: Transport,
+    server: &Server,
+    options: &ConnectOptions,
+    deadline: &mut Deadline,
+) -> Result<Connected, ConnectError> {
+    let (peer, socket, tap) = (transport.peer.clone(), transport.socket, RowTap::default());
+    let (client, mut connection) = login::log_in(transport, options, tap.clone(), deadline).await?;
+    let mz_version: Option<String> = connection.parameter("mz_version").map(Into::into);
+    // Materialize's statements have limits on silence, and a session that survives an outage keeps its holds.
+    let watched = socket.filter(|_| mz_version.is_none());
+    let (target, why) = (server.to_string(), Arc::new(OnceLock::new()));
     let lost = Lost {
         target: target.clone(),
         why: why.clone(),
     };
     let task = tokio::spawn(async move {
-        // Awaiting the connection itself would log the server's notices. Any statement can cause any
-        // number of them, and a trigger may put values of rows into them.
-        while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
-            if let Err(error) = message {
-                why.get_or_init(|| End {
-                    error: error::running(&target, &error),
-                    too_long: error::too_long(&error),
-                });
-                break;
+        let peer_lost = async {
+            match watched {
+                Some(socket) => liveness::peer_lost(socket).await,
+                None => pending().await,
             }
+        };
+        let end = tokio::select! {
+            end = drive(&mut connection, &target) => end,
+            () = peer_lost => Some(End {
+                error: error::lost(&target, &format!("the server has been unreachable for {MAX_SILENCE:?}")),
+                too_long: None,
+            }),
+        };
+        if let Some(end) = end {
+            why.get_or_init(|| end);
         }
         drop(connection);
     });
-    Ok(Connected {
+    let connected = Connected {
         cancel: client.cancel_token(),
-        connector: options.connector(),
+        peer,
+        options: Box::new(options.clone()),
         client,
         task: ConnectionTask(task),
         lost,
         mz_version,
         tap,
-    })
+    };
+    let wanted = options.config().get_target_session_attrs();
+    deadline.wait(check_kind(&connected.client, wanted)).await?;
+    Ok(connected)
+}
+
+/// Reads and writes the socket until the connection ends.
+async fn drive(connection: &mut Connection, target: &str) -> Option<End> {
+    // Awaiting the connection itself would log the server's notices. Any statement can cause any
+    // number of them, and a trigger may put values of rows into them.
+    loop {
+        if let Err(error) = poll_fn(|context| connection.poll_message(context)).await? {
+            return Some(End {
+                error: error::running(target, &error),
+                too_long: error::too_long(&error),
+            });
+        }
+    }
+}
+
+/// Checks the server against `target_session_attrs`.
+async fn check_kind(client: &Client, wanted: TargetSessionAttrs) -> Result<(), ConnectError> {
+    let (unwanted, cause) = match wanted {
+        TargetSessionAttrs::ReadWrite => ("on", "database does not allow writes"),
+        TargetSessionAttrs::ReadOnly => ("off", "database is not read only"),
+        _ => return Ok(()),
+    };
+    for message in client.simple_query("SHOW transaction_read_only").await? {
+        if let SimpleQueryMessage::Row(row) = message
+            && row.try_get(0)? == Some(unwanted)
+        {
+            return Err(ConnectError::WrongKind(cause));
+        }
+    }
+    Ok(())
 }

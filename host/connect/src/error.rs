@@ -9,6 +9,8 @@ use tokio_postgres::Error;
 
 use crate::messages::TooLong;
 use crate::options::{ConnectOptions, Names};
+use crate::scram::ScramError;
+use crate::tls::Violation;
 
 /// The SQLSTATE class of "invalid authorization specification".
 const AUTHORIZATION: &str = "28";
@@ -22,15 +24,28 @@ const UNKNOWN_DATABASE: &str = "3D000";
 /// "Protocol violation": the settings of client and server do not match.
 const NO_AGREEMENT: &str = "08P01";
 
-/// How the library reports a server that does not match `target_session_attrs`.
-const WRONG_KIND: [&str; 2] = [
-    "database does not allow writes",
-    "database is not read only",
-];
-
-/// Whether the server is up, but does not match `target_session_attrs`.
-pub(crate) fn is_wrong_kind(error: &ServerError) -> bool {
-    WRONG_KIND.iter().any(|text| error.message.contains(text))
+/// An error before the session was ready.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error("{0}")]
+    Hosts(&'static str),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("no response")]
+    Timeout,
+    #[error("the server does not offer TLS")]
+    NoTls,
+    #[error("sslnegotiation=direct needs sslmode=require or stronger")]
+    WeakDirectTls,
+    #[error("password missing")]
+    NoPassword,
+    #[error("{0}")]
+    Scram(#[from] ScramError),
+    /// The server is up, but does not match `target_session_attrs`.
+    #[error("{0}")]
+    WrongKind(&'static str),
+    #[error("{}", chain(.0))]
+    Library(#[from] Error),
 }
 
 /// An error of the network or the server that may go away by itself.
@@ -54,96 +69,141 @@ fn refused(code: &str, message: String) -> ServerError {
     }
 }
 
-/// An error before the session was ready.
-pub(crate) fn connecting(options: &ConnectOptions, error: &Error) -> ServerError {
-    let (target, Names { url, password }) = (options.target(), options.names());
-    if let Some(mut reported) = server(error) {
-        let authorization = |code: &str| code.starts_with(AUTHORIZATION);
-        if reported.code.as_deref().is_some_and(authorization) {
-            let hint = reported
-                .hint
-                .get_or_insert_with(|| format!("check the user in {url} and its password"));
-            let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
-            if sent.trim() != sent {
-                hint.push_str("; the password begins or ends with whitespace");
-            }
-        }
-        // Sinks get only the message.
-        reported.message += &format!(" (at {target})");
-        if reported.code.as_deref() == Some(UNKNOWN_DATABASE) {
-            reported.message += &format!("; create it, or correct the database in {url}");
-        }
-        return reported;
+impl ConnectError {
+    /// Whether a rule of the server's `pg_hba.conf` refused the connection.
+    pub(crate) fn is_from_pg_hba(&self) -> bool {
+        matches!(self, Self::Library(error)
+            if server(error).is_some_and(|error| error.message.contains("pg_hba.conf")))
     }
-    let cause = chain(error);
-    if let Some(tls) = tls(error) {
-        let text = tls_text(target, url, tls);
-        return if stays(tls) {
-            refused(NO_AGREEMENT, text)
-        } else {
-            connection(text)
-        };
-    }
-    // The library shows the kind of an error only in this text.
-    match (error.to_string().as_str(), cause.as_str()) {
-        (_, "password missing") => refused(
-            INVALID_PASSWORD,
-            format!(
+
+    /// Adds what to do about it.
+    pub(crate) fn explain(&self, options: &ConnectOptions, target: &str) -> ServerError {
+        let Names { url, password } = options.names();
+        let cannot = |what: &str, remedy: &str| format!("cannot {what} {target}: {self}; {remedy}");
+        let no_password = || {
+            let text = format!(
                 "{target} requires a password, but none is set; set {password}, or put \
                  user:password@ in {url}"
-            ),
-        ),
-        (_, "server does not support TLS") => refused(
-            NO_AGREEMENT,
-            format!(
-                "{target} does not offer TLS, which sslmode in {url} requires; connect \
-                 to a server that does, or set sslmode=disable on a trusted network"
-            ),
-        ),
-        ("authentication error", _) => refused(
-            NO_AGREEMENT,
-            format!(
-                "cannot authenticate to {target}: {cause}; the server must accept a password \
-                 (clear text, MD5 or SCRAM-SHA-256) and support the channel_binding in \
-                 {url}"
-            ),
-        ),
-        ("invalid configuration", _) => refused(
-            NO_AGREEMENT,
-            format!("cannot connect to {target}: {cause}; check {url}"),
-        ),
-        ("error performing TLS handshake", _) if !is_io(error) => refused(
-            NO_AGREEMENT,
-            format!(
-                "cannot connect to {target}: {cause}; check sslmode and sslnegotiation in \
-                 {url}"
-            ),
-        ),
-        (_, cause) if WRONG_KIND.contains(&cause) => connection(format!(
-            "cannot use {target}: {cause}; check the hosts and target_session_attrs in {url}, or \
-             wait for the failover to finish"
-        )),
-        _ => {
-            let remedy = if error.is_closed() {
+            );
+            refused(INVALID_PASSWORD, text)
+        };
+        let not_authenticated =
+            |remedy: &str| refused(NO_AGREEMENT, cannot("authenticate to", remedy));
+        let no_method = || {
+            not_authenticated(&format!(
+                "the server must accept a password (clear text, MD5 or SCRAM-SHA-256) and support \
+                 the channel_binding in {url}"
+            ))
+        };
+        let closed = || {
+            connection(format!(
+                "cannot connect to {target}: the server closed the connection; check that {url} \
+                 points to the right server"
+            ))
+        };
+        let unreachable = || {
+            connection(cannot(
+                "connect to",
+                &format!("check {url} and that the server is up"),
+            ))
+        };
+        match self {
+            Self::Hosts(_) => refused(NO_AGREEMENT, cannot("connect to", &format!("check {url}"))),
+            Self::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+                Some(tls) => tls_error(target, url, tls),
+                None if error.kind() == io::ErrorKind::UnexpectedEof => closed(),
+                None => unreachable(),
+            },
+            Self::Timeout => connection(format!(
+                "cannot connect to {target}: no response within {:?}; check {url}, the network, \
+                 and that the server is up",
+                options.connect_timeout()
+            )),
+            Self::NoTls => refused(
+                NO_AGREEMENT,
                 format!(
-                    "the server closed the connection; check that {url} points to the right server"
-                )
-            } else {
-                format!("check {url} and that the server is up")
-            };
-            connection(format!("cannot connect to {target}: {cause}; {remedy}"))
+                    "{target} does not offer TLS, which sslmode in {url} requires; connect \
+                     to a server that does, or set sslmode=disable on a trusted network"
+                ),
+            ),
+            Self::WeakDirectTls => refused(
+                NO_AGREEMENT,
+                cannot(
+                    "connect to",
+                    &format!("check sslmode and sslnegotiation in {url}"),
+                ),
+            ),
+            Self::NoPassword => no_password(),
+            Self::Scram(ScramError::Mechanism | ScramError::NoChannelBinding) => no_method(),
+            Self::Scram(ScramError::TooManyIterations(_)) => not_authenticated(
+                "lower scram_iterations on the server, and then set the role's password again",
+            ),
+            Self::Scram(ScramError::System) => unreachable(),
+            Self::Scram(_) => {
+                not_authenticated(&format!("check that {url} points to the right server"))
+            }
+            Self::WrongKind(_) => connection(cannot(
+                "use",
+                &format!(
+                    "check the hosts and target_session_attrs in {url}, or wait for the failover to finish"
+                ),
+            )),
+            Self::Library(error) => match (server(error), inside(error)) {
+                (Some(reported), _) => with_advice(reported, options, target),
+                (_, Some(tls)) => tls_error(target, url, tls),
+                _ if error.is_closed() => closed(),
+                // The library shows the kind of an error only in its text.
+                _ if chain(error) == "password missing" => no_password(),
+                _ if error.to_string() == "authentication error" => no_method(),
+                _ => unreachable(),
+            },
         }
     }
 }
 
+fn with_advice(mut reported: ServerError, options: &ConnectOptions, target: &str) -> ServerError {
+    let url = &options.names().url;
+    let authorization = |code: &str| code.starts_with(AUTHORIZATION);
+    if reported.code.as_deref().is_some_and(authorization) {
+        let hint = reported
+            .hint
+            .get_or_insert_with(|| format!("check the user in {url} and its password"));
+        let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
+        if sent.trim() != sent {
+            hint.push_str("; the password begins or ends with whitespace");
+        }
+    }
+    // Sinks get only the message.
+    reported.message += &format!(" (at {target})");
+    if reported.code.as_deref() == Some(UNKNOWN_DATABASE) {
+        reported.message += &format!("; create it, or correct the database in {url}");
+    }
+    reported
+}
+
 /// An error of a session that was ready.
 pub(crate) fn running(target: &str, error: &Error) -> ServerError {
-    server(error).unwrap_or_else(|| {
-        connection(format!(
-            "the connection to {target} was lost: {}",
-            chain(error)
-        ))
-    })
+    server(error).unwrap_or_else(|| lost(target, &chain(error)))
+}
+
+pub(crate) fn lost(target: &str, cause: &str) -> ServerError {
+    connection(format!("the connection to {target} was lost: {cause}"))
+}
+
+fn tls_error(target: &str, url: &str, error: &rustls::Error) -> ServerError {
+    if let Some(violation) = Violation::inside(error) {
+        let remedy = violation.remedy();
+        return refused(
+            NO_AGREEMENT,
+            format!("cannot trust {target}: {violation}; {remedy}"),
+        );
+    }
+    let text = tls_text(target, url, error);
+    if stays(error) {
+        refused(NO_AGREEMENT, text)
+    } else {
+        connection(text)
+    }
 }
 
 fn tls_text(target: &str, url: &str, error: &rustls::Error) -> String {
@@ -176,10 +236,6 @@ fn stays(error: &rustls::Error) -> bool {
     )
 }
 
-fn is_io(error: &Error) -> bool {
-    error.source().is_some_and(|cause| cause.is::<io::Error>())
-}
-
 /// The error that the server sent, if it sent one.
 fn server(error: &Error) -> Option<ServerError> {
     let error = error.as_db_error()?;
@@ -190,10 +246,6 @@ fn server(error: &Error) -> Option<ServerError> {
         detail: error.detail().map(Into::into),
         hint: error.hint().map(Into::into),
     })
-}
-
-fn tls(error: &Error) -> Option<&rustls::Error> {
-    inside(error)
 }
 
 /// The message that was too long, if that is the error.

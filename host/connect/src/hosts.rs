@@ -1,62 +1,61 @@
-//! Splits a configuration with several hosts, so that each gets its own attempt and time limit.
+//! The servers that a URL lists. Each gets its own attempt and time limit.
 
+use std::fmt;
 use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
 
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts};
 
-/// A configuration for each host, in the order in which to try them. `None` if there is only one, or
-/// if the lists do not match, which the library reports.
-pub(crate) fn split(config: &Config) -> Option<Vec<Config>> {
+/// One entry of the lists `host`, `hostaddr` and `port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Server {
+    pub host: Host,
+    /// Used instead of resolving `host`, which then only names the certificate.
+    pub address: Option<IpAddr>,
+    pub port: u16,
+}
+
+impl Server {
+    /// The entry at `index`, if there is such a host.
+    pub fn at(config: &Config, index: usize) -> Option<Self> {
+        let ports = config.get_ports();
+        let port = ports.get(index).or(ports.first());
+        Some(Self {
+            host: config.get_hosts().get(index)?.clone(),
+            address: config.get_hostaddrs().get(index).copied(),
+            port: port.copied().unwrap_or(crate::DEFAULT_PORT),
+        })
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let port = self.port;
+        match &self.host {
+            Host::Tcp(host) if host.contains(':') => write!(f, "[{host}]:{port}"),
+            Host::Tcp(host) => write!(f, "{host}:{port}"),
+            Host::Unix(path) => write!(f, "{}:{port}", path.display()),
+        }
+    }
+}
+
+/// The servers in the order in which to try them. Returns an error if the lists do not match.
+pub(crate) fn servers(config: &Config) -> Result<Vec<Server>, &'static str> {
     let count = config.get_hosts().len();
-    let is_valid = [0, 1, count].contains(&config.get_ports().len())
-        && [0, count].contains(&config.get_hostaddrs().len());
-    if count < 2 || !is_valid {
-        return None;
+    if ![0, 1, count].contains(&config.get_ports().len()) {
+        return Err("invalid number of ports");
+    }
+    if ![0, count].contains(&config.get_hostaddrs().len()) {
+        return Err("the number of hosts is different from the number of hostaddrs");
     }
     let mut order: Vec<_> = (0..count).collect();
     if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
         let random = RandomState::new();
         order.sort_by_key(|index| random.hash_one(index));
     }
-    Some(order.into_iter().map(|index| only(config, index)).collect())
-}
-
-/// The library cannot remove a host, so this copies everything else.
-fn only(all: &Config, index: usize) -> Config {
-    let mut one = Config::new();
-    match &all.get_hosts()[index] {
-        Host::Tcp(host) => one.host(host),
-        Host::Unix(path) => one.host_path(path),
-    };
-    let ports = all.get_ports();
-    if let Some(port) = ports.get(index).or(ports.first()) {
-        one.port(*port);
-    }
-    if let Some(address) = all.get_hostaddrs().get(index) {
-        one.hostaddr(*address);
-    }
-    all.get_user().map(|it| one.user(it));
-    all.get_password().map(|it| one.password(it));
-    all.get_dbname().map(|it| one.dbname(it));
-    all.get_options().map(|it| one.options(it));
-    all.get_application_name()
-        .map(|it| one.application_name(it));
-    all.get_connect_timeout().map(|it| one.connect_timeout(*it));
-    all.get_tcp_user_timeout()
-        .map(|it| one.tcp_user_timeout(*it));
-    all.get_keepalives_interval()
-        .map(|it| one.keepalives_interval(it));
-    all.get_keepalives_retries()
-        .map(|it| one.keepalives_retries(it));
-    one.keepalives(all.get_keepalives())
-        .keepalives_idle(all.get_keepalives_idle())
-        .ssl_mode(all.get_ssl_mode())
-        .ssl_negotiation(all.get_ssl_negotiation())
-        .channel_binding(all.get_channel_binding())
-        .target_session_attrs(all.get_target_session_attrs())
-        .load_balance_hosts(all.get_load_balance_hosts());
-    one
+    let servers = order.into_iter().map(|index| Server::at(config, index));
+    Ok(servers.flatten().collect())
 }
 
 #[cfg(test)]
@@ -64,17 +63,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_host_keeps_every_other_setting() {
-        let config = |hosts: &str| {
-            let settings = "user=u password=p dbname=d options=o application_name=a sslmode=require \
-                sslnegotiation=direct connect_timeout=1 tcp_user_timeout=2 keepalives=0 \
-                keepalives_idle=3 keepalives_interval=4 keepalives_retries=5 \
-                channel_binding=require target_session_attrs=read-write";
-            format!("{hosts} {settings}").parse::<Config>().unwrap()
+    fn the_lists_are_paired_or_refused() {
+        let listed = |settings: &str| {
+            let servers = servers(&settings.parse().expect("valid settings"))?;
+            let shown = servers.iter().map(|it| format!("{it} {:?}", it.address));
+            Ok::<_, &str>(shown.collect::<Vec<_>>().join(", "))
         };
-        let each = ["host=a port=1 hostaddr=::1", "host=b port=2 hostaddr=::2"];
-        let both = config("host=a,b port=1,2 hostaddr=::1,::2");
-        assert_eq!(split(&both), Some(each.map(config).to_vec()));
-        assert_eq!(split(&config("host=a,b port=1,2,3")), None);
+        assert_eq!(
+            listed("host=a,b port=1,2 hostaddr=::1,::2").as_deref(),
+            Ok("a:1 Some(::1), b:2 Some(::2)")
+        );
+        assert_eq!(
+            listed("host=a,b port=1").as_deref(),
+            Ok("a:1 None, b:1 None")
+        );
+        assert!(listed("host=a,b port=1,2,3").is_err());
+        assert!(listed("host=a,b hostaddr=::1").is_err());
     }
 }

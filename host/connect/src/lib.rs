@@ -5,22 +5,33 @@
 //!                                         └────> ServerError, with a text that says what to do
 //! ```
 //!
+//! `connect` opens the socket (`tcp`, `transport`) and logs in (`login`, `scram`) before tokio-postgres
+//! gets the connection (`messages`).
+//!
 //! This crate must not send statements, except to learn a session's settings, or decide
 //! what an error means.
 
 mod connect;
+mod deadline;
 mod error;
 mod hosts;
+mod liveness;
+mod login;
 mod messages;
 mod options;
 mod passfile;
 mod refusal;
+mod scram;
 #[doc(hidden)]
 pub mod secret;
 mod session;
 mod tap;
+#[doc(hidden)]
+pub mod tcp;
 pub mod tls;
+mod transport;
 mod url;
+mod warnings;
 
 pub use connect::{Connected, ConnectionTask, Lost, connect};
 pub use error::connection as not_connected;
@@ -33,5 +44,7 @@ pub use refusal::Problem;
 pub use session::{READ_ONLY, SessionInfo};
 #[doc(hidden)]
 pub use tap::RowTap;
+#[doc(hidden)]
+pub use warnings::warnings;
 
 const DEFAULT_PORT: u16 = 5432;

@@ -1,25 +1,16 @@
 //! Refuses a message of the server that is too long, before it is received, and feeds the [`RowTap`].
 //!
-//! tokio-postgres receives every message whole, and a single row can have a gigabyte. It shows the
-//! bytes of a connection to nobody but its connector for TLS. So it is told that there always is TLS,
-//! and the [`Connector`] agrees with the server on whether there really is.
+//! tokio-postgres receives every message whole, and a single row can have a gigabyte.
 
-use std::convert::Infallible;
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio_postgres::Socket;
-use tokio_postgres::config::{SslMode, SslNegotiation};
-use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::tap::{self, RowTap};
-
-/// Asks the server for TLS: the length of this message, and the number of the request.
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+use crate::transport::Stream;
 
 /// The kind of a message, and its length without the kind.
 const HEAD: usize = 5;
@@ -29,9 +20,6 @@ const READY_FOR_QUERY: u8 = b'Z';
 
 /// The size of an idle connection's buffer.
 const MIN_INPUT: usize = 1 << 10;
-
-type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
-type Handshake = <MakeRustlsConnect as MakeTlsConnect<Socket>>::TlsConnect;
 
 /// The server has begun to send a message that is longer than allowed. Both are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,113 +31,11 @@ pub struct TooLong {
     pub allowed: usize,
 }
 
-/// Starts TLS as asked for, and watches the messages of the server.
-#[derive(Clone)]
-pub(crate) struct Connector<T = MakeRustlsConnect> {
-    tls: T,
-    mode: SslMode,
-    negotiation: SslNegotiation,
-    longest: usize,
-    tap: RowTap,
-}
-
-impl Connector {
-    /// For a library that agrees on TLS with the server itself. Messages may have any length.
-    pub fn new(tls: MakeRustlsConnect) -> Self {
-        Self::watching(tls, SslMode::Require, SslNegotiation::Direct, usize::MAX)
-    }
-
-    /// For a library that is told that there always is TLS (`Require` and `Direct`).
-    pub fn watching(
-        tls: MakeRustlsConnect,
-        mode: SslMode,
-        negotiation: SslNegotiation,
-        longest: usize,
-    ) -> Self {
-        Self {
-            tls,
-            mode,
-            negotiation,
-            longest,
-            tap: RowTap::default(),
-        }
-    }
-
-    /// The connection gets this tap instead of one that nobody reads.
-    pub(crate) fn with_tap(self, tap: RowTap) -> Self {
-        Self { tap, ..self }
-    }
-
-    pub fn disable_tls(&mut self) {
-        self.mode = SslMode::Disable;
-    }
-
-    pub fn into_tls(self) -> MakeRustlsConnect {
-        self.tls
-    }
-}
-
-impl MakeTlsConnect<Socket> for Connector {
-    type Stream = Messages;
-    type TlsConnect = Connector<Handshake>;
-    type Error = Infallible;
-
-    fn make_tls_connect(&mut self, host: &str) -> Result<Connector<Handshake>, Infallible> {
-        Ok(Connector {
-            tls: MakeTlsConnect::<Socket>::make_tls_connect(&mut self.tls, host)?,
-            mode: self.mode,
-            negotiation: self.negotiation,
-            longest: self.longest,
-            tap: self.tap.clone(),
-        })
-    }
-}
-
-impl TlsConnect<Socket> for Connector<Handshake> {
-    type Stream = Messages;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Messages>> + Send>>;
-
-    fn connect(self, mut socket: Socket) -> Self::Future {
-        Box::pin(async move {
-            let has_tls = match (self.mode, self.negotiation) {
-                (SslMode::Disable, _) => false,
-                (_, SslNegotiation::Direct) => true,
-                _ => {
-                    socket.write_all(&SSL_REQUEST).await?;
-                    socket.read_u8().await? == b'S'
-                }
-            };
-            if !has_tls && self.mode == SslMode::Require {
-                return Err(io::Error::other("server does not support TLS"));
-            }
-            let bytes = match has_tls {
-                true => Bytes::Encrypted(Box::new(self.tls.connect(socket).await?)),
-                false => Bytes::Plain(socket),
-            };
-            Ok(Messages {
-                bytes,
-                longest: self.longest,
-                head: Vec::with_capacity(HEAD),
-                body: 0,
-                kind: 0,
-                is_tapped: false,
-                tap: self.tap,
-                input: vec![0; MIN_INPUT],
-                unread: 0..0,
-            })
-        })
-    }
-}
-
-enum Bytes {
-    Plain(Socket),
-    Encrypted(Box<Encrypted>),
-}
-
 /// The bytes of a connection. Reading fails when the server announces a message that is too long.
 pub(crate) struct Messages {
-    bytes: Bytes,
+    stream: Box<dyn Stream>,
+    /// The library's first write is its startup message, but the login has already sent one.
+    discards_write: bool,
     longest: usize,
     /// What was received of the head of the next message.
     head: Vec<u8>,
@@ -165,6 +51,29 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
+    /// The library reads `received` first.
+    pub(crate) fn new(
+        stream: Box<dyn Stream>,
+        mut received: Vec<u8>,
+        longest: usize,
+        tap: RowTap,
+    ) -> Self {
+        let unread = 0..received.len();
+        received.resize(received.len().max(MIN_INPUT), 0);
+        Self {
+            stream,
+            discards_write: true,
+            longest,
+            head: Vec::with_capacity(HEAD),
+            body: 0,
+            kind: 0,
+            is_tapped: false,
+            tap,
+            input: received,
+            unread,
+        }
+    }
+
     /// Passes on the received bytes, to the tap or to the library, until `out` is full.
     fn route(&mut self, out: &mut ReadBuf<'_>) -> Result<(), TooLong> {
         let mut tap = self.tap.state();
@@ -240,10 +149,7 @@ impl Messages {
         }
         self.unread = 0..0;
         let mut buffer = ReadBuf::new(&mut self.input);
-        ready!(match &mut self.bytes {
-            Bytes::Plain(socket) => Pin::new(socket).poll_read(context, &mut buffer),
-            Bytes::Encrypted(stream) => Pin::new(stream).poll_read(context, &mut buffer),
-        })?;
+        ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
         self.unread = 0..buffer.filled().len();
         Poll::Ready(Ok(()))
     }
@@ -288,32 +194,17 @@ impl AsyncWrite for Messages {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.bytes {
-            Bytes::Plain(socket) => Pin::new(socket).poll_write(context, bytes),
-            Bytes::Encrypted(stream) => Pin::new(stream).poll_write(context, bytes),
+        if std::mem::take(&mut self.discards_write) {
+            return Poll::Ready(Ok(bytes.len()));
         }
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.bytes {
-            Bytes::Plain(socket) => Pin::new(socket).poll_flush(context),
-            Bytes::Encrypted(stream) => Pin::new(stream).poll_flush(context),
-        }
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.bytes {
-            Bytes::Plain(socket) => Pin::new(socket).poll_shutdown(context),
-            Bytes::Encrypted(stream) => Pin::new(stream).poll_shutdown(context),
-        }
-    }
-}
-
-impl TlsStream for Messages {
-    fn channel_binding(&self) -> ChannelBinding {
-        match &self.bytes {
-            Bytes::Plain(_) => ChannelBinding::none(),
-            Bytes::Encrypted(stream) => stream.channel_binding(),
-        }
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

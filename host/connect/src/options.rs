@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, SslNegotiation, TargetSessionAttrs};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
-use crate::messages::Connector;
+use crate::hosts::Server;
 use crate::refusal::{OptionsError, Problem};
 use crate::url::Parameters;
-use crate::{hosts, passfile, tls};
+use crate::warnings::warn_once;
+use crate::{passfile, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A dead peer is noticed after about a minute of silence.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_RETRIES: u32 = 3;
+/// A dead peer is noticed after a minute of silence. `liveness` needs three probes in half that time.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_RETRIES: u32 = 9;
 
 /// Gives the URL and the password. It is called for every connection, so that a password can be
 /// replaced while a sink runs. It may block. An error says what to do.
@@ -49,8 +50,8 @@ pub struct ConnectOptions {
     names: Names,
     config: Config,
     target: String,
-    connector: Connector,
-    is_tls_optional: bool,
+    tls: Arc<ClientConfig>,
+    longest_message: usize,
     /// Whether any server will do if none matches `target_session_attrs`.
     accepts_any_server: bool,
 }
@@ -116,14 +117,22 @@ impl ConnectOptions {
         if !named("keepalives_retries") {
             config.keepalives_retries(KEEPALIVE_RETRIES);
         }
+        if let Some(timeout) = config.get_tcp_user_timeout() {
+            warn_once(format!(
+                "tcp_user_timeout in {} is read as {} seconds, although libpq reads it as milliseconds; \
+                 give it in seconds, or remove it, because a dead peer is detected without it",
+                names.url,
+                timeout.as_secs()
+            ));
+        }
         let tls = tls::configure(&mut config, &parameters)?;
         Ok(Self {
-            target: target(&config),
-            is_tls_optional: config.get_ssl_mode() == SslMode::Prefer,
+            target: Server::at(&config, 0).map_or_else(String::new, |server| server.to_string()),
             accepts_any_server: parameters.get("target_session_attrs") == Some("prefer-standby"),
             names,
             config,
-            connector: Connector::new(MakeRustlsConnect::new(tls)),
+            tls: Arc::new(tls),
+            longest_message: usize::MAX,
         })
     }
 
@@ -133,31 +142,14 @@ impl ConnectOptions {
     }
 
     /// Ends a connection when the server begins to send a message that is longer than this, in bytes.
-    /// This has no effect for Unix sockets.
     pub fn limit_messages(&mut self, longest: usize) {
-        let is_tcp = |host: &Host| matches!(host, Host::Tcp(_));
-        if !self.config.get_hosts().iter().all(is_tcp) {
-            return;
-        }
-        let (mode, negotiation) = (
-            self.config.get_ssl_mode(),
-            self.config.get_ssl_negotiation(),
-        );
-        let tls = self.connector.clone().into_tls();
-        self.connector = Connector::watching(tls, mode, negotiation, longest);
-        self.config.ssl_mode(SslMode::Require);
-        self.config.ssl_negotiation(SslNegotiation::Direct);
+        self.longest_message = longest;
     }
 
-    /// The same options with a working [`RowTap`](crate::RowTap), where the library allows one. Internal.
+    /// The same options: every connection has a working [`RowTap`](crate::RowTap). Internal.
     #[doc(hidden)]
     pub fn tapped(&self) -> Self {
-        let mut options = self.clone();
-        let negotiates = self.config.get_ssl_negotiation() != SslNegotiation::Direct;
-        if negotiates && !self.config.get_hosts().is_empty() {
-            options.limit_messages(usize::MAX);
-        }
-        options
+        self.clone()
     }
 
     /// Prefers the host that accepts writes, if the URL has several and asks for no kind. Internal.
@@ -172,19 +164,6 @@ impl ConnectOptions {
         }
     }
 
-    /// The options for each host, in the order in which to try them.
-    pub(crate) fn per_host(&self) -> Vec<Self> {
-        let with = |config: Config| Self {
-            target: target(&config),
-            config,
-            ..self.clone()
-        };
-        hosts::split(&self.config).map_or_else(
-            || vec![self.clone()],
-            |all| all.into_iter().map(with).collect(),
-        )
-    }
-
     /// Host and port, for messages.
     pub fn target(&self) -> &str {
         &self.target
@@ -192,13 +171,8 @@ impl ConnectOptions {
 
     /// The same options without TLS, if `sslmode` permits that.
     pub(crate) fn without_tls(&self) -> Option<Self> {
-        let mut plain = self.is_tls_optional.then(|| self.clone())?;
-        plain.is_tls_optional = false;
-        // After `limit_messages` the connector negotiates TLS, and otherwise the library does.
-        plain.connector.disable_tls();
-        if plain.config.get_ssl_mode() == SslMode::Prefer {
-            plain.config.ssl_mode(SslMode::Disable);
-        }
+        let mut plain = (self.config.get_ssl_mode() == SslMode::Prefer).then(|| self.clone())?;
+        plain.config.ssl_mode(SslMode::Disable);
         Some(plain)
     }
 
@@ -217,26 +191,16 @@ impl ConnectOptions {
         &self.config
     }
 
-    pub(crate) fn connector(&self) -> Connector {
-        self.connector.clone()
+    pub(crate) fn tls(&self) -> Arc<ClientConfig> {
+        self.tls.clone()
+    }
+
+    pub(crate) fn longest_message(&self) -> usize {
+        self.longest_message
     }
 
     pub(crate) fn connect_timeout(&self) -> Duration {
         let timeout = self.config.get_connect_timeout();
         timeout.copied().unwrap_or(CONNECT_TIMEOUT)
-    }
-}
-
-fn target(config: &Config) -> String {
-    let port = config
-        .get_ports()
-        .first()
-        .copied()
-        .unwrap_or(crate::DEFAULT_PORT);
-    match config.get_hosts().first() {
-        Some(Host::Tcp(host)) if host.contains(':') => format!("[{host}]:{port}"),
-        Some(Host::Tcp(host)) => format!("{host}:{port}"),
-        Some(Host::Unix(path)) => format!("{}:{port}", path.display()),
-        None => format!("localhost:{port}"),
     }
 }

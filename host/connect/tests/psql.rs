@@ -9,6 +9,9 @@ use std::process::Command;
 use mz_sink_connect::{ConnectOptions, Names, connect};
 use postgres_server::{Cluster, Options, PASSWORD};
 
+/// What a server stores for the password `fine`.
+const SECRET: &str = "SCRAM-SHA-256$600000:MDEyMzQ1Njc4OWFiY2RlZg==$Ky56okSGOX/wni94iHuBUFZBZ8QkSdyiHFc+nLmV6Ng=:WnAJMon4qsvw0OGWZwbIHr6vHMRGD5Iei+F7q8NqXOM=";
+
 struct Fixture {
     cluster: Cluster,
     folder: tempfile::TempDir,
@@ -67,7 +70,7 @@ impl Fixture {
             .map_err(|error| error.to_string())
     }
 
-    async fn check(&self, template: &str, connects: bool) {
+    fn check_psql(&self, template: &str, connects: bool) {
         let mut psql = Command::new(self.cluster.program("psql"));
         psql.env_clear().env("HOME", self.folder.path());
         let psql = psql
@@ -75,7 +78,11 @@ impl Fixture {
             .output()
             .unwrap();
         assert_eq!(psql.status.success(), connects, "{template}: {psql:?}");
-        // Connections of sinks limit messages, and so negotiate TLS in another way.
+    }
+
+    async fn check(&self, template: &str, connects: bool) {
+        self.check_psql(template, connects);
+        // Connections of sinks limit the length of messages.
         for is_limited in [false, true] {
             let result = async {
                 let mut options = self.options(template)?;
@@ -131,6 +138,146 @@ async fn server_certificates_are_judged_as_psql_judges_them() {
     fixture.serve("pss").await;
     let url = "$SERVER?sslmode=verify-full&sslrootcert=$DIR/pss.crt";
     fixture.check(url, true).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_issuer_needs_the_right_to_sign() {
+    let mut fixture = Fixture::start(&["host all all 127.0.0.1/32 password"]).await;
+    // A file of roots also has the issuers of its certificate.
+    for (issuer, root, refusal) in [
+        ("usage-only", "usage-only", None),
+        ("policies", "policies", None),
+        ("short", "short", None),
+        ("intermediate", "intermediate", None),
+        ("server", "server", Some(("server", "CA:TRUE"))),
+        ("neighbour", "neighbour", Some(("neighbour", "CA:TRUE"))),
+        ("neighbour", "root", Some(("neighbour", "CA:TRUE"))),
+        (
+            "no-extensions",
+            "no-extensions",
+            Some(("no-extensions", "CA:TRUE")),
+        ),
+        (
+            "no-cert-sign",
+            "no-cert-sign",
+            Some(("no-cert-sign", "keyCertSign")),
+        ),
+        ("unusable", "root", Some(("unusable", "keyCertSign"))),
+        (
+            "for-clients",
+            "for-clients",
+            Some(("for-clients", "serverAuth")),
+        ),
+        ("below-short", "short", Some(("short", "pathlen of 0"))),
+        (
+            "below-short",
+            "below-short",
+            Some(("short", "pathlen of 0")),
+        ),
+        ("old-middle", "root", Some(("old-middle", "expired at"))),
+        (
+            "elsewhere",
+            "elsewhere",
+            Some(("elsewhere", "nameConstraints")),
+        ),
+    ] {
+        for kind in ["v3", "plain"] {
+            fixture.serve(&format!("{issuer}+{kind}")).await;
+            let url = format!(
+                "$SERVER?application_name={issuer}+{kind}&sslmode=verify-full&sslrootcert=$DIR/{root}.crt"
+            );
+            fixture.check(&url, refusal.is_none()).await;
+            if let Some((name, rule)) = refusal {
+                let error = connect(&fixture.options(&url).unwrap())
+                    .await
+                    .err()
+                    .unwrap();
+                assert_eq!(error.code.as_deref(), Some("08P01"), "{error}");
+                let is_named = error.message.contains(&format!("\"CN={name}\""));
+                assert!(is_named && error.message.contains(rule), "{url}: {error}");
+            }
+        }
+    }
+    for (issuer, connects) in [
+        ("here", true),
+        ("below-here", true),
+        ("below-elsewhere", false),
+    ] {
+        fixture.serve(&format!("{issuer}+v3")).await;
+        let url = format!("$SERVER?sslmode=verify-full&sslrootcert=$DIR/{issuer}.crt");
+        fixture.check(&url, connects).await;
+    }
+    fixture.serve("server").await;
+    let pinned = "$SERVER?sslmode=verify-full&sslrootcert=$DIR/server.crt";
+    fixture.check(pinned, true).await;
+
+    // These have always worked here, and the file's owner trusts them.
+    for (server, root, warns) in [
+        ("neighbour+v3", "pinned", false),
+        ("intermediate+v3", "intermediate-alone", false),
+        ("old-root+v3", "old-root", true),
+        ("old-root+plain", "old-root", true),
+        ("old-middle+v3", "old-middle", true),
+    ] {
+        fixture.serve(server).await;
+        let url = format!("$SERVER?sslmode=verify-full&sslrootcert=$DIR/{root}.crt");
+        fixture.check_psql(&url, false);
+        let connected = connect(&fixture.options(&url).unwrap()).await;
+        assert_eq!(connected.err(), None, "{server}");
+        let warnings = mz_sink_connect::warnings();
+        let warning = warnings
+            .iter()
+            .find(|it| it.contains(&format!("/{root}.crt")));
+        assert_eq!(warning.is_some(), warns, "{server}: {warnings:?}");
+        assert!(
+            warning
+                .is_none_or(|it| it.contains("expired at") && it.contains(&format!("CN={root}")))
+        );
+    }
+}
+
+/// The step `pgvector` also runs this on PostgreSQL 18.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn scram_works_with_the_iterations_of_materialize() {
+    let mut fixture = Fixture::start(&[]).await;
+    let admin = fixture.cluster.connect().await.unwrap();
+    // SASLprep maps the ligature to "fi". Before version 16 the count is fixed, except in a given secret.
+    let create = "DO $$ BEGIN IF current_setting('server_version_num')::int >= 160000 THEN \
+            SET scram_iterations = 600000; CREATE ROLE slow LOGIN PASSWORD 'fine'; \
+        ELSE CREATE ROLE slow LOGIN PASSWORD '$SECRET'; END IF; END $$";
+    admin
+        .batch_execute(&create.replace("$SECRET", SECRET))
+        .await
+        .unwrap();
+    let excessive = SECRET.replace("600000", "5000001");
+    let create = format!("CREATE ROLE excessive LOGIN PASSWORD '{excessive}'");
+    admin.batch_execute(&create).await.unwrap();
+    let stored = "SELECT rolpassword FROM pg_authid WHERE rolname = 'slow'";
+    let stored: String = admin.query_one(stored, &[]).await.unwrap().get(0);
+    assert!(stored.starts_with("SCRAM-SHA-256$600000:"));
+    fixture.serve("v1").await;
+    for (password, query, connects) in [
+        ("fine", "sslmode=disable", true),
+        (
+            "%EF%AC%81ne",
+            "sslmode=require&channel_binding=require",
+            true,
+        ),
+        ("fine", "sslmode=require&channel_binding=disable", true),
+        ("fine", "sslmode=disable&channel_binding=require", false),
+        ("wrong", "sslmode=require", false),
+    ] {
+        let url = format!("slow:{password}@localhost:$PORT/postgres?{query}");
+        fixture.check(&url, connects).await;
+    }
+    let options = fixture
+        .options("excessive:fine@localhost:$PORT/postgres")
+        .unwrap();
+    let error = connect(&options).await.err().unwrap();
+    assert_eq!(error.code.as_deref(), Some("08P01"));
+    assert!(error.message.contains("the limit is 5000000"), "{error}");
 }
 
 #[tokio::test]

@@ -6,13 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_connect::tls::{CaFile, system_roots, system_verifier};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use reqwest::{Response, StatusCode, redirect};
+use rustls::ClientConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
 use url::{Host, Url};
 
 use crate::access::{self, Wanted};
@@ -371,25 +370,14 @@ impl Resolve for Names {
 /// # Errors
 /// When the file cannot be used.
 pub fn tls(file: Option<&Path>) -> Result<ClientConfig, FetchError> {
-    let mut roots = RootCertStore::empty();
-    // One that cannot be read is left out: then fewer servers are trusted.
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if let Some(path) = file {
-        let unusable = |reason: &dyn std::fmt::Display| {
-            FetchError::Setup(format!("{}: {reason}; check certificates", path.display()))
-        };
-        let before = roots.len();
-        let found = CertificateDer::pem_file_iter(path).map_err(|error| unusable(&error))?;
-        for certificate in found {
-            let certificate = certificate.map_err(|error| unusable(&error))?;
-            roots.add(certificate).map_err(|error| unusable(&error))?;
-        }
-        if roots.len() == before {
-            return Err(unusable(&"it contains no certificate"));
-        }
-    }
+    let file = file.map(CaFile::open).transpose();
+    let file = file.map_err(|error| FetchError::Setup(format!("{error}; check certificates")))?;
+    let verifier = system_verifier(Arc::new(system_roots()), file);
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| FetchError::Setup(error.to_string()))?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    Ok(builder.with_no_client_auth())
 }

@@ -44,7 +44,7 @@ impl Session {
     /// What the server reported, or why it could not be reached or trusted.
     pub async fn connect(options: &impl Borrow<ConnectOptions>) -> Result<Self, ServerError> {
         let options = options.borrow();
-        let connection = connect(&options.tapped()).await?;
+        let connection = connect(options).await?;
         Ok(Self {
             target: options.target().to_owned(),
             next_request: connection.tap.next_request().into(),

@@ -59,6 +59,7 @@ mod refresh;
 mod relations;
 mod rename;
 mod row;
+mod scram;
 mod select;
 mod server;
 mod session;

@@ -1,5 +1,6 @@
 //! Runs the simulator.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::Parser;
@@ -39,6 +40,9 @@ struct Arguments {
     /// Require this password.
     #[arg(long, env = "MZ_SIM_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// Ask for the password with SCRAM and this many iterations. Materialize uses 600000.
+    #[arg(long, value_name = "N", requires = "password")]
+    scram_iterations: Option<NonZeroU32>,
 }
 
 #[tokio::main]
@@ -53,6 +57,9 @@ async fn main() -> anyhow::Result<()> {
     let server = Server::start(options).await?;
     let control = server.control();
     control.set_specific_sqlstates(arguments.specific_sqlstates);
+    if let Some(iterations) = arguments.scram_iterations {
+        control.use_scram(iterations);
+    }
     for file in &arguments.replay {
         let options = ReplayOptions {
             speed: arguments.speed,

@@ -14,6 +14,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::error::SqlError;
 use crate::faults::{Failure, Logins};
+use crate::scram::exchange;
 use crate::wire::{Stop, Wire};
 use crate::world::World;
 
@@ -74,18 +75,20 @@ pub(crate) async fn accept(
     if let Logins::Refused(failure) = &access.logins {
         return refuse(wire, failure.fatal()).await;
     }
-    if let Some(expected) = access.password {
-        wire.put(PgWireBackendMessage::Authentication(
-            Authentication::CleartextPassword,
-        ));
-        wire.flush().await?;
-        let given = match wire.receive().await? {
-            PgWireFrontendMessage::PasswordMessageFamily(message) => message.into_password().ok(),
-            _ => None,
-        };
-        if given.is_none_or(|given| given.password != expected) {
-            return refuse(wire, Failure::invalid_password().fatal()).await;
+    let scram = world.inner().scram.clone();
+    match (access.password, scram) {
+        (Some(expected), Some(scram)) => match scram.log_in(&mut wire, expected).await {
+            Err(Stop::Sql(error)) => return refuse(wire, error).await,
+            result => result?,
+        },
+        (Some(expected), None) => {
+            let given = exchange(&mut wire, Authentication::CleartextPassword).await?;
+            let given = given.and_then(|message| message.into_password().ok());
+            if given.is_none_or(|given| given.password != expected) {
+                return refuse(wire, Failure::invalid_password().fatal()).await;
+            }
         }
+        (None, _) => {}
     }
     wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));
     Ok(Some((

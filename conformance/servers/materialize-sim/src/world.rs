@@ -98,6 +98,7 @@ pub(crate) struct Inner {
     pub(crate) logins: Logins,
     /// The password that clients must send; `None` if they need none.
     pub(crate) password: Option<String>,
+    pub(crate) scram: Option<Arc<crate::scram::Scram>>,
     /// Sources with `ENVELOPE MATERIALIZE`, by catalog id.
     pub(crate) own_timelines: BTreeSet<u64>,
     /// The error for all queries of the catalog.
@@ -173,6 +174,7 @@ impl World {
                 serializable_lag: 0,
                 logins: Logins::Accepted,
                 password: None,
+                scram: None,
                 own_timelines: BTreeSet::new(),
                 catalog_failure: None,
                 statement_failure: None,

@@ -100,7 +100,11 @@ impl Roots {
 pub(super) fn tls(roots: Arc<RootCertStore>) -> Result<ClientConfig, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions()?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    let verifier = mz_sink_connect::tls::system_verifier(roots, None);
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    let mut config = builder.with_no_client_auth();
     // A client talks to one server and perhaps a proxy, and the default cache takes 13 KiB.
     config.resumption = rustls::client::Resumption::in_memory_sessions(32);
     Ok(config)

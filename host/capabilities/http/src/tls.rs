@@ -125,6 +125,9 @@ pub(super) fn advice(error: &str) -> Option<&'static str> {
             "use a host name that the server's certificate is valid for"
         } else if reason.contains("expired") || reason.contains("notvalidyet") {
             "renew the server's certificate, or correct this machine's clock"
+        } else if reason.starts_with("anissuer") {
+            "reissue the certificates, or set ca_file in its entry of grants.http to the server's \
+             own certificate"
         } else {
             "the server's certificate is not trusted: set ca_file in its entry of grants.http to \
              its CA certificate, or to the certificate itself if it is self-signed"

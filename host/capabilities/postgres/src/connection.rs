@@ -27,6 +27,9 @@ const READ_ONLY_LIFETIME: Duration = Duration::from_secs(1);
 /// Within one call of the guest, a connection needs no liveness probe for this long after a successful statement.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 
+/// The statements of a probe are never slow, so silence means that a proxy has lost the connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// A running `COPY FROM STDIN`.
 pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
 
@@ -101,8 +104,10 @@ impl Connection {
         // Behind a pooler, or after a reload, a session can turn read-only without being closed. Unlike
         // a query, SHOW lets the sink still set the isolation level.
         let sql = format!("{sql}; SHOW transaction_read_only");
-        let Ok(Ok(messages)) = tokio::time::timeout(self.patience, client.simple_query(&sql)).await
-        else {
+        let limit = self.patience.min(PROBE_TIMEOUT);
+        let response = tokio::time::timeout(limit, client.simple_query(&sql)).await;
+        self.is_busy = response.is_err();
+        let Ok(Ok(messages)) = response else {
             return false;
         };
         let is_read_only = messages.iter().any(|message| {

@@ -13,7 +13,7 @@ use super::options::PostgresTarget;
 
 /// The host's side of a dead connection holds no locks on the server for longer than this many
 /// seconds of silence, and three tries with these seconds between them.
-const KEEPALIVE: (u32, u32) = (30, 10);
+const KEEPALIVE: (u32, u32) = (15, 5);
 
 /// The server may always send messages of this length, in bytes: they may be errors.
 const LEAST_MESSAGE: usize = 1 << 20;
@@ -74,6 +74,10 @@ impl Pool {
         while let Some(mut connection) = self.take() {
             if connection.resume(&first(&connection.session)).await {
                 return Ok((connection, slot));
+            }
+            // It did not respond, and the others would make the sink wait just as long.
+            if connection.is_busy() {
+                while self.take().is_some() {}
             }
         }
         let PostgresTarget {
@@ -136,10 +140,12 @@ impl Pool {
 
 fn limits(target: &PostgresTarget) -> String {
     let (idle, interval) = KEEPALIVE;
+    // The server sends no keepalives while a response is unacknowledged.
+    let unacknowledged = idle + 3 * interval;
     format!(
         "SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}; \
          SET LOCAL tcp_keepalives_idle = {idle}; SET LOCAL tcp_keepalives_interval = {interval}; \
-         SET LOCAL tcp_keepalives_count = 3",
+         SET LOCAL tcp_keepalives_count = 3; SET LOCAL tcp_user_timeout = {unacknowledged}000",
         target.lock_timeout.as_millis(),
         target.idle_timeout.as_millis(),
     )

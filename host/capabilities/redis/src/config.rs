@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mz_sink_config::{Config, ConfigError, deserialize_duration, deserialize_size};
-use mz_sink_connect::tls::{CaFile, ClientCertificate};
+use mz_sink_connect::tls::{CaFile, ClientCertificate, system_roots, system_verifier};
 use percent_encoding::percent_decode_str;
 use redis::RedisConnectionInfo;
 use rustls::ClientConfig;
@@ -261,14 +261,15 @@ impl Endpoint {
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()
                 .map_err(|error| self.invalid("url", error))?;
-        let builder = if let Some(path) = &settings.ca_file {
+        let verifier = if let Some(path) = &settings.ca_file {
             let file = CaFile::open(path).map_err(|error| self.invalid("ca_file", error))?;
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(file.into_verifier())
+            file.into_verifier()
         } else {
-            builder.with_root_certificates(mz_sink_connect::tls::system_roots())
+            system_verifier(Arc::new(system_roots()), None)
         };
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         Ok(Arc::new(
             match (&settings.client_cert_file, &settings.client_key_file) {
                 (None, None) => builder.with_no_client_auth(),

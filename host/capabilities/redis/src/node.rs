@@ -175,14 +175,10 @@ impl Drop for Node {
 }
 
 async fn open(address: &Address) -> Result<TcpStream, String> {
-    let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
-    let stream = stream.map_err(|error| {
+    let stream = mz_sink_connect::tcp::connect(&address.host, address.port).await;
+    stream.map_err(|error| {
         format!("cannot connect ({error}); check the url, and that the server is running")
-    })?;
-    stream
-        .set_nodelay(true)
-        .map_err(|error| error.to_string())?;
-    Ok(stream)
+    })
 }
 
 async fn handshake(
@@ -195,7 +191,10 @@ async fn handshake(
     TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
         // The details name the host.
         let error = error.to_string();
-        let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end();
+        if error.contains("other error: invalid peer certificate") {
+            tracing::warn!("the certificate of a Redis server is refused: {error}");
+        }
+        let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end_matches([' ', ':']);
         format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private certificate authority")
     })
 }

@@ -28,11 +28,13 @@ pub struct CaFile {
     last: Mutex<Arc<Anchors>>,
 }
 
-/// The content of a [`CaFile`], parsed for rustls and for `private_pki`.
+/// Trusted certificates, parsed for rustls and whole for `policy`.
 #[derive(Debug)]
 pub(super) struct Anchors {
-    pub store: RootCertStore,
-    pub certificates: Vec<CertificateDer<'static>>,
+    pub store: Arc<RootCertStore>,
+    pub certificates: Arc<[CertificateDer<'static>]>,
+    /// Where they are from, for messages.
+    pub origin: String,
 }
 
 impl CaFile {
@@ -128,8 +130,9 @@ fn read_anchors(path: &Path) -> Result<Anchors, FileError> {
             .map_err(|error| unusable(path, error))?;
     }
     Ok(Anchors {
-        store,
-        certificates,
+        store: Arc::new(store),
+        certificates: certificates.into(),
+        origin: path.display().to_string(),
     })
 }
 

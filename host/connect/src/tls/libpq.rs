@@ -33,12 +33,13 @@ pub(crate) fn configure(
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&versions(parameters)?)
         .map_err(|error| Problem::Tls(error.to_string()))?;
-    let builder = match verifier {
-        Some(verifier) => builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier)),
-        None => builder.with_root_certificates(system_roots()?),
+    let verifier = match verifier {
+        Some(verifier) => Arc::new(verifier),
+        None => super::system_verifier(Arc::new(system_roots()?), None),
     };
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
     let mut tls = match parameters.get("sslcert") {
         Some(certificate) if mode != SslMode::Disable => {
             let key = parameters.get("sslkey").unwrap_or(certificate);

@@ -3,9 +3,12 @@
 //! rustls implements the Web PKI profile. Private deployments often have certificates outside it: X.509
 //! version 1, self-signed with `CA:TRUE`, or with the host name only in the common name. These are
 //! accepted if they chain to a [`CaFile`], and never under the system's roots.
+//!
+//! rustls also trusts a root to sign anything, for ever. So `policy` checks the issuers of every path.
 
 mod files;
 mod libpq;
+mod policy;
 mod private_pki;
 mod system;
 mod verifier;
@@ -13,5 +16,6 @@ mod verifier;
 pub use crate::refusal::FileError;
 pub use files::{CaFile, ClientCertificate};
 pub(crate) use libpq::configure;
+pub(crate) use policy::{Violation, parse};
 #[doc(hidden)]
-pub use system::system_roots;
+pub use system::{system_roots, system_verifier};

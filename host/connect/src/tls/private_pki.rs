@@ -3,151 +3,89 @@
 //! This is a subset of RFC 5280 that fails closed: a path with name constraints or an unknown critical
 //! extension is refused.
 
-use std::sync::LazyLock;
-
-use rustls::CertificateError;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::{
-    CertificateDer, IpAddr, ServerName, SignatureVerificationAlgorithm, UnixTime, alg_id,
-};
-use x509_cert::Certificate;
-use x509_cert::der::oid::AssociatedOid;
-use x509_cert::der::oid::db::{rfc4519::CN, rfc5280::ID_KP_SERVER_AUTH, rfc5912::ID_RSASSA_PSS};
-use x509_cert::der::{Decode, Encode as _, EncodeValue as _};
+use rustls::pki_types::{CertificateDer, IpAddr, ServerName, UnixTime};
+use rustls::{CertificateError, Error};
+use x509_cert::der::oid::db::rfc4519::CN;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{
-    BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName,
-};
-use x509_cert::spki::AlgorithmIdentifierOwned;
+use x509_cert::ext::pkix::{NameConstraints, SubjectAltName};
 
-pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+use super::files::Anchors;
+use super::policy::{self, Certificate, Rule, extension, has_issued, parse};
 
 /// Bounds the signature checks that a server can cause.
-const MAX_INTERMEDIATES: u8 = 6;
-
-type Result<T> = std::result::Result<T, CertificateError>;
-
-pub(super) fn parse(der: &CertificateDer<'_>) -> Result<Certificate> {
-    Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)
-}
+const MAX_INTERMEDIATES: usize = 6;
 
 /// Checks that `leaf` is one of `anchors` or chains to one, and that it is for `name`, if given.
 pub(super) fn verify(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
-    anchors: &[CertificateDer<'_>],
+    anchors: &Anchors,
     name: Option<&ServerName<'_>>,
     now: UnixTime,
-) -> Result<()> {
+) -> Result<(), Error> {
     let leaf = parse(leaf)?;
-    let anchors: Vec<_> = anchors.iter().flat_map(parse).collect();
-    let intermediates = intermediates.iter().take(MAX_INTERMEDIATES.into());
-    let intermediates: Vec<_> = intermediates.flat_map(parse).collect();
-    check_usable(&leaf, now)?;
-    let mut current = &leaf;
-    for depth in 0..=MAX_INTERMEDIATES {
-        if anchors.contains(current) {
-            break;
-        }
-        let issuer = anchors.iter().chain(&intermediates).find(|issuer| {
-            has_issued(issuer, current)
-                && check_usable(issuer, now).is_ok()
-                && may_issue(issuer, depth, anchors.contains(issuer)) == Ok(true)
-        });
-        current = issuer.ok_or(CertificateError::UnknownIssuer)?;
-    }
-    if !anchors.contains(current) {
-        return Err(CertificateError::UnknownIssuer);
+    let trusted: Vec<_> = anchors.certificates.iter().flat_map(parse).collect();
+    policy::check_use(&leaf)?;
+    policy::check_validity(&leaf, now)?;
+    if !trusted.contains(&leaf) {
+        let sent = intermediates.iter().take(MAX_INTERMEDIATES).flat_map(parse);
+        find_path(&leaf, sent.collect(), &trusted, anchors, now)?;
     }
     match name {
-        Some(name) if !is_for(&leaf, name)? => Err(CertificateError::NotValidForName),
+        Some(name) if !is_for(&leaf, name)? => Err(CertificateError::NotValidForName.into()),
         _ => Ok(()),
     }
 }
 
-/// The checks that apply to every certificate of a path.
-fn check_usable(certificate: &Certificate, now: UnixTime) -> Result<()> {
-    let tbs = &certificate.tbs_certificate;
-    if now.as_secs() < tbs.validity.not_before.to_unix_duration().as_secs() {
-        return Err(CertificateError::NotValidYet);
-    }
-    if now.as_secs() > tbs.validity.not_after.to_unix_duration().as_secs() {
-        return Err(CertificateError::Expired);
-    }
-    let known = [
-        BasicConstraints::OID,
-        KeyUsage::OID,
-        ExtendedKeyUsage::OID,
-        SubjectAltName::OID,
-    ];
-    for found in tbs.extensions.iter().flatten() {
-        if found.extn_id == NameConstraints::OID
-            || (found.critical && !known.contains(&found.extn_id))
-        {
-            return Err(CertificateError::UnhandledCriticalExtension);
-        }
-    }
-    match extension::<ExtendedKeyUsage>(certificate)? {
-        Some(purposes) if !purposes.0.contains(&ID_KP_SERVER_AUTH) => {
-            Err(CertificateError::InvalidPurpose)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Whether `issuer` is an authority that may have `depth` intermediates below it.
-fn may_issue(issuer: &Certificate, depth: u8, is_anchor: bool) -> Result<bool> {
-    let tbs = &issuer.tbs_certificate;
-    let is_authority = match extension::<BasicConstraints>(issuer)? {
-        Some(basic) => basic.ca && basic.path_len_constraint.is_none_or(|max| depth <= max),
-        // A version 1 root has no extension that could say so.
-        None => is_anchor && tbs.extensions.is_none() && tbs.subject == tbs.issuer,
+/// Follows the issuers of `leaf` through the certificates that the server has `sent`, to a trusted one.
+fn find_path(
+    leaf: &Certificate,
+    mut sent: Vec<Certificate>,
+    trusted: &[Certificate],
+    anchors: &Anchors,
+    now: UnixTime,
+) -> Result<(), Error> {
+    let (mut current, mut below, mut refusal) = (leaf.clone(), 0, None);
+    let mut passes = |result: Result<(), Error>| {
+        result
+            .map_err(|error| drop(refusal.get_or_insert(error)))
+            .is_ok()
     };
-    Ok(is_authority && extension::<KeyUsage>(issuer)?.is_none_or(|usage| usage.key_cert_sign()))
+    loop {
+        let issuers = trusted.iter().filter(|issuer| has_issued(issuer, &current));
+        let issuers: Vec<_> = issuers
+            .filter(|it| passes(unconstrained(it)))
+            .cloned()
+            .collect();
+        if !issuers.is_empty()
+            && passes(policy::check_trusted(issuers, below, anchors, now).map(drop))
+        {
+            return Ok(());
+        }
+        let position = sent.iter().position(|issuer| {
+            has_issued(issuer, &current)
+                && passes(unconstrained(issuer))
+                && passes(policy::check_validity(issuer, now))
+                && passes(policy::check_issuer(issuer, below))
+        });
+        let Some(position) = position else {
+            return Err(refusal.unwrap_or(CertificateError::UnknownIssuer.into()));
+        };
+        current = sent.remove(position);
+        below += policy::path_length(&current);
+    }
 }
 
-fn has_issued(issuer: &Certificate, subject: &Certificate) -> bool {
-    let tbs = &subject.tbs_certificate;
-    let algorithms = ALGORITHMS.all.iter().copied();
-    let algorithms =
-        algorithms.filter(|known| is_algorithm(&tbs.signature, &known.signature_alg_id()));
-    tbs.issuer == issuer.tbs_certificate.subject
-        && tbs.to_der().is_ok_and(|message| {
-            has_signed(issuer, algorithms, &message, subject.signature.raw_bytes())
-        })
-}
-
-/// Whether the key of `signer` made this signature with one of `algorithms`.
-pub(super) fn has_signed(
-    signer: &Certificate,
-    mut algorithms: impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm>,
-    message: &[u8],
-    signature: &[u8],
-) -> bool {
-    let info = &signer.tbs_certificate.subject_public_key_info;
-    let key = info.subject_public_key.raw_bytes();
-    // An RSA-PSS key is an RSA key for one padding. Parameters would restrict it further.
-    let is_pss_key = info.algorithm.oid == ID_RSASSA_PSS && info.algorithm.parameters.is_none();
-    let pss = [
-        alg_id::RSA_PSS_SHA256,
-        alg_id::RSA_PSS_SHA384,
-        alg_id::RSA_PSS_SHA512,
-    ];
-    algorithms.any(|algorithm| {
-        let fits_key = is_algorithm(&info.algorithm, &algorithm.public_key_alg_id())
-            || (is_pss_key && pss.contains(&algorithm.signature_alg_id()));
-        fits_key && algorithm.verify_signature(key, message, signature).is_ok()
-    })
-}
-
-fn is_algorithm(identifier: &AlgorithmIdentifierOwned, expected: &[u8]) -> bool {
-    let mut encoded = Vec::new();
-    identifier.encode_value(&mut encoded).is_ok() && encoded == expected
+/// Only webpki evaluates name constraints.
+fn unconstrained(issuer: &Certificate) -> Result<(), Error> {
+    match extension::<NameConstraints>(issuer)? {
+        Some(_) => Err(Rule::UncheckedNameConstraints.broken_by(issuer)),
+        None => Ok(()),
+    }
 }
 
 /// libpq's rule: the common name counts unless there is an alternative name of the host's kind.
-fn is_for(leaf: &Certificate, name: &ServerName<'_>) -> Result<bool> {
+fn is_for(leaf: &Certificate, name: &ServerName<'_>) -> Result<bool, Error> {
     let host = name.to_str();
     let address: Option<&[u8]> = match name {
         ServerName::IpAddress(IpAddr::V4(address)) => Some(address.as_ref()),
@@ -175,11 +113,4 @@ fn is_for(leaf: &Certificate, name: &ServerName<'_>) -> Result<bool> {
         .flat_map(|part| part.0.iter())
         .find(|attribute| attribute.oid == CN);
     Ok(uses_common_name && common.is_some_and(|common| matches(common.value.value())))
-}
-
-fn extension<'a, T: Decode<'a> + AssociatedOid>(certificate: &'a Certificate) -> Result<Option<T>> {
-    let found = certificate.tbs_certificate.get::<T>();
-    Ok(found
-        .map_err(|_| CertificateError::BadEncoding)?
-        .map(|(_, value)| value))
 }

@@ -1,5 +1,6 @@
-//! Verifies a server without the system's roots.
+//! Verifies a server's certificate and its handshake signature.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -8,10 +9,12 @@ use rustls::crypto;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use x509_cert::der::Encode as _;
 
-use super::files::CaFile;
-use super::private_pki::{self, ALGORITHMS, parse};
+use super::files::{Anchors, CaFile};
+use super::policy::{self, ALGORITHMS, Violation, has_signed, parse};
+use super::private_pki;
 
 /// The scheme of RSA-PSS keys, which rustls has no name for. It signs as `RSA_PSS_SHA256` does.
 const RSA_PSS_PSS_SHA256: SignatureScheme = SignatureScheme::Unknown(0x0809);
@@ -28,6 +31,9 @@ pub(super) enum Verifier {
     Chain(CaFile),
     /// The certificate is for this host.
     ChainAndName(CaFile),
+    /// The same with the system's roots, which vouch only for certificates in the Web PKI profile, or with
+    /// a further file.
+    System(Anchors, Option<CaFile>),
 }
 
 impl CaFile {
@@ -46,34 +52,23 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (Self::Chain(file) | Self::ChainAndName(file)) = self else {
-            return Ok(ServerCertVerified::assertion());
+        let chain = Chain {
+            leaf,
+            intermediates,
+            name: (!matches!(self, Self::Chain(_))).then_some(name),
+            now,
         };
-        let anchors = file.current();
-        let checks_name = matches!(self, Self::ChainAndName(_));
-        let web_pki = ParsedCertificate::try_from(leaf).and_then(|leaf| {
-            verify_server_cert_signed_by_trust_anchor(
-                &leaf,
-                &anchors.store,
-                intermediates,
-                now,
-                ALGORITHMS.all,
-            )?;
-            if checks_name {
-                verify_server_name(&leaf, name)?;
-            }
-            Ok(())
-        });
-        if let Err(first) = web_pki {
-            let name = checks_name.then_some(name);
-            let private =
-                private_pki::verify(leaf, intermediates, &anchors.certificates, name, now);
-            private.map_err(|second| match first {
-                // rustls refused the form of the certificate, which is not the reason any more.
-                Error::InvalidCertificate(CertificateError::Other(_)) => second.into(),
-                first => first,
-            })?;
-        }
+        match self {
+            Self::Nothing | Self::KeyPossession => Ok(()),
+            Self::Chain(file) | Self::ChainAndName(file) => chain.verify(&file.current()),
+            Self::System(system, None) => chain.verify_web_pki(system),
+            Self::System(system, Some(file)) => (chain.verify_web_pki(system)).or_else(|first| {
+                match chain.verify(&file.current()) {
+                    Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Err(first),
+                    second => second,
+                }
+            }),
+        }?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -124,6 +119,70 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// What a server has presented.
+struct Chain<'a> {
+    leaf: &'a CertificateDer<'a>,
+    intermediates: &'a [CertificateDer<'a>],
+    /// The name that the leaf must be valid for, if any.
+    name: Option<&'a ServerName<'a>>,
+    now: UnixTime,
+}
+
+impl Chain<'_> {
+    /// Also accepts certificates outside the Web PKI profile.
+    fn verify(&self, anchors: &Anchors) -> Result<(), Error> {
+        let first = match self.verify_web_pki(anchors) {
+            Err(error) if Violation::inside(&error).is_none() => error,
+            decided => return decided,
+        };
+        let private =
+            private_pki::verify(self.leaf, self.intermediates, anchors, self.name, self.now);
+        private.map_err(|second| match first {
+            _ if Violation::inside(&second).is_some() => second,
+            // rustls refused the form of the certificate, which is not the reason any more.
+            Error::InvalidCertificate(CertificateError::Other(_)) => second,
+            first => first,
+        })
+    }
+
+    fn verify_web_pki(&self, anchors: &Anchors) -> Result<(), Error> {
+        let (store, now) = (&anchors.store, self.now);
+        let leaf = ParsedCertificate::try_from(self.leaf)?;
+        let refusal = Cell::new(None);
+        // On an error, webpki continues with any other path.
+        let apply_policy = |path: &VerifiedPath<'_>| {
+            policy::check_path(path, anchors, now).map_err(|error| {
+                refusal.set(Some(error));
+                webpki::Error::UnknownIssuer
+            })
+        };
+        let has_path = EndEntityCert::try_from(self.leaf).is_ok_and(|leaf| {
+            let (algorithms, usage) = (ALGORITHMS.all, KeyUsage::server_auth());
+            let (roots, sent) = (&store.roots, self.intermediates);
+            leaf.verify_for_usage(
+                algorithms,
+                roots,
+                sent,
+                now,
+                usage,
+                None,
+                Some(&apply_policy),
+            )
+            .is_ok()
+        });
+        if !has_path {
+            // Only rustls can turn webpki's errors into its own.
+            let (sent, algorithms) = (self.intermediates, ALGORITHMS.all);
+            verify_server_cert_signed_by_trust_anchor(&leaf, store, sent, now, algorithms)?;
+            return Err(refusal
+                .take()
+                .unwrap_or(CertificateError::UnknownIssuer.into()));
+        }
+        self.name
+            .map_or(Ok(()), |name| verify_server_name(&leaf, name))
+    }
+}
+
 /// Verifies a handshake signature with a certificate that rustls does not accept.
 fn verify_signature(
     scheme: SignatureScheme,
@@ -136,7 +195,7 @@ fn verify_signature(
         .iter()
         .filter(|(known, _)| *known == scheme);
     let algorithms = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
-    if private_pki::has_signed(&parse(certificate)?, algorithms, message, signature) {
+    if has_signed(&parse(certificate)?, algorithms, message, signature) {
         Ok(HandshakeSignatureValid::assertion())
     } else {
         Err(CertificateError::BadSignature.into())

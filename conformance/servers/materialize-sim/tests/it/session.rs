@@ -22,11 +22,15 @@ async fn a_wrong_password_is_refused_and_the_right_one_is_not() {
             .url()
             .replace("materialize@", &format!("materialize:{password}@"))
     };
-    let Err(error) = tokio_postgres::connect(&url("wrong"), NoTls).await else {
-        panic!("a wrong password was taken");
-    };
-    assert_eq!(code(&error), "28P01 invalid password");
-    assert!(tokio_postgres::connect(&url("secret"), NoTls).await.is_ok());
+    // In clear text, and then with SCRAM.
+    for _ in 0..2 {
+        let Err(error) = tokio_postgres::connect(&url("wrong"), NoTls).await else {
+            panic!("a wrong password was taken");
+        };
+        assert_eq!(code(&error), "28P01 invalid password");
+        assert!(tokio_postgres::connect(&url("secret"), NoTls).await.is_ok());
+        server.control().use_scram(4096.try_into().unwrap());
+    }
 }
 
 #[tokio::test]

@@ -86,3 +86,53 @@ async fn a_server_that_hangs_up_may_be_back_soon() {
         assert_eq!(class(&error), ErrorClass::Transient, "{error}");
     }
 }
+
+/// Connects to a server that answers the client's SCRAM messages in turn. `$NONCE` stands for the client's.
+async fn scram_with(responses: &'static [(u32, &'static str)]) -> ServerError {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!(
+        "postgres://u:hunter2@{}/db?sslmode=disable",
+        listener.local_addr().unwrap()
+    );
+    tokio::spawn(async move {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        let mut startup = vec![0; socket.read_u32().await.unwrap() as usize - 4];
+        socket.read_exact(&mut startup).await.unwrap();
+        socket.write_all(SCRAM).await.unwrap();
+        for (kind, content) in responses {
+            assert_eq!(socket.read_u8().await.unwrap(), b'p');
+            let mut message = vec![0; socket.read_u32().await.unwrap() as usize - 4];
+            socket.read_exact(&mut message).await.unwrap();
+            let message = String::from_utf8_lossy(&message);
+            let content = content.replace("$NONCE", message.split_once(",r=").unwrap().1);
+            let length = u32::try_from(content.len() + 8).unwrap().to_be_bytes();
+            let response = [&b"R"[..], &length, &kind.to_be_bytes(), content.as_bytes()];
+            socket.write_all(&response.concat()).await.unwrap();
+        }
+        // A client that skips a check is now logged in.
+        let _ = socket.write_all(&[OK, b"Z\0\0\0\x05I"].concat()).await;
+        let _ = socket.read_to_end(&mut Vec::new()).await;
+    });
+    let options = ConnectOptions::parse(Names::materialize(), &url, None).unwrap();
+    Session::connect(&options).await.err().expect("a refusal")
+}
+
+#[tokio::test]
+async fn a_server_must_prove_that_it_knows_the_scram_password() {
+    const CHALLENGE: (u32, &str) = (11, "r=$NONCEx,s=c2FsdA==,i=1");
+    let cases: [(&[_], _); 5] = [
+        (&[(0, "")], "skipped a step"),
+        (&[CHALLENGE, (0, "")], "skipped a step"),
+        (&[CHALLENGE, (3, "")], "skipped a step"),
+        (&[CHALLENGE, (12, "v=AAAA")], "signature is wrong"),
+        (
+            &[(11, "r=$NONCEx,s=c2FsdA==,i=99999999999")],
+            "the limit is 5000000",
+        ),
+    ];
+    for (responses, says) in cases {
+        let error = scram_with(responses).await;
+        assert_eq!(class(&error), ErrorClass::Fatal, "{error}");
+        assert!(error.message.contains(says), "{error}");
+    }
+}

@@ -50,6 +50,27 @@ async fn a_password_that_was_replaced_in_its_file_is_used_for_the_next_connectio
 }
 
 #[tokio::test]
+async fn a_view_is_synced_through_the_scram_login_of_materialize() {
+    let world = World::simulated(Options::default()).await.unwrap();
+    let table = world.table(&COLUMNS).await.unwrap();
+    let insert = format!("INSERT INTO {} VALUES (1, 'a')", table.name);
+    world.sql(&[&insert]).await.unwrap();
+    let config = world.config(&table).unwrap();
+    let config = edited(
+        &config,
+        "[source]",
+        "password_file = \"password\"\n\n[source]",
+    );
+    std::fs::write(world.file("password"), "secret").unwrap();
+    let control = world.control().unwrap();
+    control.set_password("secret");
+    control.use_scram(600_000.try_into().unwrap());
+    let mut host = world.host_with(&config).unwrap();
+    world.committed(1, &mut host).await.unwrap();
+    assert_eq!(world.target.documents().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn a_password_that_is_no_longer_good_ends_it_and_is_not_shown() {
     let (world, host) = running().await;
     let control = world.control().unwrap();

@@ -211,3 +211,20 @@ async fn a_sink_in_typescript_keeps_rows_and_checkpoint_together() {
         host.kill_9().unwrap();
     }
 }
+
+/// A proxy acknowledges packets even after it has lost its own connection to the server.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_connection_that_a_proxy_has_lost_is_replaced() {
+    let postgres = Postgres::start().await.unwrap();
+    let table = postgres.world.table(&COLUMNS).await.unwrap();
+    let mut host = postgres.host(&[&table]).unwrap();
+    let before = postgres.caught_up(&[&table], &mut host).await.unwrap();
+    let held = (postgres.proxy).on(Target::frontend('Q').with("BEGIN"), Action::Hold);
+    let insert = format!("INSERT INTO {} VALUES (1, 'a')", table.name);
+    postgres.world.sql(&[&insert]).await.unwrap();
+    // This gives up long before statement_timeout.
+    let after = postgres.caught_up(&[&table], &mut host).await.unwrap();
+    assert!(held.has_fired());
+    assert_eq!(after.epoch, before.epoch);
+}

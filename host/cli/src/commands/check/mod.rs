@@ -72,5 +72,8 @@ pub(super) fn print(
         let deployment = Deployment::load(component, config, None).await?;
         check::run(&deployment, options, &mut report).await
     })?;
+    for warning in mz_sink_connect::warnings() {
+        report.add(Finding::bad("connections", "", Level::Warning, warning))?;
+    }
     printer.finish(report.findings())
 }
