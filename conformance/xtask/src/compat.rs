@@ -8,19 +8,10 @@ use anyhow::{Context, Result};
 use crate::{guests, process};
 
 /// The first version that is not released. The earlier ones are frozen.
-const UNRELEASED: &str = "v0.1.3";
+const UNRELEASED: &str = "v0.1.4";
 
-/// One sink for each compiler and engine, and one for events.
-const KEPT: [&str; 8] = [
-    "events",
-    "kv-c",
-    "kv-cpp",
-    "kv-go",
-    "kv-javascript",
-    "kv-python",
-    "kv-rust",
-    "kv-zig",
-];
+/// One sink for events, and one for each compiler whose output is small. The others take 35 MB.
+const KEPT: [&str; 5] = ["events", "kv-c", "kv-cpp", "kv-rust", "kv-zig"];
 
 /// Writes them anew. Do this before a release.
 pub fn keep() -> Result<()> {

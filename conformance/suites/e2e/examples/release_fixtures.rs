@@ -55,6 +55,8 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     host.end(PATIENCE).await?.assert_clean();
 
     save_state(&deployment, case, &inputs)?;
+    let digests = deployment.digests(case);
+    let save = |name, text: String| fs::write(case.join(name), digests.generalize(text.as_bytes()));
     for (name, server) in deployment.emulators() {
         let mut lines = String::new();
         for request in server.take_recording() {
@@ -63,16 +65,16 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
             }
         }
         if !lines.is_empty() {
-            fs::write(case.join(name), lines)?;
+            save(name, lines)?;
         }
     }
     let dump = pg_dump(&deployment.database.url())?;
     if dump.contains("CREATE TABLE") {
-        fs::write(case.join("postgres.sql"), dump)?;
+        save("postgres.sql", dump)?;
     }
     let dump = redis_dump(&deployment.redis).await?;
     if !dump.is_empty() {
-        fs::write(case.join("redis.jsonl"), dump)?;
+        save("redis.jsonl", dump)?;
     }
     Ok(())
 }
@@ -80,25 +82,19 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
 /// Saves the files that the release has created, with placeholders for what depends on this run.
 fn save_state(deployment: &Deployment, case: &Path, inputs: &[PathBuf]) -> Result<()> {
     let (folder, digests) = (Path::new(&deployment.folder), deployment.digests(case));
-    let generalize = |text: &str| {
-        let text = text.replace(&deployment.folder, "$FOLDER");
-        digests
-            .iter()
-            .fold(text, |text, (name, value)| text.replace(value, name))
-    };
     for file in files(folder)?.iter().filter(|file| !inputs.contains(file)) {
         // Compiled components are a machine-specific cache.
         if file.starts_with("state/components") {
             continue;
         }
-        let name = generalize(&file.to_string_lossy());
+        let name = String::from_utf8(digests.generalize(file.as_os_str().as_encoded_bytes()))?;
         ensure!(
             !file.starts_with("mz-wasm-sink") || name.contains("$DIGEST"),
             "no line of digests.jsonl explains {name}"
         );
-        let bytes = fs::read(folder.join(file))?;
+        let bytes = digests.generalize(&fs::read(folder.join(file))?);
         let contents = as_text(&bytes)
-            .map(generalize)
+            .map(|text| text.replace(&deployment.folder, "$FOLDER"))
             .map_or(bytes, String::into_bytes);
         let to = case.join("state").join(name);
         fs::create_dir_all(to.parent().context("no folder")?)?;
@@ -162,6 +158,13 @@ async fn save_command_output(mut deployment: Deployment, release: &Path) -> Resu
     // The first release has neither `plan` nor `record`.
     if !release.join("plan").exists() {
         return Ok(());
+    }
+    if deployment
+        .command(&["tail", "--help"])
+        .await?
+        .contains("parts-v1")
+    {
+        fs::write(release.join("tail.parts-v1"), deployment.tail(&[]).await?)?;
     }
     deployment.install(&release.join("plan"))?;
     let [live, new, out] = ["live", "new", "plan.json"].map(|name| deployment.path(name));

@@ -78,6 +78,45 @@ pub fn as_text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|it| !it.contains('\0'))
 }
 
+/// The placeholders for the digests in a case's files, each with its value for a deployment's servers.
+pub struct Digests(Vec<(String, String)>);
+
+impl Digests {
+    /// Replaces the placeholders by their values.
+    #[must_use]
+    pub fn expand(&self, bytes: &[u8]) -> Vec<u8> {
+        self.replace(bytes, |name, value| (name, value))
+    }
+
+    /// Replaces the values by their placeholders.
+    #[must_use]
+    pub fn generalize(&self, bytes: &[u8]) -> Vec<u8> {
+        self.replace(bytes, |name, value| (value, name))
+    }
+
+    fn replace(&self, bytes: &[u8], order: fn(String, String) -> (String, String)) -> Vec<u8> {
+        // Nothing may move in a ledger, which is an SQLite file.
+        let width = if as_text(bytes).is_some() { 0 } else { 16 };
+        let mut bytes = bytes.to_vec();
+        for (name, value) in &self.0 {
+            let (from, to) = order(format!("{name:_<width$}"), value.clone());
+            while let Some(at) = (bytes.windows(from.len())).position(|it| it == from.as_bytes()) {
+                bytes.splice(at..at + from.len(), to.bytes());
+            }
+        }
+        bytes
+    }
+}
+
+/// Corrects the checksum of a checkpoint file whose placeholders were expanded.
+fn with_checksum(text: String) -> String {
+    const HEAD: &str = "mz-wasm-sink checkpoint 1 sha256:";
+    match text.strip_prefix(HEAD).and_then(|it| it.lines().nth(1)) {
+        Some(body) => format!("{HEAD}{}\n{body}\n", hex::encode(Sha256::digest(body))),
+        None => text,
+    }
+}
+
 /// An embeddings service whose vectors hold the length of the text.
 struct Embeddings;
 
@@ -190,13 +229,13 @@ impl Deployment {
             .replace("$FOLDER", &self.folder)
     }
 
-    /// The placeholders for the digests in a case's file names, each with its value for these servers.
+    /// The digests of a case, for these servers.
     #[must_use]
-    pub fn digests(&self, case: &Path) -> Vec<(String, String)> {
+    pub fn digests(&self, case: &Path) -> Digests {
         let lines = fs::read_to_string(case.join("digests.jsonl")).unwrap_or_default();
         let digest = |line| hex::encode(&Sha256::digest(self.expand(line))[..8]);
         let placeholders = (1..).map(|number| format!("$DIGEST{number}"));
-        placeholders.zip(lines.lines().map(digest)).collect()
+        Digests(placeholders.zip(lines.lines().map(digest)).collect())
     }
 
     /// Copies fixtures into the working folder and expands their placeholders. Each sink of a
@@ -206,18 +245,16 @@ impl Deployment {
     /// When a file cannot be copied.
     pub fn install(&self, from: &Path) -> Result<()> {
         let digests = self.digests(from.parent().context("no case")?);
-        let expand = |text: &str| {
-            let digests = digests.iter();
-            digests.fold(self.expand(text), |text, (name, value)| {
-                text.replace(name, value)
-            })
-        };
         for file in files(from)? {
-            let bytes = fs::read(from.join(&file))?;
-            let contents = as_text(&bytes)
-                .map(expand)
-                .map_or(bytes, String::into_bytes);
-            let to = Path::new(&self.folder).join(expand(&file.to_string_lossy()));
+            let stored = fs::read(from.join(&file))?;
+            let bytes = digests.expand(&stored);
+            let contents = match as_text(&bytes) {
+                Some(text) if bytes != stored => with_checksum(self.expand(text)).into_bytes(),
+                Some(text) => self.expand(text).into_bytes(),
+                None => bytes,
+            };
+            let name = String::from_utf8(digests.expand(file.as_os_str().as_encoded_bytes()))?;
+            let to = Path::new(&self.folder).join(name);
             fs::create_dir_all(to.parent().context("no folder")?)?;
             fs::write(&to, contents)?;
             if file.ends_with("sinks/acme/auctions.toml") {
@@ -315,6 +352,23 @@ impl Deployment {
             None => vec!["--config-dir", &self.folder, "--sink", "acme/auctions"],
         };
         self.command(&[arguments, &sink].concat()).await
+    }
+
+    /// Runs `tail` in the format `parts-v1` up to the present, and returns its output.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub async fn tail(&self, arguments: &[&str]) -> Result<Vec<u8>> {
+        let mut tail = tokio::process::Command::new(&self.program);
+        tail.args(["tail", AUCTIONS, "--key=auction_id", "--format=parts-v1"]);
+        tail.args(arguments)
+            .arg(format!("--up-to={}", self.clock_ms));
+        let output = tail
+            .env("MATERIALIZE_URL", self.world.url())
+            .kill_on_drop(true);
+        let output = tokio::time::timeout(PATIENCE, output.output()).await??;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(output.stdout)
     }
 
     /// Starts a command with `log` as its log filter.

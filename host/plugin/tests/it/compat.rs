@@ -11,7 +11,7 @@ use crate::support::{Guest, OK, Rows, default_engine, view, wit_of};
 
 /// The hash of each released folder of `wit`. If this test fails, undo the change: a released
 /// version stays as it is. `wit/README.md` says what can go into the next one.
-const RELEASED: [(&str, &str); 3] = [
+const RELEASED: [(&str, &str); 4] = [
     (
         "v0.1",
         "e5ca42e86f17790a12a791771375216261daa5f2334184b2d183c96963fba6db",
@@ -24,13 +24,16 @@ const RELEASED: [(&str, &str); 3] = [
         "v0.1.2",
         "f7ff38fc889223898da200e3f8b462e9f7ab7281cffe374e02abd526f1f6ba3b",
     ),
+    (
+        "v0.1.3",
+        "fedd0e4f2d0ecb4302cba96533d09ea7b7bdbf0a5866340c5299196159785659",
+    ),
 ];
 
-/// The components in `conformance/fixtures/compat`.
-fn kept() -> Vec<PathBuf> {
-    let folder =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../conformance/fixtures/compat/v0.1");
-    let files = std::fs::read_dir(folder).expect("kept components");
+/// The components in a folder of `conformance/fixtures/compat`.
+fn kept(name: &str) -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../conformance/fixtures/compat");
+    let files = std::fs::read_dir(folder.join(name)).expect("kept components");
     let files = files.map(|entry| entry.expect("an entry").path());
     files.collect()
 }
@@ -52,19 +55,21 @@ fn the_contract_is_frozen() {
 #[ignore = "long-running"]
 async fn components_of_every_language_still_run() {
     let engine = default_engine();
-    let mut described = Vec::new();
-    for file in kept() {
-        let component = SinkComponent::load(&engine, &file);
-        let component = component.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        let inspection = component.inspect().await;
-        let inspection = inspection.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        assert_eq!(inspection.wit_version, "0.1.0");
-        described.push(inspection.guarantee);
+    for (folder, version, keyed) in [("v0.1", "0.1.0", 7), ("v0.1.3", "0.1.3", 4)] {
+        let mut described = Vec::new();
+        for file in kept(folder) {
+            let component = SinkComponent::load(&engine, &file);
+            let component = component.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+            let inspection = component.inspect().await;
+            let inspection = inspection.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+            assert_eq!(inspection.wit_version, version, "{}", file.display());
+            described.push(inspection.guarantee);
+        }
+        described.sort_by_key(|guarantee| *guarantee as u8);
+        let mut expected = vec![Guarantee::Convergent; keyed];
+        expected.push(Guarantee::AtLeastOnce);
+        assert_eq!(described, expected);
     }
-    described.sort_by_key(|guarantee| *guarantee as u8);
-    let mut expected = [Guarantee::Convergent; 8];
-    expected[7] = Guarantee::AtLeastOnce;
-    assert_eq!(described, expected);
 }
 
 #[tokio::test]

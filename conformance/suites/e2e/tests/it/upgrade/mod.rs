@@ -4,6 +4,7 @@
 
 mod resources;
 mod state;
+mod subscriptions;
 
 use std::fs;
 use std::path::Path;
@@ -98,6 +99,26 @@ cases! {
     turbopuffer_embeddings_of_71a3aa4_are_reused: state::embeddings("71a3aa4", "turbopuffer-views");
     tables_of_71a3aa4_keep_their_owner: state::postgres_ownership("71a3aa4");
     redis_keys_of_71a3aa4_keep_their_owner: state::redis_ownership("71a3aa4");
+
+    readme_config_of_8e1675f_resumes: turbopuffer("8e1675f", "readme", &[]);
+    typed_tenant_namespaces_of_8e1675f_resume: turbopuffer("8e1675f", "tenants", &[]);
+    tenant_of_8e1675f_resumes: turbopuffer("8e1675f", "serve", &[]);
+    postgres_of_8e1675f_resumes: views("8e1675f", "postgres");
+    opensearch_of_8e1675f_resumes: views("8e1675f", "opensearch");
+    redis_of_8e1675f_resumes: redis("8e1675f");
+    redis_stream_of_8e1675f_resumes: redis_stream("8e1675f");
+    webhook_of_8e1675f_resumes: webhook("8e1675f");
+    dead_letter_table_of_8e1675f_replays: postgres("8e1675f", "table");
+    derived_sink_id_of_8e1675f_resumes: postgres("8e1675f", "derived");
+    example_config_of_8e1675f_loads: example_config("8e1675f");
+    plan_of_8e1675f_applies: plan("8e1675f");
+    stream_of_8e1675f_plays: stream("8e1675f");
+    default_ledger_of_8e1675f_resyncs: state::keyed_ledger("8e1675f", "turbopuffer-views");
+    explicit_ledger_of_8e1675f_resyncs: state::keyed_ledger("8e1675f", "opensearch-views");
+    bucket_digests_of_8e1675f_are_used: state::bucket_digests("8e1675f");
+    debezium_ledger_in_postgres_of_8e1675f_resyncs: state::envelope("8e1675f", "debezium", "");
+    cloudevents_ledger_of_8e1675f_resyncs: state::envelope("8e1675f", "cloudevents", "/data");
+    token_and_parts_of_8e1675f_stay_valid: subscriptions::token_and_parts("8e1675f");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -123,7 +144,11 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
         fs::write(deployment.path("serve.toml"), cache).unwrap();
     }
     // Each case has only some of these files. A missing one would show as a snapshot.
-    let read = |name| fs::read_to_string(case.join(name)).unwrap_or_default();
+    let digests = deployment.digests(case);
+    let read = |name| {
+        let bytes = fs::read(case.join(name)).unwrap_or_default();
+        String::from_utf8(digests.expand(&bytes)).unwrap()
+    };
     let client = reqwest::Client::new();
     for (name, server) in deployment.emulators() {
         for line in read(name).lines() {
@@ -191,7 +216,12 @@ async fn upgrade(case: &Path, component: &Path) -> String {
     let mut deployment = restore(case, component).await;
     let log = resume(&mut deployment, case).await;
     // These do not read the view with the key violation.
-    if !case.ends_with("turbopuffer-readme") && !case.ends_with("postgres-derived") {
+    let without_bids = [
+        "turbopuffer-readme",
+        "turbopuffer-tenants",
+        "postgres-derived",
+    ];
+    if !without_bids.iter().any(|name| case.ends_with(name)) {
         let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
         assert_contains(&replay.await.unwrap(), "1 dead letter replayed");
     }

@@ -176,6 +176,21 @@ pub async fn gains_digests(commit: &str, is_in_postgres: bool) {
     }
 }
 
+/// The first resync of a large view reads only the buckets that differ from the release's digests.
+pub async fn bucket_digests(commit: &str) {
+    let mut deployment = restore_case(commit, "webhook-file").await;
+    deployment.control.overstate_sizes(32 << 20);
+    let update = format!("UPDATE {AUCTIONS} SET item = 'new' WHERE auction_id = 2");
+    deployment.execute(&[&update, "SELECT 1"]).await.unwrap();
+    deployment.control.compact(AUCTIONS, u64::MAX).unwrap();
+    let log = run_until(&mut deployment, "resynced").await;
+    assert_contains(&log, "only the buckets that differ");
+    let events = take_events(&deployment).into_iter();
+    let items = sorted(events.map(|it| it["row"]["item"].as_str().unwrap().into()));
+    // The key of the dead letter is in doubt.
+    assert_eq!(items, [REFUSED, "new"]);
+}
+
 /// `pointer` leads to the object with `before` and `after` in an event of this format.
 pub async fn envelope(commit: &str, format: &str, pointer: &str) {
     let mut deployment = restore_case(commit, &format!("webhook-{format}")).await;
