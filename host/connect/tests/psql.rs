@@ -19,10 +19,15 @@ struct Fixture {
 
 impl Fixture {
     async fn start(access: &[&'static str]) -> Self {
+        Self::start_with(access, "").await
+    }
+
+    /// `more` is shell code that creates further certificates.
+    async fn start_with(access: &[&'static str], more: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let script = include_str!("certificates.sh");
+        let script = [include_str!("certificates.sh"), more].concat();
         let made = Command::new("sh")
-            .args(["-c", script])
+            .args(["-c", &script])
             .current_dir(&folder)
             .output()
             .unwrap();
@@ -143,7 +148,9 @@ async fn server_certificates_are_judged_as_psql_judges_them() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn an_issuer_needs_the_right_to_sign() {
-    let mut fixture = Fixture::start(&["host all all 127.0.0.1/32 password"]).await;
+    // Other logins would derive a SCRAM key for each connection.
+    let access = ["host all all 127.0.0.1/32 trust"];
+    let mut fixture = Fixture::start_with(&access, include_str!("issuers.sh")).await;
     // A file of roots also has the issuers of its certificate.
     for (issuer, root, refusal) in [
         ("usage-only", "usage-only", None),
@@ -176,11 +183,6 @@ async fn an_issuer_needs_the_right_to_sign() {
             Some(("short", "pathlen of 0")),
         ),
         ("old-middle", "root", Some(("old-middle", "expired at"))),
-        (
-            "elsewhere",
-            "elsewhere",
-            Some(("elsewhere", "nameConstraints")),
-        ),
     ] {
         for kind in ["v3", "plain"] {
             fixture.serve(&format!("{issuer}+{kind}")).await;
@@ -202,6 +204,7 @@ async fn an_issuer_needs_the_right_to_sign() {
     for (issuer, connects) in [
         ("here", true),
         ("below-here", true),
+        ("elsewhere", false),
         ("below-elsewhere", false),
     ] {
         fixture.serve(&format!("{issuer}+v3")).await;

@@ -191,10 +191,10 @@ async fn handshake(
     TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
         // The details name the host.
         let error = error.to_string();
-        if error.contains("other error: invalid peer certificate") {
-            tracing::warn!("the certificate of a Redis server is refused: {error}");
-        }
-        let reason = error.split(['"', '{']).next().unwrap_or_default().trim_end_matches([' ', ':']);
+        let reason = match error.strip_prefix("other error: ") {
+            Some(broken_rule) => &broken_rule.replace(host, "HOST"),
+            None => error.split(['"', '{']).next().unwrap_or_default().trim_end(),
+        };
         format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private certificate authority")
     })
 }

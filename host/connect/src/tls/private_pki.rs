@@ -47,9 +47,9 @@ fn find_path(
 ) -> Result<(), Error> {
     let (mut current, mut below, mut refusal) = (leaf.clone(), 0, None);
     let mut passes = |result: Result<(), Error>| {
-        result
-            .map_err(|error| drop(refusal.get_or_insert(error)))
-            .is_ok()
+        let is_ok = result.is_ok();
+        refusal = refusal.take().or(result.err());
+        is_ok
     };
     loop {
         let issuers = trusted.iter().filter(|issuer| has_issued(issuer, &current));

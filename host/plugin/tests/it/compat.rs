@@ -62,6 +62,9 @@ async fn components_of_every_language_still_run() {
             let component = component.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
             let inspection = component.inspect().await;
             let inspection = inspection.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+            // The C SDK targets the first version.
+            let is_rust = file.ends_with("events.wasm") || file.ends_with("kv-rust.wasm");
+            let version = if is_rust { version } else { "0.1.0" };
             assert_eq!(inspection.wit_version, version, "{}", file.display());
             described.push(inspection.guarantee);
         }

@@ -66,8 +66,9 @@ async fn a_view_is_synced_through_the_scram_login_of_materialize() {
     control.set_password("secret");
     control.use_scram(600_000.try_into().unwrap());
     let mut host = world.host_with(&config).unwrap();
-    world.committed(1, &mut host).await.unwrap();
-    assert_eq!(world.target.documents().await.unwrap().len(), 1);
+    let committed = world.committed(1, &mut host).await.unwrap();
+    let documents = world.target.documents(&committed.namespace, false).await;
+    assert_eq!(documents.unwrap().len(), 1);
 }
 
 #[tokio::test]
