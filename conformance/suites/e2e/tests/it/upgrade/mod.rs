@@ -14,6 +14,7 @@ use e2e::release::{BEFORE_UPGRADE, Deployment, fixtures};
 use e2e::{API_KEY, Host, PATIENCE, component, edited, guest, program};
 use emulator::RecordedRequest;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 /// Changes while no sink runs. The first resolves the key violation in the dead letters.
 const DURING_UPGRADE: &[&str] = &[
@@ -132,6 +133,21 @@ fn assert_contains(output: &str, expected: &str) {
     assert!(output.contains(expected), "no {expected:?} in:\n{output}");
 }
 
+/// turbopuffer's control document has a digest of its checkpoint, whose placeholders were expanded.
+fn with_checkpoint_digests(recording: &str) -> String {
+    let mut corrected = recording.to_owned();
+    for line in recording.lines() {
+        let request: RecordedRequest = serde_json::from_str(line).unwrap();
+        let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+        for row in [&body["upsert_rows"][0], &body["patch_rows"][0]] {
+            if let (Some(text), Some(digest)) = (row["checkpoint"].as_str(), row["digest"].as_str()) {
+                corrected = corrected.replace(digest, &hex::encode(Sha256::digest(text)));
+            }
+        }
+    }
+    corrected
+}
+
 /// Recreates the files, targets and Materialize as the release left them.
 async fn restore(case: &Path, component: &Path) -> Deployment {
     let mut deployment = start(component).await;
@@ -151,7 +167,7 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     };
     let client = reqwest::Client::new();
     for (name, server) in deployment.emulators() {
-        for line in read(name).lines() {
+        for line in with_checkpoint_digests(&read(name)).lines() {
             let recorded: RecordedRequest = serde_json::from_str(line).unwrap();
             let url = server.url() + &recorded.uri;
             let mut request = client.request(recorded.method.parse().unwrap(), url);
